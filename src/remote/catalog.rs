@@ -75,6 +75,7 @@ impl Piece {
     }
 }
 
+/// Finds a segment by its id: its first offset in the log, and the offset of its announcement in the topic.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     first_offset: i64,
@@ -106,6 +107,7 @@ impl RemoteLog {
         if self.places.contains_key(&segment.id) {
             return;
         }
+        // The segments of a partition share one copy of the topic's name.
         if let Some(sibling) = self
             .segments()
             .next()
@@ -236,6 +238,7 @@ impl RemoteLog {
                     return Some(piece);
                 }
                 // A segment that was copied after DeleteRecords has its first epoch above its first offset.
+                // So the search goes on at such an epoch or at the next segment, whichever comes first.
                 let late = self
                     .holding(offset)
                     .filter_map(|it| Some(it.epochs.first()?.start_offset));

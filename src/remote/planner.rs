@@ -40,6 +40,7 @@ pub(crate) struct Deleter<'a> {
 }
 
 impl Deleter<'_> {
+    /// True for an unfinished copy that this leader no longer waits for: its own, or one that is overdue.
     fn has_given_up(self, segment: &RemoteSegment) -> bool {
         segment.state == SegmentState::CopyStarted
             && (segment.broker_id == self.broker_id || self.overdue.contains(&segment.id))
@@ -50,7 +51,8 @@ impl Situation<'_> {
     /// Remote storage has all local records below this offset, and the next copy begins here.
     pub(crate) fn tiered_end(&self) -> i64 {
         let (mut start, epochs) = (self.log.local_log_start_offset(), &self.log.epochs);
-        // Nobody copies anew what the leader has only in retired segments, and nobody deletes those either.
+        // A retired segment was announced before tiering was last switched off, and usually does not count.
+        // It does below the leader's first local offset: nobody copies those records anew or deletes them.
         if self.log.leader_local_start > start {
             start = self
                 .remote
@@ -98,6 +100,7 @@ impl Situation<'_> {
         let bytes_after: u64 = later.iter().map(|segment| segment.size_bytes).sum();
         // As in Kafka, a timestamp in the future counts as old.
         let age_ms = self.now_ms.saturating_sub(segment.largest_timestamp_ms);
+        // Either lag makes the segment due, and a negative one is never reached.
         let is_due = policy.copy_lag_ms >= 0 && !(0..policy.copy_lag_ms).contains(&age_ms)
             || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| bytes_after >= lag);
         let is_stable = segment.offsets.end <= self.log.last_stable_offset;
@@ -119,6 +122,8 @@ impl Situation<'_> {
     /// The epochs of remote records that the log lacks, because its epoch file was lost.
     pub(crate) fn lost_epochs(&self) -> Vec<EpochEntry> {
         let mut lost = Vec::new();
+        // This walks backwards. Each round takes the epochs of a segment that holds the offset just below the
+        // first known epoch. Of several, the one with the newest epoch that is not above the known one wins.
         let mut first = self.log.epochs.first().copied();
         while let Some(known) = first
             .take()
@@ -148,6 +153,8 @@ impl Situation<'_> {
         let first = self.remote.pieces(start..local_start, &self.log.epochs).next();
         let first_kept = first.map_or(local_start, |piece| piece.offsets.start);
         let first_epoch = self.log.epochs.first().map_or(0, |first| first.start_offset);
+        // For example, the start is 0, the first remote piece begins at 100, and a deletion has reached 60.
+        // The start then rises to 60.
         let start = start.max(first_kept.min(first_epoch.max(self.remote.deleted_until)));
         self.retained_from(start, retention)
     }

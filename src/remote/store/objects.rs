@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::config::store_settings::StoreSettings;
 use crate::remote::RemoteSegment;
 
-/// A download has a second more for each MiB.
+/// The time limit of a deletion or a download. A download gets one second more for each MiB.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The cache bounds the bytes of downloads. This bounds the connections for many small ones.

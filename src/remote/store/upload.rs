@@ -47,7 +47,7 @@ impl Uploader {
         let (settings, keys) = (&self.objects.settings, self.objects.keys_of(segment)?);
         let custom_metadata =
             |bytes| keys.custom_metadata(settings.custom_fields, bytes, settings.custom_bytes_max);
-        // If that fails, it does so before anything is stored.
+        // This is a trial, so that custom metadata that cannot fit fails before anything is stored.
         custom_metadata(0)?;
         let (cipher, key) = match settings.active_key_pair.clone() {
             Some(id) => {
@@ -148,6 +148,7 @@ impl Writing<'_> {
         mut writer: ChunkWriter,
     ) -> StoreResult<ChunkWriter> {
         let (chunk_bytes, file_bytes) = (writer.index.chunk_bytes, writer.index.file_bytes);
+        // Other pieces are gathered and encoded a step at a time: the whole chunks in a block, at least one.
         let step = ((BLOCK_BYTES / chunk_bytes).max(1) * chunk_bytes).min(file_bytes) as usize;
         let (mut read, mut gathered) = (0, Vec::new());
         while let Some(mut piece) = next {

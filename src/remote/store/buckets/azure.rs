@@ -10,6 +10,8 @@ use object_store::{Attributes, StaticCredentialProvider};
 use super::clients::{Client, Recipe, header_text, retries, unusable};
 use crate::config::ConfigError;
 
+/// Each setting comes from the connection string, or else from the plug-in's own keys, or else from the
+/// environment. The environment's connection string counts only if those keys name no account.
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let keys = &recipe.settings.keys;
     let mut builder = MicrosoftAzureBuilder::new();
@@ -51,7 +53,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let token = field("SharedAccessSignature")
         .or(own("sas.token"))
         .or(query.flatten());
-    // Only a signature by the account's key needs its name, if the endpoint is known.
+    // With a known endpoint and no account key, nothing uses the account's name, so any name will do.
     if let Some(account) = account
         .as_deref()
         .or(endpoint.filter(|_| account_key.is_none()).map(|_| "unnamed"))

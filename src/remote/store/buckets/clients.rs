@@ -109,6 +109,7 @@ impl Recipe {
 
 /// `object_store` panics on a request whose URL is invalid.
 fn is_endpoint(url: &str) -> bool {
+    // The authority is either the host alone, or has a port that is a number.
     let port_is_valid = |uri: &hyper::Uri| {
         uri.port_u16().is_some() || uri.authority().map(|authority| authority.as_str()) == uri.host()
     };

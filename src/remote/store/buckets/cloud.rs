@@ -56,7 +56,8 @@ impl Cloud {
         })
     }
 
-    /// A file that is gone or half written leaves the former credentials in use.
+    /// Returns the client, after building it anew if the file of its credentials has changed. A file that is
+    /// gone or half written leaves the former credentials in use.
     async fn client(&self) -> Arc<Client> {
         let (client, file) = {
             let (client, looked) = &mut *self.current.lock();
@@ -135,7 +136,8 @@ impl Cloud {
 impl Bucket for Cloud {
     fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>> {
         Box::pin(async move {
-            // S3 takes at most 10,000 parts, and Azure 50,000.
+            // S3 takes at most 10,000 parts, and Azure 50,000. The size is an estimate, so this leaves a
+            // margin.
             let part_bytes = self.recipe.settings.part_bytes.max((size / 9000) as usize);
             let upload = Multipart::new(
                 self.client().await,

@@ -178,6 +178,7 @@ impl Directory {
                 Err(error) => return Err(error),
             }
         }
+        // Each key's empty folders are removed from the inside out, and the first one that stays is synced.
         let mut synced = None;
         for key in keys {
             let mut folders = self.folders_of(key).into_iter();

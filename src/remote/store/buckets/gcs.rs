@@ -33,6 +33,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let given = inline.or(credentials_file.as_ref().map(|file| &*file.text));
     let mut builder = GoogleCloudStorageBuilder::new();
     for (_, key, text) in recipe.variables::<Key>("GOOGLE_") {
+        // If the settings give credentials, the environment may only say how and where to connect.
         if given.is_none() || matches!(key, Key::Client(_) | Key::BaseUrl) {
             builder = builder.with_config(key, text);
         }

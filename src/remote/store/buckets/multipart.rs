@@ -51,6 +51,7 @@ impl Multipart {
         std::mem::take(&mut self.gathered).0.into_iter().collect()
     }
 
+    /// Waits until at most `parts_max` parts are still being sent.
     async fn wait_until_sending(&mut self, parts_max: usize) -> StoreResult<()> {
         while self.sending.len() > parts_max {
             let ended = self
@@ -99,7 +100,7 @@ impl Multipart {
         if let Err(error) = completed
             && !error.to_string().contains("</CompleteMultipartUploadResult>")
         {
-            // No key is written twice.
+            // No key is written twice, so an object of the right size shows that this upload has succeeded.
             let options = GetOptions::default().with_head(true);
             let stored = self.client.store.get_opts(&self.path, options).await;
             if !stored.is_ok_and(|object| object.meta.size == self.size) {

@@ -33,6 +33,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         let is_of_other_source = CREDENTIAL_VARIABLES.contains(&name)
             || (name == WEB_IDENTITY && !matches!(source, Source::WebIdentity))
             || (name.starts_with(CONTAINER) && !matches!(source, Source::Container));
+        // `with_address` chooses the endpoint of S3 itself, so only that of the token service is passed on.
         if !is_of_other_source && !name.starts_with("AWS_ENDPOINT") || name == "AWS_ENDPOINT_URL_STS" {
             builder = builder.with_config(key, text);
         }
@@ -98,7 +99,9 @@ fn with_address(recipe: &Recipe, mut builder: AmazonS3Builder) -> Result<AmazonS
     for (key, text) in recipe.http_options(endpoint)? {
         builder = builder.with_config(Key::Client(key), text);
     }
-    // An address cannot have the bucket in front, and Amazon's certificate covers no name with a dot.
+    // In the path style, the bucket follows the host and is not put in front of it. An IP address needs that
+    // style. It is the default for an own endpoint, and for a bucket with a dot, which Amazon's certificate
+    // does not cover.
     let host = endpoint
         .and_then(|endpoint| endpoint.split_once("://"))
         .map(|(_, host)| host);
@@ -162,6 +165,7 @@ fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
     let class = keys
         .text(PROVIDER_CLASS)
         .map(|class| class.strip_prefix("software.amazon.awssdk.auth.credentials."));
+    // `None` means that no class is set, and `Some(None)` that it is not one of Amazon's.
     let found = match class {
         None | Some(Some("DefaultCredentialsProvider")) => match variables()?.or(web_identity) {
             None => of_profile(recipe)?.or(container).or(Some(Source::Instance)),

@@ -36,6 +36,7 @@ impl Secrets {
             .0
             .iter()
             .fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
+        // The store's answer is XML or JSON. It is cut off, and only the error code of the XML is kept.
         let code = text
             .split_once("<Code>")
             .and_then(|(_, rest)| rest.split_once('<'));
@@ -50,6 +51,7 @@ impl Secrets {
     }
 }
 
+/// Hides the query of a URL, and the user and password before its host.
 fn clean_word(word: &str) -> String {
     let (word, query) = word
         .split_once('?')

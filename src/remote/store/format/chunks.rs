@@ -61,7 +61,8 @@ impl ChunkIndex {
             .saturating_sub(self.stored_start(chunk))
     }
 
-    /// Nothing else may be asked of an index before this has held.
+    /// True if the sizes are within bounds and agree with each other. The other methods rely on that, so an
+    /// index from the store must pass this first.
     pub(super) fn is_possible(&self) -> bool {
         let largest = if self.is_plain() {
             i32::MAX as u64
@@ -114,7 +115,7 @@ impl ChunkIndex {
         (stored.end - stored.start + inflated) as usize
     }
 
-    /// Turns the bytes of [`Self::stored_range`] into those of the file.
+    /// Turns the bytes of [`Self::stored_range`] into those of the file. The index must need decoding.
     pub(crate) fn decode(
         &self,
         block: &Range<u64>,
@@ -130,6 +131,8 @@ impl ChunkIndex {
             .then(Decompressor::new)
             .transpose()
             .map_err(zstd_failed)?;
+        // Compressed chunks go to `inflated`. Those that are only encrypted are decrypted in `stored`, and
+        // moved to its front without their nonces and tags.
         let (mut read, mut written) = (0, 0);
         for chunk in self.chunks_of(block) {
             let (size, expected) = (
@@ -227,6 +230,8 @@ impl ChunkWriter {
 }
 
 /// The sizes of the chunks as the manifest has them: all but the last as differences from the smallest.
+/// The layout is the count (u32), the smallest (u32), the bytes of a difference (u8), the differences, and
+/// the last size (u32). All of it is one zstd frame.
 pub(super) fn encode_sizes(index: &ChunkIndex) -> StoreResult<Vec<u8>> {
     let sizes: Vec<u64> = (0..index.count()).map(|chunk| index.stored_size(chunk)).collect();
     let mut bytes = Vec::new();
@@ -248,6 +253,7 @@ pub(super) fn decode_ends(frame: &[u8], count: u64) -> Option<Vec<u32>> {
     let count = usize::try_from(count)
         .ok()
         .filter(|count| *count <= LISTED_CHUNKS_MAX)?;
+    // The capacity is the limit for the frame: at most 4 bytes for each size, and the fields before them.
     let mut bytes = Vec::with_capacity(count * 4 + 16);
     Decompressor::new()
         .ok()?

@@ -99,6 +99,7 @@ impl KeyRing {
                     "The two keys of the key pair {id} do not belong together."
                 )));
             }
+            // A trial shows whether the pair can encrypt a segment's key, which has 32 bytes.
             if public
                 .oaep_encrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &[0; 32])
                 .is_err()

@@ -28,7 +28,8 @@ pub(crate) struct Indexes {
     pub(crate) aborted: Arc<[AbortedTxn]>,
 }
 
-/// An index that was not trimmed ends in zeros.
+/// Parses entries of `size` bytes, and keeps at most `ENTRIES_MAX`, evenly spread. It leaves out the zeros at
+/// the end of an index that was not trimmed. Returns `None` if the last entry is incomplete.
 fn entries_of<T>(bytes: &[u8], size: usize, parse: impl Fn(&[u8]) -> T) -> Option<Vec<T>> {
     let last = bytes
         .chunks_exact(size)
@@ -45,6 +46,8 @@ fn entries_of<T>(bytes: &[u8], size: usize, parse: impl Fn(&[u8]) -> T) -> Optio
 }
 
 impl Indexes {
+    /// An entry of `offsets` is a relative offset and a position (u32 each). One of `times` is a timestamp
+    /// (i64) and a relative offset. Each index must be in order and lie within the segment.
     pub(crate) fn parse(
         segment: &RemoteSegment,
         offsets: &[u8],

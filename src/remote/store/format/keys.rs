@@ -63,6 +63,8 @@ impl ObjectKeys {
         }
     }
 
+    /// Takes the prefix and the key from custom metadata. Both are compact strings, whose length is stored
+    /// plus 1.
     fn adopt(&mut self, mut rest: &[u8]) -> Option<()> {
         for _ in 0..take_varint(&mut rest)? {
             let (tag, length) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
@@ -139,6 +141,7 @@ impl ObjectKeys {
     }
 }
 
+/// Tagged fields have unsigned varints, unlike records.
 fn put_varint(bytes: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);

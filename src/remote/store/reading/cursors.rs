@@ -11,9 +11,10 @@ use uuid::Uuid;
 use super::walk::Place;
 use super::{IDLE_TIME, SegmentKey};
 
-/// About what one takes in the two maps.
+/// About the memory that one cursor takes in the two maps.
 const CURSOR_BYTES: usize = 384;
 
+/// A segment, and the offset at which a read begins.
 type Key = (SegmentKey, i64);
 
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +28,7 @@ pub(super) struct Cursor {
 
 pub(super) struct Cursors {
     by_key: BTreeMap<Key, (Cursor, u64)>,
+    /// Each `put` takes the next number, its turn. So the cursor that was stored longest ago comes first.
     by_turn: BTreeMap<u64, (Key, Instant)>,
     turns: u64,
     count_max: usize,
@@ -63,6 +65,7 @@ impl Cursors {
         self.by_key.insert(key, (cursor, self.turns));
         self.by_turn.insert(self.turns, (key, Instant::now()));
         self.partitions.0.insert((key.0.topic_id, key.0.partition));
+        // This drops the cursors beyond `count_max`.
         self.drop_oldest_while(|count, _| count > 0);
     }
 

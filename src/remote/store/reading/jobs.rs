@@ -28,6 +28,7 @@ struct Job {
 }
 
 impl Job {
+    /// True once a failure is old enough for another attempt. A job that succeeds is removed at once.
     fn is_over(&self) -> bool {
         self.failed_at
             .is_some_and(|failed_at| failed_at.elapsed() >= FAILURE_TIME)
@@ -96,6 +97,7 @@ impl Reader {
             reader: self.clone(),
             key,
             flight: flight.clone(),
+            // This stays the result unless `run` reaches its end.
             error: Some(interrupted()),
         };
         self.runtime.spawn(run(ending, segment.clone(), patience));

@@ -24,6 +24,7 @@ use crate::remote::store::{StoreError, StoreResult, blocking, damaged, interrupt
 /// The size of a manifest is not known before it is got, so a larger one takes a second request.
 const USUAL_MANIFEST_BYTES: usize = 16 << 10;
 const MANIFEST_BYTES_MAX: usize = 8 << 20;
+/// The memory that is counted for a manifest's cipher.
 const CIPHER_BYTES: usize = 1024;
 
 /// A manifest whose key is decrypted.
@@ -81,6 +82,8 @@ impl Parts {
     }
 }
 
+/// Claims a segment's manifest or indexes. Their pools have one entry for each segment, at position 0. A
+/// claim has a ticket only if the caller has to load the entry.
 async fn claim_one<V>(pool: &Arc<Pool<V>>, segment: &RemoteSegment, cost: usize) -> StoreResult<Claim<V>> {
     pool.claim(&[((SegmentKey::of(segment), 0), cost)])
         .await?
@@ -125,6 +128,7 @@ impl Reader {
             .objects
             .get_whole(&segment, Object::Manifest, USUAL_MANIFEST_BYTES)
             .await;
+        // An object above the limit is reported as damaged, so it is asked for again with more room.
         for bytes_max in [MANIFEST_BYTES_MAX / 32, MANIFEST_BYTES_MAX] {
             if matches!(bytes, Err(StoreError::Damaged(_))) {
                 ticket.exchange_room(bytes_max).await?;
@@ -165,7 +169,8 @@ impl Reader {
         segment: &Arc<RemoteSegment>,
         patience: Duration,
     ) -> StoreResult<()> {
-        // With Kafka's default interval, the two indexes have a 200th of the segment's size.
+        // With Kafka's default interval, the two indexes have a 200th of the segment's size. The guess adds a
+        // margin for the object's other parts, and takes at most a quarter of the pool.
         let guess = (segment.size_bytes / 160 + (32 << 10)).min(self.indexes.limit as u64 / 4) as usize;
         let Claim { flight, ticket } = claim_one(&self.indexes, segment, guess).await?;
         if let Some(mut ticket) = ticket {
@@ -210,13 +215,15 @@ impl Reader {
             let [offsets, times, aborted] = parts.open(WANTED, &mut stored, start)?;
             Indexes::parse(&segment, offsets, times, aborted)
         });
-        let indexes = parsed.await.inspect_err(|error| self.doubt_layout(key, error))?;
+        let indexes = parsed
+            .await
+            .inspect_err(|error| self.discard_layout_if_damaged(key, error))?;
         let memory = indexes.memory_bytes();
         Ok((indexes, memory))
     }
 
     /// Damage may also come from a wrong manifest, so that is got anew.
-    fn doubt_layout(&self, segment: SegmentKey, error: &StoreError) {
+    fn discard_layout_if_damaged(&self, segment: SegmentKey, error: &StoreError) {
         if matches!(error, StoreError::Damaged(_)) {
             self.layouts.discard((segment, 0), None);
         }
@@ -253,7 +260,9 @@ impl Reader {
                 .map_err(|_| damaged("the producer snapshot of the segment is invalid"))?;
             Ok((epochs, snapshot.to_vec()))
         });
-        state.await.inspect_err(|error| self.doubt_layout(key, error))
+        state
+            .await
+            .inspect_err(|error| self.discard_layout_if_damaged(key, error))
     }
 
     pub(super) async fn load_blocks(
@@ -303,7 +312,8 @@ impl Reader {
         self.runtime.spawn(async move {
             let start = ticket.position();
             let bytes = reader.download_block(&segment, layout, start).await;
-            let bytes = bytes.inspect_err(|error| reader.doubt_layout(SegmentKey::of(&segment), error));
+            let bytes =
+                bytes.inspect_err(|error| reader.discard_layout_if_damaged(SegmentKey::of(&segment), error));
             ticket.end(bytes.map(|bytes| {
                 let memory = bytes.len();
                 (Block { start, bytes }, memory)

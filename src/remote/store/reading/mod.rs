@@ -13,8 +13,8 @@
 //! flight      the result of a download, for all who wait for it
 //! ```
 //!
-//! Manifests, indexes and blocks have a pool each. Whoever waits for memory holds none of that pool, and a
-//! load of indexes may wait for a manifest and then one of blocks for room, but never the other way round.
+//! Manifests, indexes and blocks have a pool each. Two rules prevent a deadlock. Whoever waits for memory
+//! holds none of that pool. And the pools are taken in the order indexes, manifests, blocks.
 
 mod cursors;
 mod flight;
@@ -78,6 +78,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn start(objects: Arc<Objects>, runtime: Handle) -> Arc<Self> {
+        // The three pools and the cursors divide the cache among them in 32 shares.
         let share = objects.settings.cache_bytes / 32;
         let reader = Arc::new(Self {
             objects,

@@ -29,6 +29,7 @@ fn wait_for<T>(job: &Flight<()>, waker: &Waker) -> Poll<StoreResult<T>> {
 
 impl Reader {
     fn cached_indexes(&self, segment: SegmentKey) -> Option<Arc<Held<Indexes>>> {
+        // The pool has one entry for each segment, at position 0.
         self.indexes.get((segment, 0), |_| true)
     }
 
@@ -93,7 +94,8 @@ impl Reader {
             has_transactions,
             ..
         } = walk;
-        // Whatever has stopped the walk behind these batches is left to the next read.
+        // The walk has found batches, and whatever has stopped it behind them is left to the next read. One
+        // cursor serves a retry of this read, and one the read that follows.
         if let Some(first) = first {
             let window = self.grown_window(cursor.window, place.position - first.position);
             let after = Cursor {
@@ -121,6 +123,7 @@ impl Reader {
                 has_transactions,
             }));
         }
+        // It has found none. The cursor keeps its progress for the next poll.
         if place != cursor.place {
             (cursor.place, cursor.loads) = (place, 0);
         }
@@ -128,6 +131,7 @@ impl Reader {
             Stop::Damage(what) => return Poll::Ready(Err(self.discard(request, place, &span, what))),
             Stop::End => Poll::Ready(Ok(RemoteRead::Gap)),
             Stop::Full => Poll::Ready(Ok(RemoteRead::TooLarge)),
+            // Waiting for a job that has ended already lets other tasks run, and then polls again.
             Stop::Pause => wait_for(&Flight::new(Some(Ok(()))), waker),
             Stop::NeedsIndexes => wait_for(&self.job(segment, Need::Indexes, 4 * PATIENCE).0, waker),
             Stop::NeedsBytes(bytes) => self.wait_for_bytes(request, bytes, &mut cursor, waker),

@@ -28,6 +28,7 @@ const AHEAD_TIME: Duration = Duration::from_secs(10);
 /// A segment, and a position in it.
 pub(super) type Key = (SegmentKey, u64);
 
+/// Bytes that are counted in `counter` until this is dropped.
 struct Lease {
     counter: Arc<AtomicUsize>,
     bytes: usize,
@@ -56,6 +57,7 @@ impl Drop for Lease {
     }
 }
 
+/// A loaded value. Its memory counts as used for as long as it lives, also outside the pool.
 pub(crate) struct Held<V> {
     value: V,
     _lease: Lease,
@@ -77,6 +79,7 @@ enum Content<V> {
 
 struct Slot<V> {
     content: Content<V>,
+    /// The number of the entry's last use, which is its key in `by_turn`.
     turn: u64,
     used_at: Instant,
     kept_until: Option<Instant>,
@@ -143,6 +146,7 @@ pub(super) struct Claim<V> {
     pub(super) ticket: Option<Ticket<V>>,
 }
 
+/// The duty to load one entry, with the room for it. Dropping it before `end` fails all who wait.
 pub(super) struct Ticket<V> {
     pool: Arc<Pool<V>>,
     key: Key,
@@ -241,6 +245,7 @@ impl<V> Pool<V> {
         }
     }
 
+    /// Without `may_load`, this succeeds only if no entry is missing, so that nobody passes the queue.
     fn try_claim(self: &Arc<Self>, wanted: &[(Key, usize)], may_load: bool) -> Option<Vec<Claim<V>>> {
         let (mut slots, now) = (self.slots.lock(), Instant::now());
         let flight_of = |slot: &Slot<V>| match &slot.content {
@@ -322,6 +327,7 @@ impl<V> Pool<V> {
     /// What was read ahead goes last, and only for a reader that waits.
     fn make_room(&self, slots: &mut Slots<V>, bytes: usize, limit: usize, is_needed: bool) -> bool {
         let now = Instant::now();
+        // The first pass spares what was read ahead. The second takes that too if the room `is_needed`.
         for takes_ahead in [false, is_needed] {
             let mut from = 0;
             while self.used() + bytes > limit {

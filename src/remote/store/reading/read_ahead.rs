@@ -41,7 +41,8 @@ impl Reader {
             return;
         };
         let (key, follows) = (SegmentKey::of(next), next.offsets.start >= segment.offsets.end);
-        // Where two segments overlap, only the index knows where the reader will go on.
+        // The rest of the window goes to the next segment. Where the two overlap, only the index knows where
+        // the reader will go on, so an empty range loads just the manifest.
         self.begin_ahead(
             next,
             0..if follows {
@@ -50,12 +51,14 @@ impl Reader {
                 0
             },
         );
+        // The reader will need the next indexes to find its place in an overlap, or for aborted transactions.
         if left < cursor.window
             && (!follows || next.may_have_aborts)
             && self.indexes.get((key, 0), |_| true).is_none()
         {
             self.job(next, Need::Indexes, PATIENCE);
         }
+        // The reader takes its window along into the next segment.
         if left == 0 && follows {
             let start = Cursor {
                 place: Place::start_of(next),

@@ -98,6 +98,7 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
         Stop::Pause
     }
 
+    /// Checks the batch at `place` and moves past it. It is part of the read if it reaches the first offset.
     fn step(&mut self, request: &ReadRequest<'_>) -> Result<(), Stop> {
         let Place {
             position,
@@ -127,6 +128,7 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
         if is_wanted && !is_beyond && found_bytes > request.max_bytes as u64 && !may_exceed {
             return Err(Stop::Full);
         }
+        // After a gap the base offset is not proven, so the index and the next batch must leave room for it.
         let follows_gap = header.base_offset > next_offset && promised.is_none();
         if follows_gap || size > USUAL_BATCH_BYTES {
             let bound = self.bound()?;
@@ -155,6 +157,7 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
         Ok(())
     }
 
+    /// Adds the cached blocks from `place` up to `end` to the span, or stops the walk if one is missing.
     fn need(&mut self, end: u64) -> Result<(), Stop> {
         if self.span.cover(&(self.place.position..end), &self.block_at) {
             return Ok(());
@@ -170,6 +173,7 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
             .map_err(|_| Stop::Damage("a batch has an invalid header"))
     }
 
+    /// The first index entry behind `place`, or the segment's end if there is none.
     fn bound(&mut self) -> Result<OffsetEntry, Stop> {
         if let Some(bound) = self
             .place
