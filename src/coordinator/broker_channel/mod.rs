@@ -134,6 +134,7 @@ async fn send_until_empty<E: RequestEntry>(
         let (batch, connection) = {
             let mut destination = destination.lock();
             let batch = destination.queue.take_batch(
+                // An entry whose caller no longer waits gets no key, and so is discarded.
                 |(entry, caller)| (!caller.is_closed()).then(|| entry.key()),
                 |(entry, _), (other, _)| entry.goes_with(other),
             );

@@ -171,6 +171,8 @@ impl GroupCoordinatorService {
                     let Ok(Ok((slice, count))) = tokio::time::timeout_at(deadline, read).await else {
                         break;
                     };
+                    // Only after a full slice can there be more to read, so `last` is `None` after a shorter
+                    // one.
                     (last, total) = (slice.get(OFFSETS_AT_ONCE - 1).map(|(key, _)| key.clone()), count);
                     all.extend(slice);
                     if last.is_none() {

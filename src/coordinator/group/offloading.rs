@@ -21,13 +21,14 @@ use crate::protocol::StrBytes;
 /// in the shard's turn, so that the request ends.
 const REPEATABLE_ATTEMPTS: usize = 4;
 
-/// The first place in a group's line.
+/// The first place in a group's line, which is a semaphore with one permit. It is `None` without a line.
 type Head = Option<OwnedSemaphorePermit>;
 
 /// One attempt at an operation that may run an assignor.
 pub struct Attempt {
     slot: AssignorSlot,
     head: Head,
+    /// Hands the job back, together with the place, if the operation has failed for want of its result.
     wanted: oneshot::Sender<(AssignorJob, Head)>,
 }
 
@@ -72,6 +73,7 @@ impl AssignorLines {
             let Ok((job, held)) = receiver.try_recv() else {
                 return response;
             };
+            // The attempt needs a job. Only the request at the head of the line may run one.
             let line = self.line_of(group_id);
             let Some(held) = held.or_else(|| line.clone().try_acquire_owned().ok()) else {
                 // The request ahead is about to change the group, so this job is stale already.

@@ -52,6 +52,7 @@ pub enum ShardEvent<S: CoordinatorShard> {
 
 /// The parts of an operation that wait for its records to be committed.
 struct CommitWaiter<S: CoordinatorShard> {
+    /// The work that the shard continues with, in `on_appended`.
     pending: Option<S::Pending>,
     answer: Option<Completion>,
     /// The operation's parked reply, which is dropped if the operation fails.
@@ -93,6 +94,7 @@ pub struct AppendConfig {
 const RECORD_OVERHEAD_MAX: usize = 32;
 /// Batches are cut here even where the topic allows more.
 const BATCH_BYTES: usize = 512 * 1024;
+/// A turn is one round of the task: the events that have arrived, the timers that are due, and `settle`.
 const TIMERS_PER_TURN: usize = 1000;
 
 pub struct ShardDriver<S: CoordinatorShard> {
@@ -103,6 +105,7 @@ pub struct ShardDriver<S: CoordinatorShard> {
     clock: Arc<dyn Clock>,
     shard: S,
     timers: TimerQueue<S::Timer>,
+    /// The replies that a later operation may send, such as that to a JoinGroup.
     parked: HashMap<Token, oneshot::Sender<S::Reply>>,
     batch: Option<OpenBatch<S>>,
     deferred: VecDeque<AwaitingCommit<S>>,
@@ -397,7 +400,8 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         Ok(batch)
     }
 
-    /// Replays the records and adds them to the batch. Transactional records start a batch of their own.
+    /// Adds the records to the batch, and with `replay` applies them to the shard. `atomic` records stay in
+    /// one batch. Transactional records start a batch of their own.
     fn add_to_batch(
         &mut self,
         records: Vec<S::Record>,

@@ -11,6 +11,9 @@ use crate::record::reader::{DECODED_SIZE_MAX, RecordReader};
 use crate::record::record::parse_record;
 use crate::record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError};
 
+/// The producer id that a shard is given for a record outside transactions.
+const NO_TRANSACTION: i64 = -1;
+
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     #[error("reading the log: {0}")]
@@ -78,7 +81,7 @@ pub fn load<S: CoordinatorShard>(
                 let producer_id = if header.is_transactional() {
                     header.producer_id
                 } else {
-                    -1
+                    NO_TRANSACTION
                 };
                 loaded.records += replay_batch(shard, &header, &batch, producer_id)?;
             }

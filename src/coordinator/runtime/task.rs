@@ -220,6 +220,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
                 last_logged.clear();
                 panic_pause = LOAD_RETRY;
             }
+            // The term is over or has not begun, the load has failed, or (`None`) the task has panicked.
             let (state, pause) = match ended {
                 Some(Ok(()) | Err(LoadError::Stopped | LoadError::Log(ErrorCode::NotLeaderOrFollower))) => {
                     (TaskState::Loading, Some(LEADERSHIP_POLL))
@@ -376,6 +377,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         let Some((gate, log_dir)) = self.environment.log.gate(&self.partition) else {
             return turn(&|| {});
         };
+        // An append rarely waits for the disk (`false`), so the gate may let the turn run on this worker.
         match &gate.pass(&log_dir, false).await {
             Some(Pass::Pooled(_permit)) => threads::block_in_place(|| turn(&|| {})),
             Some(Pass::Inline(inside)) => turn(&|| inside.report_progress()),

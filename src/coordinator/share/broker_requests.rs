@@ -173,6 +173,7 @@ impl GroupRequest<'_> {
                     state_epoch: update.state_epoch,
                     leader_epoch: update.leader_epoch,
                     start_offset: update.start_offset,
+                    // Version 0 has no such field, so it must have its default.
                     delivery_complete_count: if version >= 1 {
                         update.delivery_complete_count
                     } else {

@@ -97,7 +97,7 @@ impl SharePersister {
         while Instant::now() < deadline {
             let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
             match attempt.await {
-                Ok(Err(error)) if self.may_pass(key, error.code) => {
+                Ok(Err(error)) if self.is_transient(key, error.code) => {
                     tracing::debug!(%key, %error, "the share coordinator is asked again");
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
@@ -108,7 +108,7 @@ impl SharePersister {
         Err(ErrorCode::CoordinatorNotAvailable.into())
     }
 
-    fn may_pass(&self, key: &SharePartitionKey, error: ErrorCode) -> bool {
+    fn is_transient(&self, key: &SharePartitionKey, error: ErrorCode) -> bool {
         match error {
             ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress
@@ -150,6 +150,7 @@ impl SharePersister {
         image.topics.by_name(SHARE_GROUP_STATE_TOPIC).is_some()
     }
 
+    /// If the topic is missing, this starts its creation.
     fn leader_of(&self, partition: i32) -> Option<i32> {
         let image = self.0.brokers.metadata.load();
         let Some(topic) = image.topics.by_name(SHARE_GROUP_STATE_TOPIC) else {

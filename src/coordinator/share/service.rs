@@ -110,6 +110,8 @@ impl ShareCoordinatorService {
         let action = action_of(&operation);
         let started = matches!(operation, StateOperation::Write(_)).then(Instant::now);
         let is_summary = operation == StateOperation::ReadSummary;
+        // The flag tells whether a record is written. A refusal travels as a response too, so that it waits
+        // until the state that it rests on is committed.
         let decided = self.runtime.write(partition, move |shard, context| {
             Ok(match shard.decide(context.now_ms, &key, &operation) {
                 Ok((Some(record), answer)) => Outcome::with_records(vec![record], (true, Ok(answer))),

@@ -195,6 +195,7 @@ impl ShareShard {
             snapshot_epoch: state.map_or(0, |state| state.snapshot_epoch.wrapping_add(1)),
             state_epoch,
             start_offset,
+            // Without a start offset the count is unknown, which is -1.
             delivery_complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
             create_timestamp: now_ms,
             write_timestamp: now_ms,
@@ -262,7 +263,8 @@ impl ShareShard {
             ));
         }
         let start_offset = update.start_offset.max(state.start_offset);
-        // Writes may arrive out of order, and a count is valid only for its own start offset.
+        // Writes may arrive out of order, and a count is valid only for its own start offset. So the count of
+        // the higher start offset wins, and at equal start offsets the higher count.
         let counts = [
             (update.start_offset, update.delivery_complete_count),
             (state.start_offset, state.delivery_complete_count),
@@ -404,6 +406,7 @@ impl CoordinatorShard for ShareShard {
         let records = slice
             .iter()
             .filter_map(|(key, state)| self.upkeep_record(context.now_ms, key, state, takes_snapshots));
+        // A slice that is not full ends the round.
         let next = match slice.get(EXPIRY_SLICE - 1) {
             Some((key, _)) => Upkeep::Continue {
                 after: (*key).clone(),

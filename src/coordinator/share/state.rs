@@ -46,7 +46,7 @@ pub(crate) struct StateUpdate {
     pub(crate) batches: Vec<StateBatch>,
 }
 
-/// One share partition's part of the requests 83 to 87.
+/// One share partition's part of a request to the share coordinator, such as WriteShareGroupState.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum StateOperation {
     /// Creates the state or replaces it. This alone can move the start offset back.

@@ -38,9 +38,11 @@ pub(crate) fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_off
 
     let mut merged = Vec::with_capacity(batches.len());
     let mut ahead = batches.into_iter().peekable();
-    // The batches that have begun, with the winner on top.
+    // The batches that have begun, with the winner on top: the highest delivery count, then the highest
+    // state.
     let mut begun = BinaryHeap::new();
     let mut offset = lowest;
+    // Each round gives the winner the offsets from `offset` until it ends or another batch begins.
     loop {
         while let Some(batch) = ahead.next_if(|batch| batch.first_offset <= offset) {
             begun.push((batch.delivery_count, batch.delivery_state, batch.last_offset));

@@ -56,6 +56,7 @@ pub(super) struct ShardMarkerSink {
     pub sender: Arc<MarkerSender>,
     pub partition: i32,
     pub coordinator_epoch: i32,
+    /// Nothing is ever sent. The tasks see the channel close when the shard drops this.
     pub alive: watch::Sender<()>,
 }
 
@@ -169,6 +170,7 @@ fn partitions_to_retry(results: PartitionErrors) -> Result<Vec<TopicPartition>, 
     let mut retry = Vec::new();
     for (partition, error) in results {
         match error {
+            // A log in a format without transactions has no records of this one, so it needs no marker.
             ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => {}
             ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(error),
             _ => {

@@ -69,6 +69,7 @@ impl LocalMarkerWriter {
         let append = self
             .replica_manager
             .append_markers(self.timeout_ms, end.transaction_version, entries);
+        // The first wait is for the append, and the second for its replication.
         let error = append
             .await
             .completed()

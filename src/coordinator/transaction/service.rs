@@ -228,7 +228,9 @@ impl TransactionCoordinatorService {
         self.confirm_refusal(partition, added).await
     }
 
-    /// Asks the former coordinator to verify the partitions, which changes nothing there.
+    /// In version 2 a transaction could begin here while its producer still knows the former coordinator,
+    /// which would refuse its EndTxn for good. So that one is asked to verify the partitions, which changes
+    /// nothing there. It has resigned if it answers NOT_COORDINATOR.
     async fn has_predecessor_resigned(
         &self,
         partition: i32,

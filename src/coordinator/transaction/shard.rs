@@ -325,6 +325,7 @@ impl TransactionShard {
             .collect();
         let next = rest.next().map(|(id, _)| id.clone());
         let mut outcome = Outcome::splittable(records).with_effects([self.next_expiration()]);
+        // An empty `MarkersDue` makes `on_appended` start the next slice as soon as this one is committed.
         outcome.pending = next.is_some().then(|| MarkersDue(Vec::new()));
         self.expiry_next = next.unwrap_or_default();
         outcome
@@ -397,6 +398,7 @@ impl CoordinatorShard for TransactionShard {
         MarkersDue(mut due): MarkersDue,
         result: Result<(), ErrorCode>,
     ) -> TransactionOutcome<()> {
+        // A slice of the expiry has been written, and more follow.
         if due.is_empty() {
             return Outcome::of(()).with_effects(result.ok().map(|()| ExpirationTimer.after(0)));
         }

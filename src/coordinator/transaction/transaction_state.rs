@@ -210,7 +210,7 @@ impl TransactionMetadata {
     }
 
     /// Accepts the current producer id, and the exhausted previous one, whose owner may have missed the
-    /// change.
+    /// change. A transactional id that has no epoch yet accepts any.
     fn is_expected_producer(&self, expected: ProducerIdAndEpoch) -> bool {
         self.producer_epoch == NO_PRODUCER_EPOCH
             || expected.producer_id == self.producer_id
@@ -410,6 +410,8 @@ impl TransactionMetadata {
         if self.state.is_prepared() {
             return Refused(ErrorCode::ConcurrentTransactions);
         }
+        // The first EndTxn has raised the epoch by one, or replaced the exhausted producer id by a new one in
+        // epoch 0. For example, a request in epoch 6 that finds CompleteCommit in epoch 7 is a retry.
         let is_retry_after_new_id = self.previous_producer_id == producer.producer_id
             && producer.producer_epoch == LAST_PRODUCER_EPOCH
             && self.producer_epoch == 0;
@@ -430,6 +432,7 @@ impl TransactionMetadata {
             (Empty, false, _) | (CompleteCommit | CompleteAbort, false, false) => {
                 next.start_timestamp_ms = now_ms
             }
+            // A retry must ask for the result that the transaction has had.
             (CompleteCommit, true, true) | (CompleteAbort, false, true) => return Done,
             _ => return Refused(ErrorCode::InvalidTxnState),
         }

@@ -84,6 +84,7 @@ impl TransactionVerifier {
         operation: SupportedOperation,
         partitions: &[(TopicPartition, i32)],
     ) -> VerifiedPartitions {
+        // Verification can be switched off, but not in version 2, where this call also adds the partitions.
         if !self.replica_manager.verifies_transactions() && !operation.supports_epoch_bump() {
             return VerifiedPartitions::default();
         }
@@ -92,11 +93,13 @@ impl TransactionVerifier {
         loop {
             let requests = requests(&transaction, operation, partitions);
             let verified = self.take_guards(&requests).await;
+            // No partition is left to ask about.
             if verified.guards.is_empty() {
                 return verified;
             }
             let asked = verified.guards.keys().cloned().collect();
             let mut answers = self.ask_coordinator(transaction.clone(), operation, asked).await;
+            // Only version 2 is retried here.
             if !operation.supports_epoch_bump() {
                 return apply_answers(verified, answers, operation);
             }

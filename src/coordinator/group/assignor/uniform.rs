@@ -20,6 +20,7 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
 
     let (mut unassigned, partition_count) = unassigned_partitions(group, subscribed);
     let least = partition_count / group.members.len();
+    // So many members get the larger quota, `least + 1`.
     let mut extra = partition_count % group.members.len();
     let mut assignment = GroupAssignment::new();
     let mut below_quota: Vec<(StrBytes, usize)> = Vec::new();
@@ -113,6 +114,7 @@ fn keep(
         } else if let (Some(first_over), Some(partitions)) =
             (partitions.iter().nth(*room), kept.get_mut(topic_id))
         {
+            // This cuts off the surplus, which is in `unassigned` already.
             partitions.split_off(first_over);
         }
         *room = 0;

@@ -160,6 +160,8 @@ impl<'a> AssignmentBuilder<'a> {
                 continue;
             };
             let taker = balancer.next_least_loaded(&self.sizes);
+            // Picking the giver and the taker can bring the balancer's levels so close that the move is
+            // useless.
             if balancer.is_balanced() {
                 break;
             }

@@ -371,6 +371,7 @@ impl ClassicGroup {
             ..removed.clone()
         };
         let (last, _) = self.members.insert_full(new_member_id.clone(), replacement);
+        // The member keeps its place in the order, from which the next leader is taken.
         self.members.swap_indices(index, last);
         if self.is_leader(old_member_id) {
             self.leader_id = Some(new_member_id.clone());
@@ -540,6 +541,7 @@ impl ClassicGroup {
         if sender.epoch < 0 && self.is_in(Empty) {
             return Ok(());
         }
+        // A sender that names neither a generation nor a member must be a transactional producer.
         if sender.epoch >= 0 || !sender.is_anonymous() {
             self.validate_generation(sender)?;
         } else if !transactional {

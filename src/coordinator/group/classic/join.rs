@@ -217,6 +217,8 @@ impl ClassicOperation<'_> {
         if !self.group.is_in(Stable) || self.group.protocol_name() != self.group.select_protocol().as_ref() {
             return self.on_members_changed(&join.rebalance_reason(&new_id));
         }
+        // No rebalance is needed, so the member is answered once its new id is stored. `old_leader` is the
+        // leader's id before the replacement.
         let old_leader = self.group.leader_id().filter(|leader| **leader != new_id);
         let old_leader = old_leader.unwrap_or(&old.member_id).clone();
         let (token, can_skip) = (join.token, join.client.supports_skipping_assignment);
@@ -229,6 +231,7 @@ impl ClassicOperation<'_> {
             } else if !classic.group.is_in(PreparingRebalance)
                 && let Some(token) = classic.group.take_awaiting_join(&new_id)
             {
+                // If a rebalance had begun meanwhile, the end of its join phase would answer instead.
                 let response = classic.join_response(&new_id);
                 let response = match can_skip {
                     true => response.with_skip_assignment(classic.group.is_leader(&new_id)),

@@ -53,8 +53,11 @@ impl GroupKind for ClassicGroup {
     fn retention_start_ms(&self, commit_timestamp_ms: i64) -> Option<i64> {
         let committed_ms = Some(commit_timestamp_ms);
         match self.state() {
+            // The group has never had a member, and only stores offsets.
             _ if ClassicGroup::protocol_type(self).is_none() => committed_ms,
             Empty => self.current_state_timestamp_ms().or(committed_ms),
+            // The caller spares the subscribed topics. While those are unknown or may change, nothing
+            // expires.
             Stable if self.knows_subscribed_topics() => committed_ms,
             _ => None,
         }

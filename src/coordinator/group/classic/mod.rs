@@ -48,6 +48,7 @@ impl GroupShard {
         };
         let mut classic = ClassicOperation::new(group, &self.config, context);
         let response = operation(&mut classic);
+        // The operation has changed the group itself, so its records are only written.
         classic.outcome.replay = false;
         Some(classic.outcome.map(|()| response))
     }

@@ -94,6 +94,7 @@ impl ClassicOperation<'_> {
 
 /// For a group that is removed or upgraded. The session timers stay, in case that change is undone.
 pub fn cancel_rebalance_timers(group: &ClassicGroup) -> [GroupEffect; 2] {
+    // The generation is no part of a timer's key, so 0 stands for any.
     [ClassicTimer::CompleteJoin, ClassicTimer::PendingSync(0)].map(|timer| timer.of(group).cancel())
 }
 

@@ -50,6 +50,7 @@ impl ClassicOperation<'_> {
         token: Token,
     ) -> Result<(), ErrorCode> {
         self.group.validate_generation(sender)?;
+        // Only values that both the request and the group have are compared.
         let differs = |asked: Option<_>, actual: Option<_>| asked.and(actual).is_some() && asked != actual;
         if differs(request.protocol_type.as_ref(), self.group.protocol_type())
             || differs(request.protocol_name.as_ref(), self.group.protocol_name())

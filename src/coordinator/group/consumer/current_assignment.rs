@@ -92,6 +92,7 @@ impl Reconciliation<'_> {
         next
     }
 
+    /// `member_epoch` is the member's next epoch if it has to revoke something.
     fn step(&self, member: &ConsumerMember, member_epoch: i32) -> ConsumerMember {
         let none = BTreeSet::new();
         let mut kept = PartitionEpochs::new();
@@ -103,6 +104,7 @@ impl Reconciliation<'_> {
             .keys()
             .chain(member.assigned.keys())
             .collect_by_insert();
+        // First each partition is classed as kept, revoked, added, or unreleased by another member.
         for topic_id in topic_ids {
             let is_subscribed = self.subscribed_topic_ids.contains(topic_id);
             let target = self
@@ -131,6 +133,7 @@ impl Reconciliation<'_> {
             }
         }
         let mut next = member.clone();
+        // The member gets nothing new while it still runs a partition that it loses.
         if !revoked.is_empty() && self.owns_any_of(&revoked) {
             next.advance_to(member_epoch);
             next.state = MemberState::UnrevokedPartitions;

@@ -60,6 +60,7 @@ pub struct ConsumerGroup {
     subscribed_regexes: NameCounts,
     classic_member_count: usize,
     classic_protocols: NameCounts,
+    /// For each partition that is held, the member epoch of its holder.
     partition_epochs: HashMap<(Uuid, i32), i32>,
 }
 
@@ -162,6 +163,7 @@ impl ConsumerGroup {
         let mut topics = self.subscribed_topics.clone();
         subscribe_by_name(&mut topics, member, false);
         subscribe_by_name(&mut topics, updated, true);
+        // A pattern's topics go when its last subscriber drops it.
         if let Some(regex) = member.regex()
             && updated.regex() != Some(regex)
             && self.subscribers_of_regex(regex) == 1
@@ -205,6 +207,7 @@ impl ConsumerGroup {
         })
     }
 
+    /// `members` must be distinct members of this group.
     pub fn all_use_classic_protocol_except(&self, members: &[Arc<ConsumerMember>]) -> bool {
         let classic = members.iter().filter(|member| member.uses_classic_protocol());
         self.classic_member_count - classic.count() == self.len() - members.len()
@@ -288,6 +291,7 @@ impl ConsumerGroup {
                     (false, Some(current)) if current == epoch => {
                         self.partition_epochs.remove(&key);
                     }
+                    // A member in a later epoch has taken the partition over.
                     (false, _) => {}
                 }
             }

@@ -88,6 +88,8 @@ impl ConsumerOperation<'_> {
         self.effects
             .push(self.group.session_deadline(&updated.member_id, self.settings));
 
+        // A client sends all fields again after an error or a lost response, and then needs its assignment
+        // too. A timeout of -1 means that the field is left out.
         let is_subscribing =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
         let is_full_request =
@@ -201,6 +203,8 @@ fn is_subset(owned: Option<&TopicPartitions>, assigned: &PartitionEpochs) -> boo
 
 /// Steps 2 to 4, which the JoinGroup of a classic member also takes.
 impl ConsumerOperation<'_> {
+    /// Writes `updated` if it differs from `member`, and raises the group epoch if a new assignment is
+    /// needed.
     pub fn change_member(
         &mut self,
         member: &ConsumerMember,
@@ -238,6 +242,8 @@ impl ConsumerOperation<'_> {
         current.unwrap_or_else(default) != next.unwrap_or_else(default)
     }
 
+    /// Hashes the subscribed topics again, and raises the group epoch if the hash has changed or `bump` is
+    /// set.
     fn update_subscription_metadata(
         &mut self,
         bump: bool,
@@ -248,6 +254,7 @@ impl ConsumerOperation<'_> {
         let regexes = self.group.regexes_with(member, updated);
         let topics = self.group.topics_with(member, updated);
         let hash = self.hashes.group_hash(&topics, self.image);
+        // The group does not have the sender yet if it is new, so it is counted in here.
         let is_replacement = updated
             .instance_id
             .as_ref()

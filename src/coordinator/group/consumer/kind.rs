@@ -50,6 +50,7 @@ impl GroupKind for ConsumerGroup {
         if epoch == member.member_epoch {
             return Ok(None);
         }
+        // An older epoch is good for the partitions that the member has held since then (KIP-1251).
         let member = member.clone();
         Ok(Some(Box::new(move |_, topic_id, partition| {
             match member.epoch_of(topic_id, partition) {

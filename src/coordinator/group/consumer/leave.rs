@@ -34,6 +34,7 @@ impl GroupShard {
             let mut absent = (*member).clone();
             absent.member_epoch = LEAVE_GROUP_STATIC_MEMBER_EPOCH;
             absent.pending_revocation = Arc::default();
+            // It returns in epoch 0, so its partitions count as held since that epoch.
             absent.assigned = Arc::new(with_epoch(&without_epochs(&member.assigned), 0));
             let record = records::current_assignment(group_id, &absent);
             return Ok(GroupOutcome::with_records(vec![record], response));
@@ -81,6 +82,7 @@ impl ConsumerOperation<'_> {
         let hash = self.hashes.group_hash(&topics, self.image);
         let epoch = group.group_epoch() + 1;
         self.records.push(records::group_epoch(group_id, epoch, hash));
+        // An empty group needs no assignor. The timestamp 0 lets its next assignment follow at once.
         if group.len() == members.len() {
             self.records.push(records::target_metadata(group_id, epoch, 0));
         }

@@ -69,6 +69,8 @@ impl GroupShard {
         }
         let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
         let mut replies = Vec::new();
+        // The response of this outcome is the group if it is new or upgraded, and `None` if it exists
+        // already.
         let creation = match self.groups.get_mut(&group_id) {
             Some(Group::Consumer(_)) => Ok(GroupOutcome::of(None)),
             None if is_joining => Ok(GroupOutcome::of(Some(ConsumerGroup::new(group_id.clone())))),
@@ -96,6 +98,7 @@ impl GroupShard {
         });
         match result {
             Ok(outcome) => Ok(outcome.with_effects(replies)),
+            // An `Err` carries no effects, so with replies to send the error must travel as a response.
             Err(error) if replies.is_empty() => Err(error),
             Err(error) => Ok(GroupOutcome::of(heartbeat_error(&error)).with_effects(replies)),
         }

@@ -225,6 +225,7 @@ pub fn change_of(
         edit(&mut member);
         MembershipChange::Member(member.member_id.clone(), Some(Arc::new(member))).into()
     };
+    // A tombstone removes what its key names. That of the target's metadata leaves the assignment epoch -1.
     let Some(value) = value else {
         return Some(match key {
             Key::ConsumerGroupPartitionMetadata(_) => GroupChange::SubscriptionMetadata(false),

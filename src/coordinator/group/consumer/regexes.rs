@@ -63,6 +63,7 @@ impl ConsumerOperation<'_> {
         if !is_unknown && group.subscribed_regexes().is_empty() {
             return;
         }
+        // All patterns are resolved together, so any of them tells when that was last done.
         let last = group.regexes().values().next();
         let last_ms = last.map_or(i64::MIN, |resolved| resolved.timestamp_ms);
         let clock_went_back = self.now_ms < last_ms;
@@ -74,6 +75,7 @@ impl ConsumerOperation<'_> {
         }
         let subscribed = group.regexes_with(member, updated);
         let version = last.map_or(0, |resolved| resolved.version);
+        // A pattern is new or has no result yet, topics or ACLs have changed since, or the result is too old.
         let is_due = is_unknown
             || subscribed.len() != group.regexes().len()
             || version < self.new_topics_version

@@ -1,9 +1,10 @@
 //! The place through which an operation runs an assignor. Pure.
 //!
-//! A large input is not assigned in the shard's turn. The operation fails instead, having written nothing,
-//! and leaves a job here. `offloading.rs` runs the job on another thread and repeats the operation with its
-//! result. The result counts only if the operation then arrives at the same input, so it is never stale,
-//! whatever has happened to the group or to its coordinator meanwhile.
+//! A large input is not assigned in the shard's turn, where all other groups of the shard would wait for it.
+//! The operation fails instead, having written nothing, and leaves a job here. `offloading.rs` runs the job
+//! on another thread and repeats the operation with its result. The result counts only if the operation then
+//! arrives at the same input, so it is never stale, whatever has happened to the group or to its coordinator
+//! meanwhile.
 
 use std::any::Any;
 

@@ -40,6 +40,7 @@ impl<M: GroupMember> Membership<M> {
 /// Cancels all deadlines but the session, which must still expire if the member's removal is undone.
 pub fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffect; 3] {
     [
+        // The epoch is no part of a timer's key, so 0 stands for any.
         MemberDeadline::Revocation(0),
         MemberDeadline::Join,
         MemberDeadline::Sync,
@@ -66,6 +67,7 @@ impl GroupShard {
             .after_if_absent(DEADLINE_RETRY_MS);
         Some(match K::expel(self, context, group_id, member_id) {
             Ok(mut outcome) => {
+                // If the removal is not committed, the deadline fires again.
                 outcome.pending = Some(Box::new(|_, _, result| {
                     GroupOutcome::of(()).with_effects(result.is_err().then_some(retry))
                 }));

@@ -45,6 +45,7 @@ impl GroupShard {
         if join.client.requires_known_member_id && is_new && instance_id.is_none() {
             return Ok(join.refused(member_id, ErrorCode::MemberIdRequired));
         }
+        // The sender is a known static member, a restarted one that takes its instance over, or any other.
         let replaced = instance_id.and_then(|id| group.static_member(id));
         let member = match replaced {
             _ if instance_id.is_some() && !is_new => (**group.sender(member_id, instance_id)?).clone(),
@@ -59,6 +60,7 @@ impl GroupShard {
         let owned_partitions = embedded::owned_partitions(&subscription, consumer.image);
 
         let mut effects = vec![MemberDeadline::Join.of(&group_id, member_id).cancel()];
+        // If the last member of the consumer protocol comes back as a classic one, the group is downgraded.
         let last_consumer = replaced.filter(|old| may_downgrade_with_replaced(group, old, consumer.config));
         let outcome = if let Some(replaced) = last_consumer {
             let is_target_stale = group.assignment_epoch() < change.group_epoch;
@@ -107,6 +109,8 @@ impl GroupShard {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }
         let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
+        // There is a newer target, so the member must join again. One that has to revoke partitions is
+        // answered all the same, because it learns from its reduced assignment what to revoke.
         if group.assignment_epoch() > member.member_epoch && member.state != MemberState::UnrevokedPartitions
         {
             return Ok(GroupOutcome::of(()).with_effects([

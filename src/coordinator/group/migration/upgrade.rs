@@ -83,6 +83,8 @@ fn add_members(
     image: &MetadataImage,
 ) -> Result<(), ApiError> {
     let epoch = classic.generation_id();
+    // `owners` has the member that each partition is assigned to. `claims` has what each member may still
+    // consume, which differs in the middle of a cooperative rebalance.
     let (mut members, mut owners, mut claims) = (BTreeMap::new(), HashMap::new(), BTreeSet::new());
     for old in classic.members() {
         let assigned = assigned_partitions(classic, old, image)?;
@@ -171,6 +173,7 @@ fn keep_unrevoked_partitions<'a>(
 ) {
     for &(member_id, key @ (topic_id, partition)) in claims {
         let owner = owners.get(&key).copied();
+        // The member that has the partition also consumes it, so there is nothing to revoke.
         if owner.is_some_and(|owner| claims.contains(&(owner, key))) {
             continue;
         }

@@ -74,6 +74,7 @@ impl GroupShard {
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.clone().unwrap_or_default(),
                     commit_timestamp: context.now_ms,
+                    // In both fields, -1 stands for the broker's own retention.
                     expire_timestamp: match request.retention_time_ms {
                         -1 => -1,
                         retention_ms => context.now_ms.saturating_add(retention_ms),
@@ -141,7 +142,8 @@ impl GroupShard {
     }
 
     /// Checks that the sender may commit for the group. A negative epoch comes from an admin client or from a
-    /// consumer that assigns its partitions itself; they may commit while the group has no members.
+    /// consumer that assigns its partitions itself; they may commit while the group has no members. Their
+    /// first commit creates the group.
     fn begin_commit(
         &mut self,
         context: &OperationContext,

@@ -28,6 +28,7 @@ impl GroupShard {
         let mut outcome = GroupOutcome::splittable(records).with_effects([interval]);
         if next.is_some() {
             self.expiry.next = next;
+            // Once this slice is committed, the timer is brought forward and the next slice follows at once.
             outcome.pending = Some(Box::new(|_, _, result| {
                 GroupOutcome::of(()).with_effects(result.ok().map(|()| GroupTimer::Expiration.after(0)))
             }));

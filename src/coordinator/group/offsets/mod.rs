@@ -60,6 +60,7 @@ impl OffsetKey {
         Self::new(group, &StrBytes::new(), i32::MIN)
     }
 
+    /// All keys of a group. Its name with a zero byte added is the next possible name.
     fn range_of(group: &StrBytes) -> std::ops::Range<OffsetKey> {
         Self::first_of(group)..Self::first_of(&StrBytes::from_string(format!("{group}\0")))
     }
@@ -93,7 +94,7 @@ pub struct OffsetStore {
     groups_by_topic: TimelineMap<(StrBytes, StrBytes), ()>,
     /// The offsets of open transactions, by producer id.
     pending: TimelineMap<(i64, OffsetKey), OffsetAndMetadata>,
-    /// An index of `pending` by partition.
+    /// An index of `pending`, with the two parts of its key the other way round.
     open: TimelineMap<(OffsetKey, i64), ()>,
 }
 
@@ -191,6 +192,7 @@ impl OffsetStore {
                 self.pending.insert(offset, (producer_id, key), value);
             }
             None => {
+                // A tombstone also removes the key from all open transactions.
                 self.remove_committed(offset, &key);
                 let open: Vec<_> = self.open_of(&key).cloned().collect();
                 for (key, producer_id) in open {
@@ -219,6 +221,7 @@ impl OffsetStore {
         }
     }
 
+    /// The records below this offset of the log are replicated, so they will not be undone.
     pub fn commit(&mut self, offset: i64) {
         self.committed.commit(offset);
         self.groups_by_topic.commit(offset);

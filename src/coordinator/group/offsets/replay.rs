@@ -59,6 +59,7 @@ impl<'a> OffsetRecordReader<'a> {
     fn compact_string(&mut self) -> Option<&'a str> {
         let [length] = self.array()?;
         match length {
+            // The byte is the length plus one. 0 means null, and the high bit that more bytes follow.
             1..0x80 => self.text(usize::from(length) - 1),
             _ => None,
         }
@@ -89,6 +90,7 @@ fn parse<'a>(record_offset: i64, key: &'a [u8], value: Option<&'a [u8]>) -> Opti
     })
 }
 
+/// Reads an `OffsetCommitValue`, whose versions are 0 to 4.
 fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
     let mut fields = OffsetRecordReader(value);
     let version = fields.i16()?;

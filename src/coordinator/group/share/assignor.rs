@@ -98,9 +98,11 @@ fn spread(count: usize, previous: Vec<Vec<usize>>) -> Vec<Vec<usize>> {
     let places = count * members_per_partition;
     // Each member gets `share` partitions, and `extras` of them get one more.
     let (share, mut extras) = (places / previous.len(), places % previous.len());
+    // A partition has one place for each member that it gets.
     let mut free = vec![members_per_partition; count];
     let mut assigned = vec![Vec::new(); previous.len()];
     let mut previous: Vec<_> = previous.into_iter().map(Vec::into_iter).collect();
+    // First each member keeps its former partitions up to its share, and then some keep one more.
     for (own, previous) in assigned.iter_mut().zip(&mut previous) {
         own.extend(
             previous
@@ -116,6 +118,7 @@ fn spread(count: usize, previous: Vec<Vec<usize>>) -> Vec<Vec<usize>> {
             extras -= 1;
         }
     }
+    // The free places fill each member up to its share, and those that are left over go out as extras.
     // A shared partition has several free places, but then `share` is 1 and no member takes two of them here.
     let mut free_places = free
         .into_iter()

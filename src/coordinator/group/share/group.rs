@@ -224,6 +224,7 @@ impl ReplayedKind for ShareGroup {
                 std::mem::swap(&mut self.state_partitions, partitions)
             }
             ShareGroupChange::Membership(change) => {
+                // The swap turns `change` into what it has replaced, so the second count takes that out.
                 self.count(change, true);
                 self.membership.swap(change);
                 self.count(change, false);

@@ -147,6 +147,7 @@ impl GroupShard {
         let mut records = Vec::from(records::member_tombstones(group_id, member_id));
         let metadata_hash = self.topic_hashes.group_hash(&topics, &self.image);
         records.push(records::group_epoch(group_id, group_epoch, metadata_hash));
+        // An empty group needs no assignor. The timestamp 0 lets its next assignment follow at once.
         if is_last {
             records.push(records::target_metadata(group_id, group_epoch, 0));
         }
@@ -177,6 +178,7 @@ impl HeartbeatOperation<'_> {
             count_names(topics.to_mut(), member.subscribed_topic_names.iter(), true);
         }
         let has_unassigned = group.has_unassigned_partitions(&topics, self.image);
+        // A partition that has just got its state changes no hash, so the epoch is raised to get it assigned.
         let is_target_outdated = has_unassigned && group.assignment_epoch() >= group.group_epoch();
         let group_epoch = self.update_group_epoch(&topics, has_new_subscription || is_target_outdated);
 
@@ -304,6 +306,7 @@ impl HeartbeatOperation<'_> {
             .push(records::current_assignment(self.group.group_id(), member));
     }
 
+    /// The usual interval, or less if the member can expect new partitions sooner.
     fn heartbeat_interval_ms(&self, lacks_state: bool, is_target_postponed: bool) -> i32 {
         let due_ms = self
             .group

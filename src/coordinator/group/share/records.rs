@@ -163,6 +163,7 @@ pub fn change_of(
         (_, Some(Value::ShareGroupTargetAssignmentMetadata(value))) => {
             MembershipChange::TargetMetadata(value.assignment_epoch, value.assignment_timestamp)
         }
+        // A group without a target has the assignment epoch -1 and no timestamp.
         (Key::ShareGroupTargetAssignmentMetadata(_), None) => MembershipChange::TargetMetadata(-1, 0),
         (
             Key::ShareGroupTargetAssignmentMember(key),

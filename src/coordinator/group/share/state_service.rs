@@ -1,7 +1,8 @@
 //! The async entry that initializes, alters and deletes the state of a share group at the share coordinators.
 //!
-//! Each change holds the group's claim and runs in a task of its own, so that it does not stop halfway when
-//! its client disconnects.
+//! A change writes its intent on the group's shard, calls the share coordinators, and writes the result. It
+//! holds the group's claim, a lock that lets one change run at a time. It runs in a task of its own, so that
+//! it does not stop halfway when its client disconnects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +42,7 @@ struct StateChange {
 }
 
 impl StateChange {
+    /// Runs a step on the group's shard, and waits until its records are committed.
     async fn step<T: Send + 'static>(
         &self,
         step: impl FnOnce(&GroupShard, &StrBytes) -> Result<GroupOutcome<T>, ApiError> + Send + 'static,
@@ -78,6 +80,7 @@ impl StateChange {
         }
     }
 
+    /// Returns only when this node no longer coordinates the group.
     async fn deposed(&self) -> ErrorCode {
         let partition = self.service.partition_for(&self.group_id);
         loop {
@@ -121,6 +124,8 @@ impl StateChange {
                 fenced.push((*id, StateOperation::ReadSummary));
             }
         }
+        // The group's epoch is raised to the highest one that has fenced it, so that the next attempt
+        // succeeds.
         let summaries = self.execute(fenced).await.into_values().flatten();
         let fencing_epoch = summaries.map(|summary| summary.state_epoch).max();
         let initialized: Vec<_> = results
@@ -151,6 +156,7 @@ impl StateChange {
         Ok(results)
     }
 
+    /// Deletes the state of the topics with these names, or with `None` that of all.
     async fn delete(&self, names: Option<Vec<StrBytes>>) -> Result<Vec<TopicResult>, ApiError> {
         let deletion = self
             .step(move |shard, group_id| shard.begin_deletion(group_id, names.as_deref()))
@@ -269,6 +275,7 @@ impl GroupCoordinatorService {
         group_ids: Vec<GroupId>,
     ) -> Vec<DeletableGroupResult> {
         let mut results = self.delete_groups(group_ids).await;
+        // A shard gives this error for an empty share group that still has state.
         let with_state = results
             .iter_mut()
             .filter(|result| result.error_code == ErrorCode::GroupDeletionFailed.code());

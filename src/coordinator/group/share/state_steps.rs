@@ -62,6 +62,7 @@ impl GroupShard {
     ) -> Result<GroupOutcome<Initialization>, ApiError> {
         let group = self.known_group::<ShareGroup>(group_id)?;
         let before = group.state_partitions();
+        // An initialization is repeated if the record still lists an earlier one of the same topic.
         let (mut start_offsets, mut is_repeated) = (BTreeMap::new(), false);
         let mut records = group.change_state_partitions(|state| {
             for name in group.subscribed_topics().keys() {

@@ -58,6 +58,8 @@ impl TaskReconciliation<'_> {
         let (mut kept, mut revoked) = (TaskEpochs::new(), TaskEpochs::new());
         let (mut added, mut has_blocked) = (Vec::new(), false);
         let with_role = |role: TaskRole, id: &TaskId| (role, id.clone());
+        // First come the target's tasks that the member lacks in their role. One that is here in another role
+        // becomes a standby at once. Only active tasks have an epoch; the others have 0.
         for task @ (role, id) in self
             .target
             .iter()
@@ -74,6 +76,8 @@ impl TaskReconciliation<'_> {
                 added.push(task);
             }
         }
+        // Then come the tasks that it has. A copy, which is a standby or a warm-up task, stays if it is to
+        // become active, and is not revoked if it was just kept as the other kind of copy.
         for (task @ (role, id), epoch) in &*member.assigned {
             let is_copy = *role != Active;
             if self.target.contains(task) || is_copy && self.target.contains(&with_role(Active, id)) {
@@ -88,6 +92,7 @@ impl TaskReconciliation<'_> {
         }
         let mut next = member.clone();
         next.previous_member_epoch = member.member_epoch;
+        // The member gets nothing from `added` while it still runs a task that it loses.
         if !revoked.is_empty() && self.owns_any_of(&revoked) {
             next.member_epoch = revoking_epoch;
             next.state = StreamsMemberState::UnrevokedTasks;

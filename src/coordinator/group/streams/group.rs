@@ -155,6 +155,8 @@ impl StreamsGroup {
         change
     }
 
+    /// Keeps `holders` and the memory in step with a member that is about to be replaced, or with `None`
+    /// removed.
     fn on_member_change(&mut self, member_id: &StrBytes, member: Option<&StreamsMember>) {
         let previous = self.membership.member(member_id);
         for (_, task) in previous.iter().flat_map(|previous| previous.held_tasks()) {
@@ -168,7 +170,9 @@ impl StreamsGroup {
         let Some(member) = member else {
             let memory = self.memory.get_mut();
             memory.reported.remove(member_id);
-            if self.membership.len() == usize::from(previous.is_some()) {
+            // The membership still has the member that leaves.
+            let becomes_empty = self.membership.len() == usize::from(previous.is_some());
+            if becomes_empty {
                 memory.shutdown_requester = None;
                 memory.reported.shrink_to_fit();
                 self.holders.shrink_to_fit();

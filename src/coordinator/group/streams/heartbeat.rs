@@ -68,6 +68,7 @@ impl GroupShard {
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<GroupOutcome<HeartbeatResult>, ApiError> {
         let group_id = &request.group_id.0;
+        // A negative epoch means that the member leaves.
         if request.member_epoch < JOIN_GROUP_MEMBER_EPOCH {
             return Ok(leave(self.known_group(group_id)?, request)?.map(HeartbeatResult::of));
         }
@@ -117,6 +118,7 @@ fn invalid_request(message: impl Into<String>) -> ApiError {
 impl StreamsOperation<'_> {
     fn heartbeat(&mut self) -> Result<HeartbeatResult, ApiError> {
         let (group, request) = (self.group, self.request);
+        // The service has checked that a request has all three lists of tasks or none.
         let owned_tasks = request.active_tasks.as_ref().map(|_| {
             let tasks = self.owned_task_ids();
             Tasks::from_iter(
@@ -255,6 +257,7 @@ impl StreamsOperation<'_> {
             _ if sent.subtopologies.len() < value.subtopologies.len() => {
                 Err(ErrorCode::UnknownServerError.into())
             }
+            // A member with an older topology may join. Its response has the status STALE_TOPOLOGY.
             Some(stored) if stored.epoch > sent.epoch || *stored == sent => Ok(stored),
             Some(_) => Err(invalid_request("Topology updates are not supported yet.")),
             None => {
@@ -282,6 +285,7 @@ impl StreamsOperation<'_> {
         Ok(configured)
     }
 
+    /// Checks nothing while the topics do not fit the topology, because no task can be assigned then.
     fn check_owned_tasks(&self, configured: &ConfiguredTopology) -> Result<(), ApiError> {
         for (_, ids) in self.owned_task_ids().filter(|_| configured.is_ready()) {
             let id = &ids.subtopology_id;

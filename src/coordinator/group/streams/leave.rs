@@ -31,6 +31,7 @@ pub fn leave(
         let mut absent = (**member).clone();
         absent.member_epoch = LEAVE_GROUP_STATIC_MEMBER_EPOCH;
         absent.pending_revocation = Arc::default();
+        // It returns in epoch 0, so its tasks count as held since that epoch.
         absent.assigned = Arc::new(member.assigned.keys().map(|task| (task.clone(), 0)).collect());
         let record = records::current_assignment(group.group_id(), &absent);
         return Ok(GroupOutcome::with_records(vec![record], response));
@@ -49,6 +50,7 @@ pub fn remove_member(group: &StreamsGroup, member_id: &StrBytes) -> GroupOutcome
         group.metadata_hash(),
         group.details(),
     ));
+    // An empty group needs no assignor. The timestamp 0 lets its next assignment follow at once.
     if group.len() == 1 {
         written.push(records::target_metadata(group_id, epoch, 0));
     }

@@ -94,6 +94,8 @@ type Counted<'a> = BTreeMap<&'a StrBytes, i32>;
 struct PartitionCounts<'a> {
     subtopologies: Vec<(&'a StrBytes, &'a Subtopology)>,
     image: &'a MetadataImage,
+    /// The counts of the internal topics so far. A topic with `partitions` 0 leaves its count to be decided,
+    /// and any other has a fixed count.
     decided: HashMap<&'a StrBytes, i32>,
 }
 
@@ -162,6 +164,7 @@ impl<'a> PartitionCounts<'a> {
         })
     }
 
+    /// Returns the topics of each group by name, or `None` if an index is out of range.
     fn copartition_groups(&self) -> Option<Vec<BTreeSet<&'a StrBytes>>> {
         let mut groups = Vec::new();
         for subtopology in self.all() {
@@ -193,6 +196,8 @@ impl<'a> PartitionCounts<'a> {
                 }
             }
         }
+        // The queue has the round and the index of each subtopology to visit. When a sink is decided, its
+        // readers are queued: later ones for this round, earlier ones for the next.
         let mut queue: BTreeSet<(usize, usize)> = (0..self.subtopologies.len())
             .map(|index| (0, index))
             .collect_by_insert();
@@ -237,6 +242,8 @@ impl<'a> PartitionCounts<'a> {
         Ok(())
     }
 
+    /// Gives the repartition topics of each group one count: that of the group's source topics, or else that
+    /// of the fixed topics, or else the largest among them.
     fn copartition(&mut self, groups: Vec<BTreeSet<&'a StrBytes>>) -> Result<(), Unfit> {
         let topics = || {
             self.all()

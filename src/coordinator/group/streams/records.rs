@@ -195,6 +195,7 @@ pub fn change_of(
         (_, Some(Value::StreamsGroupTargetAssignmentMetadata(value))) => {
             MembershipChange::TargetMetadata(value.assignment_epoch, value.assignment_timestamp)
         }
+        // A group without a target has the assignment epoch -1 and no timestamp.
         (Key::StreamsGroupTargetAssignmentMetadata(_), None) => MembershipChange::TargetMetadata(-1, 0),
         (Key::StreamsGroupMemberMetadata(key), Some(Value::StreamsGroupMemberMetadata(value))) => {
             edit_member(&key.member_id, &|member| read_metadata(member, value))

@@ -104,6 +104,8 @@ impl StreamsOperation<'_> {
             ] = TaskRole::ALL.map(|role| Some(by_subtopology(member.assigned.keys(), role, entry)));
         }
         let mut memory = self.group.memory.borrow_mut();
+        // The endpoint epoch rises when queries must go elsewhere. A member with another epoch gets all
+        // endpoints.
         let has_moved = member.user_endpoint != step.before.user_endpoint
             || has_other_tasks && member.user_endpoint.is_some();
         let endpoint_epoch = memory.endpoint_epoch.wrapping_add(i32::from(has_moved));
@@ -117,6 +119,8 @@ impl StreamsOperation<'_> {
             memory.endpoint_epoch = endpoint_epoch;
         }
         response.endpoint_information_epoch = memory.endpoint_epoch;
+        // Only a member that runs the group's topology is asked, and not for a description that was refused
+        // for good. `should_ask` comes last, because it starts a backoff.
         response.topology_description_required = self.config.stores_descriptions
             && self.client.api_version >= 1
             && member.topology_epoch == topology.epoch
@@ -130,6 +134,8 @@ impl StreamsOperation<'_> {
         }
     }
 
+    /// The wait is kept between the short interval and the usual one, so 0 means the first and `i64::MAX` the
+    /// second.
     fn next_interval_ms(&self, step: MemberStep, configured: &ConfiguredTopology) -> i64 {
         let wait_ms = match (&configured.obstacle, step.delay) {
             // Only an operator can help. Kafka Streams gives up on a source topic after two intervals.
@@ -144,6 +150,7 @@ impl StreamsOperation<'_> {
             .min(self.settings.common.heartbeat_interval_ms)
     }
 
+    /// This also notes the sender's request to shut the application down.
     fn statuses(
         &self,
         step: MemberStep,
@@ -247,6 +254,7 @@ fn creatable(topic: &InternalTopic) -> CreatableTopic {
         .with_name(TopicName(topic.name.clone()))
         .with_num_partitions(topic.partitions)
         .with_replication_factor(
+            // The cluster's default is 0 in a topology, and -1 in CreateTopics.
             Some(topic.replication_factor)
                 .filter(|factor| *factor != 0)
                 .unwrap_or(-1),

@@ -109,6 +109,7 @@ fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
                 partition,
             };
             let mut ranked = known.get(&id).cloned().unwrap_or_default();
+            // The order is by role (active first), then by restored offset (highest first), then by member.
             ranked.sort_unstable();
             let owner = ranked.first().filter(|(role, ..)| *role == TaskRole::Active);
             tasks.push(TaskPlacement {
@@ -128,9 +129,9 @@ fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
 struct Loads {
     of_member: Vec<usize>,
     process_of: Vec<usize>,
-    /// For each process: its load, and its members by their loads.
+    /// For each process: its load, and the load and the index of each of its members, least loaded first.
     processes: Vec<(usize, BTreeSet<(usize, usize)>)>,
-    /// The processes by their load for each of their members.
+    /// The load per member and the index of each process, least loaded first.
     order: BTreeSet<(usize, usize)>,
 }
 
@@ -155,6 +156,7 @@ impl Loads {
     }
 
     fn place_in_order(&self, process: usize) -> (usize, usize) {
+        // The quotient is scaled up, so that whole numbers keep its fraction.
         const PRECISION: usize = 1 << 20;
         let (load, members) = &self.processes[process];
         (load * PRECISION / members.len(), process)
@@ -191,6 +193,7 @@ impl Loads {
     }
 }
 
+/// The four choices of the header, in their order.
 #[derive(Clone, Copy)]
 enum Preference {
     Owner,
@@ -228,6 +231,7 @@ fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
         for task in tasks.iter_mut().filter(|task| task.members.is_empty()) {
             let limit = share + usize::from(larger_shares > 0);
             if let Some(member) = preference.choose(task, loads, |member| loads.of_member[*member] < limit) {
+                // A member that has its share already now uses up one of the larger shares.
                 larger_shares -= usize::from(loads.of_member[member] == share);
                 loads.give(task, member);
             }
