@@ -63,6 +63,8 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
                     tracing::warn!(group, %partition, %error, "dead letters wait, and so may the group");
                     logged_cause = Some(error);
                 }
+                // The pause doubles with each failure. The exponent is capped only so that it cannot
+                // overflow.
                 let backoff = BACKOFF_MIN * 2u32.pow(failures.min(ATTEMPTS_BEFORE_WARNING));
                 tokio::time::sleep(backoff.min(BACKOFF_MAX)).await;
                 failures = failures.wrapping_add(1);
@@ -83,6 +85,8 @@ struct LetterWriter {
 }
 
 impl LetterWriter {
+    /// Returns `None` when the window is closed or no letter is left. In the latter case it tells the keeper,
+    /// the task that owns the window's writes, that this writer ends.
     fn next_letters(&self) -> Option<Vec<DeadLetter>> {
         let mut state = self.source.state.lock();
         let letters = Vec::from_iter(state.open_window()?.dead_letters().take(LETTERS_IN_BATCH_MAX));
@@ -282,6 +286,7 @@ fn read_copies(
         && room > 0
         && let Some(batch) = batches.next()?
     {
+        // So many of the offsets that are left lie in this batch or before it.
         let inside = offsets[covered..].partition_point(|offset| *offset < batch.span.offsets.end);
         if inside > 0 {
             let wanted = &offsets[covered..covered + inside];
@@ -296,6 +301,7 @@ fn read_copies(
             covered += copied.unwrap_or(inside);
         }
     }
+    // The first letter always goes out, if need be without a copy, so that the writer makes progress.
     Ok((copies, covered.max(1)))
 }
 

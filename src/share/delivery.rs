@@ -30,7 +30,7 @@ pub(super) const INFLATED_BYTES_MAX: usize = 64 << 20;
 const INFLATED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// A smaller batch is always sent whole.
 const EXCERPT_FROM_BYTES: usize = 2048;
-/// One turn at the disk gate reads the log at most so often.
+/// One `Turn` reads the log at most so often, because it holds a place at the disk gate.
 const READS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -88,6 +88,7 @@ impl Delivery {
     }
 }
 
+/// The inflated batch that excerpts are cut from. Its offset and its checksum identify it.
 pub(super) struct KeptBatch {
     base_offset: i64,
     crc: u32,
@@ -179,7 +180,8 @@ impl Turn {
         Ok(delivery)
     }
 
-    /// Returns false if there was nothing more to read.
+    /// Asks the window where to read, reads the headers there without its lock, and acquires what is still
+    /// available. Returns false if there was nothing more to read.
     fn read_and_acquire(
         &self,
         acquisition: &mut Acquisition,
@@ -197,6 +199,7 @@ impl Turn {
         };
         let batches = self.read_headers(&wanted, acquisition.records_left(), delivery.bytes)?;
         let spans = Vec::from_iter(batches.iter().map(|batch| batch.span.clone()));
+        // The ranges from index `known` on are those that this call acquires.
         let (known, now_ms) = (acquisition.ranges.len(), self.service.parts.clock.monotonic_ms());
         {
             let mut state = source.state.lock();
@@ -207,6 +210,9 @@ impl Turn {
                 return Ok(false);
             };
             window.acquire(acquisition, (wanted.start, &spans), rules, now_ms);
+            // The keeper, the task that expires locks and writes changes, is woken if the new locks end
+            // before its alarm. It is also woken if a write is due and nothing was acquired, because no
+            // acknowledgement will then carry that write.
             if is_before_alarm || acquisition.ranges.len() == known && window.has_write() {
                 source.wake_keeper.notify_one();
             }
@@ -223,6 +229,7 @@ impl Turn {
         Ok(!batches.is_empty())
     }
 
+    /// `records` is what the fetch may still take, and `bytes` what it has of this partition already.
     fn read_headers(
         &self,
         wanted: &Range<i64>,
@@ -272,6 +279,8 @@ impl Turn {
         }
     }
 
+    /// Returns `None` if the batch is to be sent whole. It is inflated only for a member that gets at most a
+    /// quarter of its records, and an excerpt is sent only if it has at most half of the batch's bytes.
     fn excerpt(&self, batch: &LogBatch, acquired: &[AcquiredRange]) -> Option<Bytes> {
         let (header, Range { start, end }) = (&batch.header, batch.span.offsets.clone());
         let inside = acquired

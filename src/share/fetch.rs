@@ -39,6 +39,7 @@ type PartitionResult = Result<Option<Delivery>, ErrorCode>;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Wait,
+    /// Nothing was acquired, but a search was cut short, so the fetch goes on without waiting.
     LookAgain,
     Answer,
 }
@@ -70,6 +71,8 @@ impl SharePartitionService {
             results.push(source.as_ref().map(|_| None).map_err(|code| *code));
             sources.extend(source.ok().map(|source| (index, source)));
         }
+        // Each fetch begins with another partition, so that none starves. This is `None` if there is none to
+        // read.
         if let Some(first) = session.next_turn().checked_rem(sources.len()) {
             sources.rotate_left(first);
             let mut fetch = ShareFetch {
@@ -102,6 +105,7 @@ impl ShareFetch<'_> {
                 return;
             }
             let until = self.loading_until().map_or(deadline, |until| until.max(deadline));
+            // The first pass that would wait only joins the wait lists, and the loop then looks once more.
             match &self.wait {
                 _ if now >= until => return,
                 _ if verdict == Verdict::LookAgain => tokio::task::yield_now().await,
@@ -111,6 +115,7 @@ impl ShareFetch<'_> {
         }
     }
 
+    /// The time until which the fetch waits for the windows that are still loading, if any is.
     fn loading_until(&self) -> Option<Instant> {
         let loading = self.sources.iter().filter(|(_, source)| {
             let state = source.state.lock();

@@ -22,6 +22,7 @@ use crate::replica::{OffsetSpec, PartitionListener};
 use crate::telemetry::log_limiter::LogLimiter;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Lets one warning through in ten seconds.
 static REFUSALS: LogLimiter = LogLimiter::new(1, 10_000);
 
 pub(super) fn start(
@@ -50,7 +51,7 @@ fn for_client(error: ApiError) -> ApiError {
     ApiError::new(code, error.message_or_default())
 }
 
-fn may_pass(error: &ApiError) -> bool {
+fn is_transient(error: &ApiError) -> bool {
     matches!(
         error.code,
         ErrorCode::CoordinatorNotAvailable | ErrorCode::OffsetNotAvailable
@@ -58,8 +59,9 @@ fn may_pass(error: &ApiError) -> bool {
 }
 
 enum Step {
-    /// The flag is true if no write follows.
+    /// A write, the acknowledgements that wait for its outcome, and whether it is the last one.
     Write(Write, Vec<oneshot::Sender<Outcome>>, bool),
+    /// Reads the stored state, to see that the group has not been reset or deleted.
     Verify,
     Sleep(Duration),
     End,
@@ -118,7 +120,7 @@ impl Keeper {
                     state.wake_all();
                     return Ok(());
                 }
-                Err(error) if may_pass(&error) => sleep(RETRY_BACKOFF).await,
+                Err(error) if is_transient(&error) => sleep(RETRY_BACKOFF).await,
                 Err(error) => return Err(error),
             }
         }
@@ -133,6 +135,7 @@ impl Keeper {
         let stored = reader.read().await.map_err(for_client)?;
         self.state_epoch = stored.state_epoch;
         let settings = self.service.settings_of(&key.group_id);
+        // Without a stored start the group is new to this partition, and `share.auto.offset.reset` decides.
         if stored.start_offset >= 0 {
             let batches = merge_batches(&[], &stored.batches, stored.start_offset);
             return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
@@ -212,13 +215,13 @@ impl Keeper {
                         let _ = acknowledgement.send(outcome.clone());
                     }
                     match outcome {
-                        Err(error) if !is_last && may_pass(&error) => sleep(RETRY_BACKOFF).await,
+                        Err(error) if !is_last && is_transient(&error) => sleep(RETRY_BACKOFF).await,
                         Ok(()) if !is_last => {}
                         outcome => return outcome,
                     }
                 }
                 Step::Verify => match self.verify().await {
-                    Err(error) if may_pass(&error) => sleep(RETRY_BACKOFF).await,
+                    Err(error) if is_transient(&error) => sleep(RETRY_BACKOFF).await,
                     outcome => outcome?,
                 },
                 Step::Sleep(duration) => {
@@ -249,6 +252,8 @@ impl Keeper {
         }
     }
 
+    /// Ends the locks that are overdue, without counting a delivery that was never sent, and starts the
+    /// writer of dead letters if one is needed. Then it chooses the step.
     fn next_step(&self) -> Step {
         let now_ms = self.service.parts.clock.monotonic_ms();
         let state = &mut *self.shared.state.lock();
@@ -280,6 +285,8 @@ impl Keeper {
                 state.closed.is_some(),
             );
         }
+        // A retired share partition is one whose group has no session left. It still finishes its dead
+        // letters.
         if state.closed.is_some() || state.is_retired && !state.is_writing_letters {
             return Step::End;
         }
@@ -293,7 +300,7 @@ impl Keeper {
 
     fn end_write(&self, outcome: &Outcome) {
         // A client that hears of a refusal must find the share partition closed.
-        if let Some(error) = outcome.as_ref().err().filter(|error| !may_pass(error)) {
+        if let Some(error) = outcome.as_ref().err().filter(|error| !is_transient(error)) {
             self.shared.close(error.code);
         }
         if let Some(window) = &mut self.shared.state.lock().window {

@@ -149,6 +149,7 @@ impl Batches {
             // No checksum covers the offset, and a wrong one would look like a gap, which is skipped.
             Ok(Some(batch)) if self.offsets.contains(&batch.header.last_offset()) => batch.header,
             Ok(None) | Err(ScanError::Record(RecordError::Torn { .. })) => return Ok(None),
+            // What is left is damage or an I/O error.
             _ if !is_first => return Ok(None),
             Err(ScanError::Io(_)) => return Err(ErrorCode::KafkaStorageError),
             _ => return Err(ErrorCode::CorruptMessage),
@@ -182,6 +183,8 @@ impl Batches {
         Ok(Some(batch))
     }
 
+    /// It must see every batch in order, because it follows each aborted transaction from its start to its
+    /// marker.
     fn is_aborted(&mut self, header: &BatchHeader) -> bool {
         while let Some(begun) = self
             .aborted

@@ -40,6 +40,7 @@ impl StateReader<'_> {
     /// Fences the leaders of lower epochs.
     pub(super) async fn read(&self) -> Result<StoredState, ApiError> {
         let epoch = self.source.leader_epoch;
+        // There has been no earlier leader.
         if epoch == 0 {
             return self.read_as(epoch).await;
         }
@@ -49,6 +50,7 @@ impl StateReader<'_> {
         {
             self.rewind(&stored, self.end_of_epoch(earlier_epoch)?).await?;
         }
+        // Whoever has stored it, the state must not reach beyond the end of the log.
         let stored = self.read_as(epoch).await?;
         if end_of(&stored) <= self.source.leader_offsets()?.log_end_offset {
             return Ok(stored);
@@ -61,8 +63,10 @@ impl StateReader<'_> {
     async fn read_of_earlier_leader(&self) -> Result<Option<(i32, StoredState)>, ApiError> {
         let summary = self.execute(StateOperation::ReadSummary).await?;
         let epoch = match summary.leader_epoch {
+            // The group has no start here yet, so there is nothing to take back.
             _ if summary.start_offset < 0 => return Ok(None),
             epoch if (1..self.source.leader_epoch).contains(&epoch) => epoch,
+            // The epoch 0 is then that of a leader, or of a reset before the present epoch.
             0 if self.rules_out_a_reset() => self.source.leader_epoch - 1,
             _ => return Ok(None),
         };
@@ -114,6 +118,7 @@ impl StateReader<'_> {
                 state_epoch,
                 leader_epoch: self.source.leader_epoch,
                 start_offset,
+                // The count is unknown until the window's next write.
                 delivery_complete_count: -1,
                 batches,
             }))

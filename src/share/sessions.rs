@@ -44,6 +44,7 @@ impl Session {
         self.fetches.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Checks a request's epoch, and expects the next one from then on. After the highest comes 1.
     fn count_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         let mut next_epoch = self.next_epoch.lock();
         if *next_epoch != epoch {
@@ -68,6 +69,7 @@ impl Session {
             partitions.remove(&key);
         }
         let all = Vec::from_iter(partitions.keys().copied());
+        // The surplus is answered this once, because it is in `all`, but the session does not keep it.
         if all.len() > UNKNOWN_PARTITIONS_MAX {
             let unknown = all.iter().filter(|key| !exists(**key));
             for key in unknown.skip(UNKNOWN_PARTITIONS_MAX) {
@@ -77,7 +79,8 @@ impl Session {
         all
     }
 
-    /// A partition without news is listed when it is new in the session, and once after an error.
+    /// A partition without news is listed when it is new in the session, and once after an error. The call
+    /// notes `has_error` for the next response.
     pub(crate) fn must_list(&self, key: PartitionKey, has_error: bool) -> bool {
         let mut partitions = self.partitions.lock();
         let flag = partitions.get_mut(&key);

@@ -2,6 +2,9 @@
 //!
 //! The lock is never held during file work or a call to the partition. When records become available, only
 //! the fetch that has waited longest is woken. When that one ends, it wakes the next if records are left.
+//!
+//! The window has the state of each record in flight. The keeper is the task that loads it from the share
+//! coordinator, writes its changes there and lets its locks expire.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +28,7 @@ pub(super) type Outcome = Result<(), ApiError>;
 /// The answer to the acknowledgements for one partition, which may have to wait for a write.
 pub(crate) struct Confirmation {
     pub(super) acknowledgements: Vec<Acknowledgement>,
+    /// The refusal, or the outcome of the write if the answer has to wait for one.
     write: Result<Option<oneshot::Receiver<Outcome>>, ApiError>,
 }
 
@@ -205,6 +209,8 @@ impl SharePartition {
         }
     }
 
+    /// Releases the records of a member whose session has ended. `retires` is true if it was the group's
+    /// last.
     pub(super) fn release_all(&self, holder: Holder, rules: &Rules, retires: bool) {
         let mut state = self.state.lock();
         state.take_back(|unsent| unsent.holder == holder);

@@ -41,6 +41,8 @@ impl Acknowledgement {
         let mut previous_last = -1;
         all.iter().all(|one| {
             let span = one.last_offset.checked_sub(one.first_offset);
+            // A range must not be reversed, nor begin below the last offset of the range before it. It has
+            // one known type, or one for each of its offsets.
             (std::mem::replace(&mut previous_last, one.last_offset)..=one.last_offset)
                 .contains(&one.first_offset)
                 && !one.types.is_empty()
@@ -69,7 +71,8 @@ fn invalid_state(message: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRecordState, message)
 }
 
-/// Kafka speaks of a batch until its records have met different fates.
+/// Fails unless the member holds the run. `is_whole` only chooses the message: Kafka speaks of a batch until
+/// its records have met different fates.
 fn check_holder(run: &Run, holder: Holder) -> Result<(), ApiError> {
     let is_whole = run.status.delivery_count > 0 && run.end - run.first >= run.status.first_portion;
     Err(invalid_state(match (run.status.lock(), is_whole) {
@@ -99,6 +102,8 @@ impl Window {
         let awaits_write = parts.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew)
             || acknowledgements.iter().any(is_unstored);
         let deadline_ms = now_ms.saturating_add(rules.lock_duration_ms.into());
+        // For the broker's log: a rejection gives a record up at any delivery count, a release only at the
+        // limit.
         for (offsets, kind) in &parts {
             let (reason, count_min) = match kind {
                 AcknowledgeType::Reject => (GiveUpReason::Rejected, 0),
@@ -119,6 +124,7 @@ impl Window {
                 AcknowledgeType::Renew => RecordState::Acquired(Lock { holder, deadline_ms }),
             };
             if *kind != AcknowledgeType::Renew {
+                // The lock is remembered, so that a failed write can give the record back to the member.
                 status.storage = Storage::Due(lock);
             }
         });
@@ -143,6 +149,7 @@ impl Window {
                     .last_mut()
                     .filter(|(previous, _)| previous.end > offsets.start)
                 {
+                    // Only a renewal leaves that offset acquired, so it yields to the later range.
                     Some((renewed, AcknowledgeType::Renew)) => renewed.end = offsets.start,
                     Some(_) => return Err(invalid_state(OFFSET_NOT_ACQUIRED)),
                     None => {}

@@ -63,7 +63,9 @@ impl Acquisition {
     }
 
     /// A record that keeps failing may take others with it. So after half of the deliveries the portion is
-    /// halved each time, and the last delivery is the only record of its response.
+    /// halved each time, and the last delivery is the only record of its response. With a limit of 5 and a
+    /// first portion of 100, the fourth delivery has at most 50 records, and the fifth has a single record.
+    /// Admitting such a record narrows the acquisition to that portion and that delivery count.
     fn admits(&mut self, status: &Status, rules: &Rules, is_first: bool) -> bool {
         let (count, limit) = (status.delivery_count, rules.delivery_count_limit);
         let (threshold, is_last) = ((limit + 1) / 2, count >= limit - 1);
@@ -101,6 +103,8 @@ impl Window {
         let runs = self.runs.overlapping(cursor..end);
         let available = runs.filter(|run| run.status.is_available()).map(|run| {
             let first = run.first.max(cursor);
+            // The limit holds only for first deliveries. A last run of new records goes on past the window's
+            // end.
             match run.status.delivery_count {
                 0 if run.end == end => first..limit,
                 0 => first..run.end.min(limit),
@@ -111,6 +115,7 @@ impl Window {
         available.chain(beyond_end).find(|offsets| !offsets.is_empty())
     }
 
+    /// From this offset on, a record is delivered for the first time only to finish a batch that is begun.
     fn limit(&self, rules: &Rules) -> i64 {
         self.runs.start().saturating_add(rules.record_locks_max)
     }
@@ -161,6 +166,8 @@ impl Window {
         });
     }
 
+    /// Picks the available offsets of `batches` in order, and deducts them from what the acquisition has
+    /// left.
     fn choose(
         &self,
         acquisition: &mut Acquisition,
@@ -175,6 +182,7 @@ impl Window {
             for run in runs.filter(|run| run.status.is_available()) {
                 let mut offsets = run.first.max(batch.offsets.start)..run.end.min(batch.offsets.end);
                 let is_new = run.status.delivery_count == 0;
+                // Unless the count must be exact, a batch that is begun is finished, even beyond the limits.
                 let is_rounded_up = has_begun && !acquisition.is_exact;
                 if is_new && offsets.start >= limit && !is_rounded_up {
                     continue;
@@ -191,6 +199,8 @@ impl Window {
                 }
                 acquisition.records_left -= length_of(&offsets);
                 let delivery_count = run.status.delivery_count.saturating_add(1);
+                // Neighbours with the same delivery count form one range, which ends only between batches
+                // when it is full.
                 match ranges.last_mut() {
                     Some(last)
                         if (last.offsets.end, last.delivery_count) == (offsets.start, delivery_count)

@@ -64,7 +64,10 @@ pub(super) struct DeadLetter {
 
 #[derive(Debug)]
 pub(super) struct Window {
+    /// The status of each offset, as runs of equal neighbours. A status with `Storage::Due` waits for the
+    /// next write, one with `Sent` is in the write in flight, and one with `Settled` needs none.
     runs: Runs,
+    /// What the last confirmed write has reported, or the load has found.
     stored: Progress,
     /// What the write in flight reports.
     sent: Option<Progress>,
@@ -120,6 +123,8 @@ impl Window {
         });
     }
 
+    /// Notes the records that are given up because `ends` picks their lock and they are at the delivery
+    /// limit.
     fn note_last_deliveries(&mut self, reason: GiveUpReason, rules: &Rules, ends: impl Fn(Lock) -> bool) {
         self.note_given_up(self.runs.start()..self.runs.end(), reason, |status| {
             status.delivery_count >= rules.delivery_count_limit && status.lock().is_some_and(&ends)

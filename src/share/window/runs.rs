@@ -48,7 +48,9 @@ impl RecordState {
 pub(super) enum Storage {
     /// The state is stored, or needs no write.
     Settled,
+    /// The state waits for the next write. After an acknowledgement, this has the lock to put back.
     Due(Option<Lock>),
+    /// The state is in the write in flight.
     Sent(Option<Lock>),
 }
 
@@ -143,6 +145,8 @@ impl Runs {
         for run in &self.runs {
             let mut first = run.first;
             while first < run.end {
+                // This skips the ranges that are passed. The run is then cut where the next range begins or
+                // ends.
                 while changes.next_if(|(offsets, _)| offsets.end <= first).is_some() {}
                 let mut status = run.status;
                 let end = match changes.peek() {
@@ -169,6 +173,7 @@ impl Runs {
         self.tidy();
     }
 
+    /// Joins equal neighbours, and moves the start past the runs that are finished and stored.
     fn tidy(&mut self) {
         self.runs.dedup_by(|next, run| {
             let is_equal = next.status == run.status;

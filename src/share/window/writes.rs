@@ -7,6 +7,7 @@ use super::runs::{RecordState, Runs, Storage};
 use super::{Cause, Rules, Window};
 use crate::coordinator::share::StateBatch;
 
+// Kafka's numbers for the delivery states. The number 1, acquired, is never stored.
 const AVAILABLE: i8 = 0;
 const ACKNOWLEDGED: i8 = 2;
 const ARCHIVING: i8 = 3;
@@ -167,6 +168,8 @@ impl Window {
         self.stored = self.sent.take().filter(|_| is_confirmed).unwrap_or(self.stored);
         self.runs.change_all(|_, status| match status.storage {
             Storage::Sent(_) if is_confirmed => status.storage = Storage::Settled,
+            // A failed acknowledgement is undone, so the member holds the record again. Any other change is
+            // written again.
             Storage::Sent(Some(lock)) => {
                 status.state = RecordState::Acquired(lock);
                 status.storage = Storage::Settled;
