@@ -99,6 +99,7 @@ impl Instance {
 
     /// The order of the checks is Kafka's, so a push that a later check refuses has used up its interval.
     fn admit(&mut self, push: &Push<'_>, bytes_max: usize, now_ms: i64) -> Result<Compression, ErrorCode> {
+        // The push that follows a terminating one is refused. Each push leaves its own flag for the next.
         if std::mem::replace(&mut self.is_terminating, push.is_terminating) {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -126,6 +127,7 @@ pub(super) struct Instances {
     subscriptions: Subscriptions,
     by_id: BTreeMap<Uuid, Instance>,
     by_last_request: BTreeMap<u64, Uuid>,
+    /// Numbers the requests, so that `by_last_request` begins with the instance that is silent for longest.
     requests: u64,
     series_count: usize,
     next_sweep_ms: i64,
@@ -133,6 +135,7 @@ pub(super) struct Instances {
 }
 
 impl Instances {
+    /// Takes over the subscriptions of the latest metadata, each given with its name and its configs.
     pub(super) fn follow<'a>(&mut self, stored: impl Iterator<Item = (&'a Arc<str>, &'a Settings)>) {
         self.subscriptions.follow(stored);
     }

@@ -92,6 +92,7 @@ pub(super) fn read(payload: &[u8], visit: &mut dyn FnMut(Point<'_>)) -> Option<(
 }
 
 fn read_metric(metric: &[u8], resource: &[Attribute<'_>], visit: &mut dyn FnMut(Point<'_>)) -> Option<()> {
+    // One field holds the metric's data, and its number (`shape`) tells the type of the metric.
     let (mut name, mut shape, mut data) = ("", 0, &[][..]);
     each_field(metric, |number, content| {
         match (number, content) {
@@ -241,6 +242,7 @@ fn each_message<'a>(
 fn each_field<'a>(mut rest: &'a [u8], mut visit: impl FnMut(u64, Content<'a>) -> Option<()>) -> Option<()> {
     while !rest.is_empty() {
         let tag = take_varint(&mut rest)?;
+        // The low three bits of a tag are the wire type. The others are the field's number, which is never 0.
         let content = match tag & 7 {
             _ if tag >> 3 == 0 => return None,
             0 => Content::Varint(take_varint(&mut rest)?),

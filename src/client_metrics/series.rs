@@ -173,6 +173,7 @@ fn labels_of(point: &Point<'_>) -> String {
     let mut by_name: BTreeMap<String, &str> = BTreeMap::new();
     for (key, text) in point.resource.iter().chain(&point.attributes) {
         let mut name = sanitized(key);
+        // A client's label must be a legal name, and none that the broker or Prometheus gives a meaning.
         if !name.starts_with(|first: char| first.is_ascii_alphabetic())
             || IDENTITY_LABELS.contains(&name.as_str())
             || matches!(name.as_str(), "le" | "quantile" | "job" | "instance")
@@ -211,6 +212,7 @@ pub(super) struct ClientSeries {
     /// The labels that the broker adds, as they stand on the page.
     identity: String,
     by_key: BTreeMap<SeriesKey, Value>,
+    /// What they count towards `SERIES_MAX`.
     count: usize,
 }
 

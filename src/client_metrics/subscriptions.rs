@@ -117,6 +117,7 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
+    /// Parses the subscriptions of the latest metadata, unless they are the ones that are known already.
     pub(super) fn follow<'a>(&mut self, stored: impl Iterator<Item = (&'a Arc<str>, &'a Settings)>) {
         let stored: Vec<_> = stored
             .map(|(name, settings)| (name.clone(), settings.clone()))
@@ -149,6 +150,8 @@ impl Subscriptions {
             metrics = vec![Arc::from(ALL_METRICS)];
         }
         sort_as_java_hash_map(&mut metrics, |prefix| &**prefix);
+        // Kafka's id is the checksum of the set of metrics, as Java prints it, and of the interval. That is
+        // combined with `Uuid.hashCode` of the instance id, which folds its 128 bits into 32.
         let checksum = crc32c::crc32c(format!("[{}]{interval_ms}", metrics.join(", ")).as_bytes());
         let (high, low) = client.instance_id.as_u64_pair();
         let folded = high ^ low;
