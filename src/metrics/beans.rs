@@ -56,6 +56,7 @@ pub(crate) struct Attribute<'a> {
 #[derive(Debug)]
 pub(crate) struct Beans {
     names: String,
+    /// The name of the MBean and that of the attribute, as ranges of `names`, and the value.
     attributes: Vec<(Range<usize>, Range<usize>, AttributeValue)>,
     now: Instant,
     earlier: MeterHistory,
@@ -168,6 +169,7 @@ impl Beans {
     }
 }
 
+/// An `MBean` is a domain, a type and a name. Its type tells which library of the header Kafka uses for it.
 fn is_yammer((_, kind, _): MBean<'_>) -> bool {
     !kind.ends_with("-metrics") && !QUOTA_TYPES.contains(&kind)
 }

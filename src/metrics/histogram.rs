@@ -89,6 +89,8 @@ impl Default for Histogram {
 impl Histogram {
     pub fn record(&self, duration: Duration) {
         let micros = u32::try_from(duration.as_micros()).unwrap_or(u32::MAX);
+        // A bucket keeps the four highest bits of the time. So 0 to 15 microseconds have a bucket each, 16 to
+        // 31 share theirs in twos, 32 to 63 in fours, and so on.
         let shift = micros.max(STEPS).ilog2() - STEPS.ilog2();
         self.counts[(shift * STEPS + (micros >> shift)) as usize].fetch_add(1, Ordering::Relaxed);
     }
@@ -158,6 +160,7 @@ fn quantile_ms(counts: &[u64], share: f64) -> f64 {
     highest_ms(bucket.unwrap_or(BUCKETS))
 }
 
+/// The longest time that `Histogram::record` counts in this bucket.
 fn highest_ms(bucket: usize) -> f64 {
     let bucket = bucket as u32;
     let shift = (bucket / STEPS).saturating_sub(1);

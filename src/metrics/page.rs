@@ -54,6 +54,8 @@ impl Page {
         let Some(beans) = &mut self.beans else {
             return self.write(mbean, mbean.2, "gauge", samples);
         };
+        // Metrics with such names are doubles in Kafka, and show a decimal point even when they are whole.
+        // Adding 0 turns -0 into 0.
         let ends = ["rate", "Rate", "total", "avg", "max", "time", "Percent"];
         let is_real = ends.iter().any(|end| mbean.2.ends_with(end));
         for (keys, value) in samples {
