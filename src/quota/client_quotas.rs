@@ -51,7 +51,10 @@ pub struct ClientQuotas {
     /// The image that the rules follow. It is locked before any quota.
     in_force: Mutex<ClientQuotasImage>,
     quotas: [Mutex<ClientQuota>; 4],
+    /// Each `Mute` holds a clone, so the count of references, less this one, is the number of muted
+    /// connections.
     muted: [Arc<()>; 4],
+    /// The time of the requests that no client is charged for.
     exempt_time: Mutex<SampledRate>,
     window: QuotaWindow,
     pub(super) clock: Arc<dyn Clock>,
@@ -155,6 +158,7 @@ impl ClientQuotas {
 
     /// A throttled fetch is answered without its records, so its bytes are taken back.
     pub fn record_fetch(&self, client: QuotaClient<'_>, bytes: usize) -> Throttle {
+        // Recording no time only asks whether the client is over its request quota.
         let by_time = self.record_request_time(client, Duration::ZERO);
         let by_both = self.with(QuotaType::Fetch, |quota, now_ms| {
             let throttle = by_time.at_least(quota.record(now_ms, client, bytes as f64), QuotaType::Fetch);

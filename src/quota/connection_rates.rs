@@ -1,6 +1,6 @@
 //! The rates of new connections of one role: in all, by listener and by address (KIP-612). Pure.
 //!
-//! Connections of the protected listener count for that listener alone.
+//! Connections of the protected listener, the one between brokers, count for that listener alone.
 
 use core::net::IpAddr;
 use std::collections::HashMap;

@@ -38,6 +38,7 @@ impl QuotaWindow {
 
 impl Default for QuotaWindow {
     fn default() -> Self {
+        // These are the defaults of `quota.window.num` and `quota.window.size.seconds`.
         Self::new(11, 1)
     }
 }
@@ -108,7 +109,8 @@ impl SampledRate {
         self.within(window, now_ms).map(|sample| sample.sum).sum()
     }
 
-    /// A short history is filled up with whole empty samples.
+    /// A short history is filled up with whole empty samples. For example, 2.3 seconds count as 10.3 in a
+    /// window of eleven samples of one second.
     fn elapsed_ms(&self, window: QuotaWindow, now_ms: i64) -> f64 {
         let oldest = self.within(window, now_ms).next();
         let elapsed_ms = oldest.map_or(0, |sample| now_ms - sample.start_ms);

@@ -41,6 +41,7 @@ impl<T: Limits> Limits for ByName<T> {
 }
 
 impl<T: Limits> ByName<T> {
+    /// `part` is `None` if the entity lacks this part, and `Some(None)` if it names the default.
     fn change(&mut self, part: Option<&Option<String>>, change: impl FnOnce(&mut T)) {
         let name = match part {
             Some(Some(name)) => name,
@@ -75,6 +76,7 @@ impl QuotaRules {
         self.users.is_empty()
     }
 
+    /// Returns the client's limit, and the clients that share it.
     pub(super) fn find<'a>(&self, client: QuotaClient<'a>) -> Option<(f64, QuotaClient<'a>)> {
         let QuotaClient { user, client_id } = client;
         let levels = [
