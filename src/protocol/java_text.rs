@@ -8,20 +8,20 @@ pub fn decode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let mut left = bytes;
     while !left.is_empty() {
-        let (valid, wrong) = match std::str::from_utf8(left) {
+        let (valid, invalid_length) = match std::str::from_utf8(left) {
             Ok(valid) => (valid, 0),
             Err(error) => {
                 let (valid, rest) = left.split_at(error.valid_up_to());
-                let wrong = surrogate_length(rest).or(error.error_len()).unwrap_or(rest.len());
+                let invalid_length = surrogate_length(rest).or(error.error_len()).unwrap_or(rest.len());
                 // The error says that this prefix is valid.
-                (std::str::from_utf8(valid).unwrap_or_default(), wrong)
+                (std::str::from_utf8(valid).unwrap_or_default(), invalid_length)
             }
         };
         text.push_str(valid);
-        if wrong > 0 {
+        if invalid_length > 0 {
             text.push(REPLACEMENT);
         }
-        left = &left[valid.len() + wrong..];
+        left = &left[valid.len() + invalid_length..];
     }
     text
 }

@@ -146,8 +146,10 @@ pub(super) fn within(versions: (i16, i16), version: i16) -> bool {
     versions.0 <= version && version <= versions.1
 }
 
+/// One pass over a body. It always checks, and with `copy` it also writes a body with repaired strings.
 struct LayoutWalk<'a> {
     body: &'a [u8],
+    /// The bytes that are not read yet. Within a tagged value, they end where that value ends.
     left: &'a [u8],
     version: i16,
     flexible: bool,
@@ -190,6 +192,7 @@ impl<'a> LayoutWalk<'a> {
         self.left.as_ptr() as usize - self.body.as_ptr() as usize
     }
 
+    /// Copies the bytes before `position` that are not copied yet. Without a copy, it does nothing.
     fn copy_to(&mut self, position: usize) {
         if let Some(copy) = &mut self.copy {
             copy.out.extend_from_slice(&self.body[copy.copied..position]);
@@ -213,7 +216,8 @@ impl<'a> LayoutWalk<'a> {
         Ok(())
     }
 
-    /// A tagged value is copied separately, because its size prefix is known only afterwards.
+    /// Starts an empty output for a tagged value, and returns the output so far, which `end_tagged` needs. A
+    /// repaired string changes the value's size, so the size at `length_at` can only be written afterwards.
     fn begin_tagged(&mut self, length_at: usize) -> Option<Vec<u8>> {
         self.copy_to(length_at);
         let copied = self.position();
@@ -222,7 +226,8 @@ impl<'a> LayoutWalk<'a> {
         Some(std::mem::take(&mut copy.out))
     }
 
-    /// `self.left` must be the bytes after the value.
+    /// Appends the value's new size and the value to `outer`, which becomes the output again. `self.left`
+    /// must be the bytes after the value.
     fn end_tagged(&mut self, outer: Option<Vec<u8>>) {
         self.copy_to(self.position());
         if let (Some(copy), Some(outer)) = (&mut self.copy, outer) {
@@ -244,6 +249,8 @@ impl<'a> LayoutWalk<'a> {
         Err(WireError::LongVarint)
     }
 
+    /// Reads a length or a count, and returns `None` for null. A flexible version stores it plus one, as a
+    /// varint. Other versions use an int16 if `short`, as for strings, and otherwise an int32.
     fn length(&mut self, short: bool, nullable: bool) -> Result<Option<usize>, WireError> {
         let length = if self.flexible {
             i64::from(self.unsigned_varint()?) - 1
@@ -275,6 +282,8 @@ impl<'a> LayoutWalk<'a> {
         }
     }
 
+    /// Walks the tagged fields that end a struct: their count, then the tag, size and value of each. Unknown
+    /// tags are skipped.
     fn tagged(&mut self, fields: &'static [Field]) -> Result<(), WireError> {
         for _ in 0..self.unsigned_varint()? {
             let tag = self.unsigned_varint()?;
@@ -285,18 +294,21 @@ impl<'a> LayoutWalk<'a> {
                 .iter()
                 .find(|field| field.tag == Some(tag) && within(field.versions, self.version));
             let Some(field) = known else { continue };
+            // The walk is confined to the value, so that nothing in it can reach beyond the declared size.
             let after = std::mem::replace(&mut self.left, value);
             let outer = self.begin_tagged(length_at);
             let nullable = within(field.nullable, self.version);
             match field.kind {
-                // Null structs are written differently in tagged fields.
+                // In a tagged field, a varint comes before a nullable struct, and 0 means null.
                 Kind::Struct(fields) if nullable => match self.unsigned_varint()? {
                     0 => {}
                     _ => self.fields(fields)?,
                 },
                 kind => self.value(kind, nullable)?,
             }
-            match std::mem::replace(&mut self.left, after).len() {
+            // The walk goes on after the value, which must have been read to its end.
+            let unread = std::mem::replace(&mut self.left, after);
+            match unread.len() {
                 0 => {}
                 left => return Err(WireError::Trailing { left }),
             }
@@ -306,6 +318,7 @@ impl<'a> LayoutWalk<'a> {
     }
 
     fn value(&mut self, kind: Kind, nullable: bool) -> Result<(), WireError> {
+        // Strings and bytes count as empty if they are null. The bytes that an arm returns are dropped.
         match kind {
             Kind::Bool | Kind::Int8 => self.take(1)?,
             Kind::Int16 => self.take(2)?,
@@ -315,6 +328,7 @@ impl<'a> LayoutWalk<'a> {
             Kind::String => {
                 let length_at = self.position();
                 let length = self.length(true, nullable)?.unwrap_or(0);
+                // Kafka applies the limit of the int16 length to compact strings too.
                 if length > i16::MAX as usize {
                     return Err(WireError::BadLength(length as i64));
                 }
@@ -330,6 +344,7 @@ impl<'a> LayoutWalk<'a> {
                 self.take(length)?
             }
             Kind::Struct(fields) => {
+                // A signed byte comes before a nullable struct. If it is negative, the struct is null.
                 if nullable && self.take(1)?[0] as i8 <= -1 {
                     return Ok(());
                 }
@@ -342,6 +357,7 @@ impl<'a> LayoutWalk<'a> {
 
     fn array(&mut self, element: Kind, nullable: bool) -> Result<(), WireError> {
         let count = self.length(false, nullable)?.unwrap_or(0);
+        // Each element takes at least one byte.
         if count > self.left.len() {
             return Err(WireError::ImpossibleCount {
                 count,

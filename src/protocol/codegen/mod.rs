@@ -36,6 +36,8 @@ pub fn snake(name: &str) -> String {
     for (index, &c) in chars.iter().enumerate() {
         let previous = index.checked_sub(1).map(|before| chars[before]);
         let next_is_lower = chars.get(index + 1).is_some_and(|next| next.is_lowercase());
+        // A word begins at a capital after a non-capital (`Topic|Data`), at the last capital of a run before
+        // a small letter (`K|Raft`), and at a digit after a small letter (`Crc|32`).
         let starts_word = c.is_uppercase() && previous.is_some_and(|p| !p.is_uppercase() || next_is_lower)
             || c.is_ascii_digit() && previous.is_some_and(|p| p.is_lowercase());
         if starts_word && !out.is_empty() {

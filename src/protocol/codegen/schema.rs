@@ -69,8 +69,10 @@ pub struct SchemaField {
     pub versions: Versions,
     pub nullable: Versions,
     pub tag: Option<u32>,
+    /// A version that lacks the field drops its value. Otherwise a value other than the default is an error.
     pub ignorable: bool,
     pub default: Option<String>,
+    /// Kafka's `entityType`, such as `topicName` or `brokerId`.
     pub entity: Option<String>,
 }
 

@@ -8,7 +8,8 @@ macro_rules! line {
     ($out:expr, $($arg:tt)*) => { let _ = writeln!($out, $($arg)*); };
 }
 
-/// Requests that a broker passes on to the active controller (Kafka's `ApiKeys.forwardable`).
+/// The API keys of the requests that a broker passes on to the active controller (Kafka's
+/// `ApiKeys.forwardable`).
 const FORWARDABLE: &[i16] = &[
     19, 20, 30, 31, 33, 37, 38, 39, 40, 43, 44, 45, 46, 49, 51, 55, 57, 64, 67, 80, 81, 94,
 ];
@@ -160,7 +161,8 @@ pub fn api_keys(rpcs: &[MessageSchema]) -> String {
     out
 }
 
-/// The `ErrorCode` enum with names and default messages.
+/// The `ErrorCode` enum with names and default messages. The columns of `table` are, from 0: the code, the
+/// name, whether it is retriable, whether it refreshes metadata, and the default message.
 pub fn error_codes(table: &str) -> String {
     let rows: Vec<Vec<&str>> = table
         .lines()
@@ -222,6 +224,7 @@ pub fn message_tests(rpcs: &[MessageSchema], records: &[MessageSchema]) -> Strin
         let layout = layout_value(message).replace("fields: &", "fields: &layout::");
         line!(out, "({layout}, round_trip::<{ty}>),");
     }
+    // No type is generated for QuorumStateData. The families must be those of `record_module` in `types.rs`.
     for message in records.iter().filter(|message| message.name != "QuorumStateData") {
         let family = match (
             message.kind.as_str(),

@@ -1,4 +1,7 @@
 //! Emits the structs with their encoding and decoding, and the enums over records.
+//!
+//! In the emitted code, `v` is the version, `w` the sink, `r` the reader and `m` the message being read.
+//! `t` reads one tagged field, and a flag like `t3` says whether the field with the tag 3 is written.
 
 use super::schema::{MessageSchema, SchemaField, Struct, Type, Versions};
 use super::{GENERATED_RPCS, snake};
@@ -75,10 +78,12 @@ impl<'a> MessageField<'a> {
         })
     }
 
+    /// The Rust condition under which version `v` has this field.
     fn present(&self) -> String {
         condition(self.field.versions, self.valid)
     }
 
+    /// The Rust condition under which version `v` allows null.
     fn nullable(&self) -> String {
         condition(self.field.nullable, self.valid.intersect(self.field.versions))
     }
@@ -87,6 +92,7 @@ impl<'a> MessageField<'a> {
         self.field.default.as_deref() == Some("null")
     }
 
+    /// The default without the `Option` that a nullable field has around it.
     fn bare_default(&self) -> String {
         let Type::Primitive(name) = &self.field.kind else {
             return "Default::default()".into();
@@ -219,6 +225,7 @@ fn definition(out: &mut String, name: &str, fields: &[MessageField], tagged: boo
     }
 }
 
+/// Emits `impl Wire` for a struct. `tagged` is true if some version of its message has tagged fields.
 fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
     let in_order = || fields.iter().filter(|field| field.field.tag.is_none());
     let mut with_tag: Vec<(u32, &MessageField)> = fields
@@ -265,10 +272,10 @@ fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
     // Setting a field in a version that lacks it is an error, for tagged fields too.
     for (_, field) in &with_tag {
         if !field.field.ignorable && field.present() != "true" {
-            let (absent, differs) = (field.present(), field.differs_from_default());
+            let (present, differs) = (field.present(), field.differs_from_default());
             line!(
                 out,
-                "if !({absent}) && {differs} {{ return Err(not_in_version(\"{name}.{}\", v)); }}",
+                "if !({present}) && {differs} {{ return Err(not_in_version(\"{name}.{}\", v)); }}",
                 field.name
             );
         }
@@ -319,6 +326,7 @@ fn wire_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &Messa
     line!(out, "Ok(m)\n}}\nstruct_nulls!();\n}}");
 }
 
+/// Emits the writing of a field that has no tag.
 fn write_in_order(out: &mut String, owner: &str, field: &MessageField) {
     let write = field.write("flexible");
     match field.present().as_str() {

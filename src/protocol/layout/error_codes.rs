@@ -29,12 +29,14 @@ pub(crate) fn visit_error_codes<'a>(
         is_flexible: version >= layout.first_flexible_version,
         found,
     };
+    // The size and the correlation id take 8 bytes. A flexible header adds one for its empty tagged fields.
     let header_bytes = 8 + usize::from(key.response_header_version(version) >= 1);
     let _ = walk.skip(header_bytes).and_then(|()| walk.fields(layout.fields));
 }
 
 struct ErrorWalk<'a, Parts, Found> {
     parts: Parts,
+    /// What is left of the part that is being read.
     current: Part<'a>,
     version: i16,
     is_flexible: bool,
@@ -95,6 +97,7 @@ impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Part
                     let code = self.short()?;
                     (self.found)(code);
                 }
+                // The guard consumes the byte before a nullable struct. A negative one means null.
                 Kind::Struct(_) if within(field.nullable, self.version) && self.byte()? >= 0x80 => {}
                 kind => self.value(kind)?,
             }

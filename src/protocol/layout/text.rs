@@ -32,6 +32,7 @@ impl LayoutWalk<'_> {
             let comma = if index > 0 { "," } else { "" };
             write!(text, "{comma}\"{}{rest}\":", first.to_lowercase()).ok()?;
             let nullable = within(field.nullable, version);
+            // This is the value of a config.
             if field.name == "Value" && matches!(field.kind, Kind::String) {
                 self.value(field.kind, nullable).ok()?;
                 text.push_str("\"[hidden]\"");
@@ -40,6 +41,7 @@ impl LayoutWalk<'_> {
             }
         }
         if self.flexible {
+            // With no known fields, this skips all tagged ones.
             self.tagged(&[]).ok()?;
         }
         text.push('}');
@@ -62,6 +64,7 @@ impl LayoutWalk<'_> {
                     base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, self.bytes::<16>()?);
                 format!("\"{id}\"")
             }
+            // The guard consumes the byte before a nullable struct.
             Kind::Struct(_) if nullable && i8::from_be_bytes(self.bytes()?) < 0 => "null".to_owned(),
             Kind::Struct(fields) => return self.show_fields(fields, text),
             Kind::String | Kind::Bytes | Kind::Records | Kind::Array(_) => {
