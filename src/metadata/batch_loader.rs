@@ -30,8 +30,10 @@ pub struct BatchLoader {
     delta: MetadataDelta,
     is_in_transaction: bool,
     has_seen_record: bool,
+    /// The position of the last record that was loaded.
     last: MetadataProvenance,
     size_in_bytes: usize,
+    /// The number of batches since the last publication.
     batches: usize,
 }
 
@@ -69,6 +71,7 @@ impl BatchLoader {
         self.last.last_contained_epoch = batch.epoch;
         for (offset, record) in (batch.base_offset..).zip(&batch.records) {
             let begins = !self.is_in_transaction && matches!(record, MetadataRecord::BeginTransaction(_));
+            // Unpublished records come before the transaction, in this batch or in earlier ones.
             if begins && (offset > batch.base_offset || self.batches > 0) {
                 self.last.is_offset_batch_aligned = offset == batch.base_offset;
                 ready.push(self.publish());

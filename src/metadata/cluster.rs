@@ -140,7 +140,8 @@ impl ClusterImage {
 }
 
 impl BrokerRegistration {
-    /// True if the broker is a kavka that knows the comparison of logs.
+    /// True if its incarnation id has the signature of a kavka that reports its logs, so that the controller
+    /// can compare them when no replica of a partition is known to have all committed records.
     pub(crate) fn is_signed(&self) -> bool {
         super::lifecycle::incarnation::is_signed(self.incarnation_id)
     }
@@ -260,6 +261,7 @@ pub(crate) struct RegistrationChange {
 
 impl RegistrationChange {
     pub fn from_record(record: &BrokerRegistrationChangeRecord) -> Result<Self, ReplayError> {
+        // In the record, 0 and an empty list of directories mean "no change".
         let fenced = match record.fenced {
             0 => None,
             1 => Some(true),

@@ -109,7 +109,7 @@ impl MetadataDelta {
         &self.previous
     }
 
-    /// A snapshot only lacks the topics that count as deleted. No record says that they were.
+    /// After a snapshot, a topic counts as deleted only because the snapshot lacks it. No record has said so.
     pub(crate) fn is_snapshot(&self) -> bool {
         self.is_snapshot
     }
@@ -319,6 +319,7 @@ impl MetadataDelta {
     }
 
     fn replay_clear_elr(&mut self, record: &ClearElrRecord) -> Result<(), ReplayError> {
+        // An empty name stands for all topics.
         let topics: Vec<Arc<TopicImage>> = if record.topic_name.is_empty() {
             self.next.topics.iter().cloned().collect()
         } else {
@@ -336,7 +337,8 @@ impl MetadataDelta {
         Ok(())
     }
 
-    /// Marks everything that the snapshot did not contain as deleted.
+    /// Marks the topics that the snapshot lacks as deleted. All earlier brokers, controllers and configs
+    /// count as changed, because the snapshot may lack them too.
     pub fn finish_snapshot(&mut self) {
         let previous = self.previous.clone();
         for topic in previous.topics.iter() {
@@ -439,6 +441,7 @@ impl TopicDelta {
             }
             return;
         }
+        // A snapshot also lists the partitions that have not changed.
         if previous.is_some_and(|registration| registration.partition_epoch == delta.current.partition_epoch)
         {
             return;

@@ -303,6 +303,7 @@ impl LoaderWorker {
         awaits_high_watermark.then(|| self.clock.monotonic_ms() + CATCH_UP_POLL_MS)
     }
 
+    /// Stops the node.
     fn fail(&mut self, reason: &str) {
         self.snapshots_off = true;
         if !std::mem::replace(&mut self.has_failed, true) {
@@ -311,6 +312,7 @@ impl LoaderWorker {
         }
     }
 
+    /// Handles a record that cannot be applied. Only a broker that has caught up lives on.
     fn fault(&mut self, reason: &str) {
         if self.config.faults_are_fatal || self.catching_up {
             self.fail(reason);
@@ -320,6 +322,7 @@ impl LoaderWorker {
         }
     }
 
+    /// Also ends the catching up for good, once the image has content and has reached the high watermark.
     fn still_catching_up(&mut self) -> bool {
         if !self.catching_up {
             return false;
@@ -349,9 +352,9 @@ impl LoaderWorker {
             ));
         }
         // The images on the way to the high watermark are out of date, so nobody may see them.
-        let is_first = self.catching_up;
+        let was_catching_up = self.catching_up;
         for publication in ready {
-            if !is_first {
+            if !was_catching_up {
                 self.publish(&publication);
             }
             self.bytes_since_snapshot += publication.size_in_bytes;
@@ -396,16 +399,19 @@ impl LoaderWorker {
         for publisher in &self.publishers {
             publisher.on_metadata_update(&publication.delta, &publication.image);
         }
+        // Otherwise the offset advances in `initialize_publishers`, when the new publishers have the image.
         if self.waiting.is_empty() {
             self.published.send_replace(publication.image.offset());
         }
     }
 
+    /// Once the loader has caught up, gives the newest image to the publishers that wait for their first.
     fn initialize_publishers(&mut self) {
         if self.still_catching_up() {
             return;
         }
         let image = self.batches.image().clone();
+        // The commits before the first publication have not gone to the cache.
         if *self.published.borrow() < 0 {
             self.cache.store(image.clone());
         }
@@ -442,6 +448,7 @@ impl LoaderWorker {
         let image = self.batches.image();
         let now_ms = self.clock.monotonic_ms();
         let interval_ms = self.config.max_snapshot_interval_ms;
+        // A snapshot is due after enough bytes, or after the interval if there was any record at all.
         let is_due = self.bytes_since_snapshot >= self.config.max_bytes_between_snapshots
             || self.bytes_since_snapshot > 0
                 && interval_ms > 0

@@ -85,8 +85,9 @@ impl PartitionRegistration {
         }
     }
 
-    /// True if the partition has no leader, and no replica is known to have all committed records. Without
-    /// the ELR feature, RECOVERING says that the member that stays in the ISR may have lost some.
+    /// True if the partition has no leader, and no replica is known to have all committed records, so that
+    /// the controller must compare their logs. Without the ELR feature, RECOVERING says that the member that
+    /// stays in the ISR may have lost some.
     pub(crate) fn needs_comparison(&self) -> bool {
         let is_isr_trusted =
             !self.isr.is_empty() && self.leader_recovery_state == LeaderRecoveryState::Recovered;

@@ -15,6 +15,6 @@ pub trait MetadataPublisher: Send + Sync + 'static {
     /// `image` is `delta` applied to `delta.previous()`. The first delta starts from the empty image.
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>);
 
-    /// The controller with this node's view of its epoch changed; -1 for none.
+    /// The leader of the metadata quorum or its epoch has changed. The id is -1 if no leader is known.
     fn on_controller_change(&self, _leader_id: i32, _leader_epoch: i32) {}
 }

@@ -79,6 +79,7 @@ pub struct BrokerLifecycle {
     offline_log_dirs: Vec<Uuid>,
     cordoned_log_dirs: Vec<Uuid>,
     in_flight: bool,
+    /// When the next request is due.
     next_ms: i64,
     /// Something changed while a request was in flight, so a heartbeat follows its response at once.
     next_is_immediate: bool,
@@ -90,6 +91,7 @@ pub struct BrokerLifecycle {
     /// These count the offline directories in the last heartbeat sent and in the last one answered.
     sent_offline_dirs: usize,
     reported_offline_dirs: usize,
+    /// The same incarnation amends its registration, which lacks the log directories.
     must_register_again: bool,
     must_register_as_unclean: bool,
     /// The controller has taken all leaderships from this broker, and lets it stop.
@@ -144,6 +146,7 @@ impl BrokerLifecycle {
     pub fn next_action(&mut self, now_ms: i64, published_offset: i64) -> Action {
         // When a whole cluster is stopped, the last nodes have no quorum to hand their partitions to. Apache
         // Kafka then waits five minutes and is usually killed, which costs it the clean shutdown.
+        // Here the broker stops waiting when the controller has been silent for half a session.
         let silence_ms = now_ms - self.last_response_ms;
         if self.state == BrokerState::PendingControlledShutdown
             && silence_ms >= self.config.session_timeout_ms / 2
@@ -160,6 +163,7 @@ impl BrokerLifecycle {
             return Action::WaitForAnswer;
         }
         if std::mem::take(&mut self.must_register_as_unclean) {
+            // The life cycle starts over under a new incarnation id. Only the state of the directories stays.
             let mut config = self.config.clone();
             config.incarnation_id = incarnation::successor(config.incarnation_id);
             config.previous_broker_epoch = -1;
@@ -293,6 +297,7 @@ impl BrokerLifecycle {
             .brokers
             .values()
             .any(|broker| broker.in_controlled_shutdown && !broker.fenced);
+        // The controller also unfences this broker only when it has reported a recent enough offset.
         self.is_offset_awaited = is_any_leaving || (own.fenced && self.ready_to_unfence);
         // A registration from before metadata.version 3.7-IV2 lacks the log directories (KIP-858).
         self.must_register_again = own.directories.is_empty()

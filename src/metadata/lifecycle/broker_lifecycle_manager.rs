@@ -22,6 +22,9 @@ use crate::protocol::private_tags::LOG_REPORTS_TAG;
 use crate::protocol::{ApiError, ApiKey, ErrorCode};
 
 const ORDERS_MAX: usize = 64;
+/// The registration and the controlled shutdown have deadlines, which are checked while a request is in
+/// flight.
+const DEADLINE_CHECK_INTERVAL_MS: i64 = 250;
 
 pub type ChannelFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -47,7 +50,7 @@ enum Order {
     ReadyToUnfence,
     Image(Arc<MetadataImage>),
     OfflineLogDir(Uuid),
-    /// The task is to look at the cordoned directories.
+    /// Only wakes the task, which reads the cordoned directories in each turn of its loop.
     Cordoned,
     ControlledShutdown,
     Shutdown,
@@ -130,6 +133,7 @@ impl BrokerLifecycleManager {
             .wait_for(|status| status.has_given_up || status.state >= state)
             .await
             .map(|status| *status);
+        // `ShuttingDown` is later than every state, so it counts only if it was the one to wait for.
         reached.is_ok_and(|status| {
             !status.has_given_up && (status.state == state || status.state != BrokerState::ShuttingDown)
         })
@@ -259,8 +263,7 @@ impl Task {
                     continue;
                 }
                 Action::WaitUntil(at_ms) => Some(at_ms - now_ms),
-                // The registration and the controlled shutdown have deadlines that must be checked.
-                Action::WaitForAnswer => Some(250),
+                Action::WaitForAnswer => Some(DEADLINE_CHECK_INTERVAL_MS),
                 Action::GiveUp => {
                     self.has_given_up = true;
                     None

@@ -35,6 +35,7 @@ impl LifecycleChannel for HeartbeatChannel {
         mut request: BrokerHeartbeatRequest,
     ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>> {
         let build = move |version| {
+            // Versions before 2 lack this field, and cannot be encoded while it is set.
             request.cordoned_log_dirs.take_if(|_| version < 2);
             request
         };

@@ -13,6 +13,7 @@ const SIGNATURE: [u8; 6] = *b"kavka\x01";
 pub(crate) fn signed(random: Uuid) -> Uuid {
     let mut bytes = random.into_bytes();
     bytes[..SIGNATURE.len()].copy_from_slice(&SIGNATURE);
+    // The lowest bit stays clear, so that `successor` can set it.
     Uuid::from_u128(u128::from_be_bytes(bytes) & !1)
 }
 

@@ -46,6 +46,7 @@ impl LogReport {
     /// Takes the last of a log's epochs. An epoch that began at the log's end has no records, and must not
     /// make this log look newer than one that has.
     pub fn with_epochs(mut self, mut epochs: Vec<(i32, i64)>) -> Self {
+        // A log whose records were all deleted keeps such an epoch, because it has no other to name.
         let is_emptied = self.is_empty() && self.log_end_offset > 0;
         epochs.retain(|(_, start)| *start < self.log_end_offset || is_emptied);
         epochs.drain(..epochs.len().saturating_sub(REPORTED_EPOCHS_MAX));

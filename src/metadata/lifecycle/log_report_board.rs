@@ -44,7 +44,8 @@ impl LogReportBoard {
         self.add(&mut self.rounds.lock(), report);
     }
 
-    /// Adds reports for other brokers, unless the partition has changed since they were asked.
+    /// Adds the reports that this broker has fetched from Apache Kafka brokers, which send none themselves.
+    /// One is dropped unless this broker's own report of the partition is for the same leader epoch.
     pub fn put_beside(&self, own_id: i32, reports: Vec<LogReport>) {
         let mut rounds = self.rounds.lock();
         for report in reports {
@@ -62,7 +63,8 @@ impl LogReportBoard {
         self.added.notify_one();
     }
 
-    /// Returns an empty report for each of this broker's partitions that has none for the other broker.
+    /// Returns what the other broker has yet to be asked for: an empty report for each partition that this
+    /// broker reports, unless there is one of the other broker in this broker epoch.
     pub fn lacking(&self, own_id: i32, (broker_id, broker_epoch): (i32, i64)) -> Vec<LogReport> {
         let reports = &self.rounds.lock().reports;
         let is_lacking = |own: &&LogReport| {
@@ -96,6 +98,7 @@ impl LogReportBoard {
     /// Returns `None` if there is nothing to report.
     pub fn next_page(&self) -> Option<ReportPage> {
         let rounds = &mut *self.rounds.lock();
+        // Unless a round is under way, a new one begins at the lowest key.
         let first = rounds.next.take().unwrap_or_else(|| {
             rounds.has_news = false;
             (Uuid::nil(), i32::MIN, i32::MIN)
