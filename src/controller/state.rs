@@ -1,6 +1,6 @@
 //! The controller's state: the metadata image and, on the active controller, the brokers' sessions.
 //!
-//! Pure. A decision borrows the state and returns an [`ControllerResult`]. Only records change the image.
+//! Pure. A decision borrows the state and returns a [`ControllerResult`]. Only records change the image.
 //!
 //! The state keeps the committed image and one image for each batch that is not committed yet. Losing the
 //! leadership drops the latter. Images share their structure, so each costs only what its batch changed.
@@ -65,6 +65,7 @@ impl<T> ControllerResult<T> {
         }
     }
 
+    /// The records may be split into several batches.
     pub fn of(records: Vec<VersionedRecord>, response: T) -> Self {
         Self {
             is_atomic: false,
@@ -116,6 +117,7 @@ pub enum ControllerEffect {
         fenced: bool,
         is_new_incarnation: bool,
     },
+    /// Notes what a heartbeat has reported, and whether its broker is now fenced.
     Touch {
         broker_id: i32,
         fenced: bool,
@@ -312,6 +314,7 @@ impl ControllerState {
         let offset = image.offset();
         self.uncommitted.clear();
         self.advance(Replayed {
+            // A snapshot does not keep the offsets of its records, so its own end stands in for them.
             register_offsets: Arc::new(image.cluster.brokers.keys().map(|id| (*id, offset)).collect()),
             colliding_names: CollidingNames::of(&image),
             effective_config: self.effective_config_of(&image),
@@ -337,6 +340,7 @@ impl ControllerState {
                     if next.transaction.is_some() {
                         return Err(ReplayError::Transaction("begin inside of another transaction"));
                     }
+                    // The state up to this record is kept, because an abort returns to it.
                     self.apply_delta(&mut next, &delta, offset - 1);
                     next.transaction = Some(Arc::new((offset, next.clone())));
                     delta = delta_from(&next);
@@ -398,6 +402,7 @@ impl ControllerState {
             return;
         };
         for effect in effects {
+            // A fenced broker may have lost power since it reported its logs.
             if let ControllerEffect::Fence { broker_id }
             | ControllerEffect::Touch {
                 broker_id,

@@ -67,6 +67,7 @@ impl ControllerState {
             record.in_controlled_shutdown = existing.in_controlled_shutdown;
             record.broker_epoch = existing.epoch;
         } else {
+            // A broker without a clean shutdown sends -1, which must not match if there is no registration.
             let stored_epoch = existing.map_or(-2, |broker| broker.epoch);
             let is_clean_shutdown = context.api_version >= FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH
                 && stored_epoch == request.previous_broker_epoch;
@@ -96,7 +97,8 @@ impl ControllerState {
     ) -> Result<(), ApiError> {
         let has_valid_session = |broker: &BrokerRegistration| {
             let heartbeats = self.heartbeats.as_ref();
-            // A dead broker that waits for a silent peer keeps its session until that peer is fenced.
+            // A broker that was found dead is not fenced while a broker that shares an ISR or an ELR with it
+            // has shown no life. Its session is held that long, even after the timeout.
             let is_held = || self.unfenced_dead().iter().any(|((id, _), _)| *id == broker.id);
             (heartbeats.is_some_and(|it| it.has_valid_session(broker.id, broker.epoch, inputs.now_ms))
                 || is_held())
@@ -267,6 +269,7 @@ impl ControllerState {
             if !is_known {
                 let mut record = registration_change(broker);
                 record.cordoned_log_dirs = Some(cordoned.clone());
+                // Version 3 of the record is the first with cordoned directories.
                 records.push((record.into(), 3));
             }
         }
@@ -294,6 +297,7 @@ impl ControllerState {
         if !remaining.is_empty() {
             let mut record = registration_change(broker);
             record.log_dirs = remaining;
+            // Version 2 of the record is the first with directories.
             records.push((record.into(), 2));
         }
     }

@@ -23,6 +23,7 @@ impl ControllerState {
         let broker = self.check_broker_epoch(request.broker_id.0, request.broker_epoch)?;
         let mut records = Vec::new();
         let (mut offline, mut leaderless) = (Vec::new(), Vec::new());
+        // Records the directory of one replica, and notes its partition for the updates at the end.
         let mut assign = |topic_id, index, directory| {
             let topic = self
                 .image()

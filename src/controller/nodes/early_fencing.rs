@@ -33,7 +33,8 @@ impl ControllerState {
         peers
     }
 
-    /// Returns true if other brokers now have to show life. Nothing changes if the broker is connected.
+    /// Notes that a broker was found dead, with `has_refused` if its machine refused connections. Returns
+    /// true if its peers now have to show life. Nothing changes if the broker is connected.
     pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) -> bool {
         let death = Death {
             has_refused,
@@ -55,7 +56,8 @@ impl ControllerState {
         dead.filter(|(broker, _)| self.is_unfenced(*broker)).collect()
     }
 
-    /// The dead broker that may be fenced now.
+    /// The dead broker that may be fenced now: each of its silent peers is fenced already, or is dead too and
+    /// was heard from later. If brokers 1 and 2 share an ISR and 1 fell silent first, then 1 goes before 2.
     pub(in crate::controller) fn next_dead_broker(&self) -> Option<BrokerIdAndEpoch> {
         let dead = self.unfenced_dead();
         (0..dead.len()).find_map(|place| {
@@ -80,6 +82,7 @@ impl ControllerState {
             self.image().cluster.broker(request.broker_id.0)?,
             self.heartbeats.as_ref()?,
         );
+        // The new process is a kavka, has a directory of the old one, and the old one is not connected.
         let looks_like_restart = incarnation::is_signed(request.incarnation_id)
             && request.log_dirs.iter().any(|id| old.has_online_directory(*id))
             && !heartbeats.may_be_connected((old.id, old.epoch), now_ms);
@@ -101,6 +104,8 @@ impl ControllerState {
                 && !heartbeats.is_some_and(|it| it.is_connected((old.id, old.epoch)))
                 && self.peers_of(old.id).is_empty();
         }
+        // A fenced registration gives way if its process has shut down cleanly, if its ports refuse
+        // connections and the request looks like its restart, or if the same process registers again.
         let mut dead = self.heartbeats.iter().flat_map(|heartbeats| heartbeats.dead());
         let has_refused = dead.any(|(broker, death)| broker == (old.id, old.epoch) && death.has_refused);
         // A process writes its epoch into `.kafka_cleanshutdown` as its last act.

@@ -31,7 +31,7 @@ enum SessionConnection {
 struct BrokerSession {
     last_contact_ms: i64,
     connection: SessionConnection,
-    /// The next heartbeat takes this back.
+    /// Set if the broker was found dead. Its next heartbeat clears it.
     death: Option<Death>,
 }
 
@@ -90,6 +90,8 @@ impl Heartbeats {
         }
     }
 
+    /// Starts to track a broker, but gives it no session. Its offset is -1 until its next heartbeat, unless
+    /// it is known already and only its fencing changes.
     pub fn register(&mut self, broker_id: i32, fenced: bool) {
         let metadata_offset = match self.brokers.get(&broker_id) {
             Some(broker) if broker.fenced != fenced => broker.metadata_offset,
@@ -98,6 +100,7 @@ impl Heartbeats {
         self.touch(broker_id, fenced, metadata_offset);
     }
 
+    /// Forgets a broker. Of its sessions, only those that were found dead end here. The others expire.
     pub fn remove(&mut self, broker_id: i32) {
         self.brokers.remove(&broker_id);
         self.sessions
@@ -161,7 +164,8 @@ impl Heartbeats {
         }
     }
 
-    /// Returns true if the death is new and waits for peers.
+    /// Stores the death in the broker's session, unless the broker is connected. Returns true if the death is
+    /// new and has silent peers to wait for.
     pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, death: Death) -> bool {
         let session = self.sessions.get_mut(&broker);
         match session.filter(|session| session.connection != SessionConnection::Open) {

@@ -71,8 +71,9 @@ pub(in crate::controller) struct Liveness {
     config: Arc<KafkaConfig>,
     connector: Connector,
     voters: Box<dyn Fn() -> VoterSet + Send + Sync>,
-    /// The numeric addresses at which each registered broker has accepted a connection. The list is empty if
-    /// a broker has long been unfenced and out of reach, so that a refusal says nothing about it.
+    /// The numeric addresses at which each registered broker has accepted a connection. An empty list means
+    /// that none did in `LEARNING_ROUNDS` rounds, so a refusal says nothing. Without an entry, nothing is
+    /// known yet.
     reached: Mutex<BTreeMap<BrokerIdAndEpoch, Vec<Address>>>,
     /// This node closes the connections itself.
     is_stopping: AtomicBool,
@@ -89,15 +90,15 @@ pub(super) fn listeners_of(broker: &BrokerRegistration) -> Vec<Address> {
 }
 
 impl Liveness {
-    fn is_allowed(&self, image: &MetadataImage) -> bool {
-        let knows_the_rules = |id| {
+    fn may_fence_early(&self, image: &MetadataImage) -> bool {
+        let compares_logs = |id| {
             let registered = image.cluster.controllers.get(&id);
             id == self.config.node_id
                 || registered.is_some_and(|it| incarnation::is_signed(it.incarnation_id))
         };
         self.config.kavka_fast_failover_enable
             && !self.is_stopping.load(Ordering::Acquire)
-            && (self.voters)().ids().all(knows_the_rules)
+            && (self.voters)().ids().all(compares_logs)
     }
 
     pub(in crate::controller) fn addresses_of(&self, broker: BrokerIdAndEpoch) -> Vec<Address> {
@@ -121,6 +122,7 @@ impl Liveness {
                     Probe::Refused | Probe::Silent | Probe::Unknown => untried.push(listener),
                 }
             }
+            // This also leaves the empty list in `reached` for a broker that is out of reach.
             let has_tried_enough =
                 round >= LEARNING_ROUNDS && !self.reached.lock().entry(key).or_default().is_empty();
             if untried.is_empty() || has_tried_enough {
@@ -130,11 +132,13 @@ impl Liveness {
         }
     }
 
-    /// Other brokers are preferred, because only they show that the way to the brokers is open.
+    /// The addresses of the nodes that are probed to see whether this node's network works. Other brokers are
+    /// preferred to voters, because only they show that the way to the brokers is open.
     pub(in crate::controller) fn witnesses(&self, suspect: i32, status: &ControllerStatus) -> Vec<Address> {
         let brokers = status.image.cluster.brokers.values();
         let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
         let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
+        // Connected brokers come first.
         others.stable_sort_by_key(|key| status.disconnected_brokers.contains(key));
         let of_brokers = others
             .into_iter()
@@ -222,6 +226,7 @@ impl ControllerService {
             let mut watchers: BTreeMap<BrokerIdAndEpoch, AbortHandle> = BTreeMap::new();
             while self.status.changed().await.is_ok() {
                 let cluster = self.status.borrow_and_update().image.cluster.clone();
+                // A broker that is still unfenced keeps its watcher. Those left in `previous` are stopped.
                 let mut previous = std::mem::take(&mut watchers);
                 let brokers = cluster.brokers.values();
                 for broker in brokers.filter(|broker| !broker.fenced && broker.id != liveness.config.node_id)
@@ -255,7 +260,7 @@ impl ControllerService {
                 let mut backoff = Backoff::new(2, 250);
                 while let Some(status) = Some(self.current_status()).filter(is_suspect) {
                     let witnesses = liveness.witnesses(broker.id, &status);
-                    if liveness.is_allowed(&status.image)
+                    if liveness.may_fence_early(&status.image)
                         && let Some(has_refused) = liveness.find_dead(key, &witnesses).await
                     {
                         self.tell(move |worker| worker.note_death(key, has_refused)).await;
@@ -274,10 +279,11 @@ impl ControllerService {
     /// Tries to end the session that keeps a restarted broker from registering. Returns true if it may have.
     pub(in crate::controller) async fn end_session_for(&self, request: &BrokerRegistrationRequest) -> bool {
         let liveness = self.liveness.get();
-        let Some(liveness) = liveness.filter(|it| it.is_allowed(&self.current_status().image)) else {
+        let Some(liveness) = liveness.filter(|it| it.may_fence_early(&self.current_status().image)) else {
             return false;
         };
         let (request, context) = (request.clone(), ControllerContext::internal());
+        // This decision writes nothing. It only looks up the old registration.
         let found = self.submit(&context, move |state, inputs| {
             let is_own = state.is_own_broker(request.broker_id.0, request.incarnation_id);
             let old = state.restarted_broker(inputs.now_ms, &request);
@@ -293,6 +299,7 @@ impl ControllerService {
         // After a restart of the whole cluster, no controller has ever reached the old process.
         let reached = liveness.reached.lock().get(&key).cloned();
         let addresses = reached.unwrap_or_else(|| listeners_of(&old));
+        // Every old address must refuse. The former process of this very node needs no probe.
         if !is_own && liveness.do_all_fail(addresses).await != Some(true) {
             return false;
         }

@@ -18,6 +18,7 @@ impl ControllerService {
             return;
         };
         let mut backoff = Backoff::new(100, 5000);
+        // `has_changed` fails only when the controller's task has ended.
         while self.status.has_changed().is_ok() {
             if !needs_registration(&self.status.borrow_and_update().image, &request) {
                 backoff.reset();

@@ -114,12 +114,14 @@ impl ControllerState {
             .map(|member| (member.broker_id.0, member.broker_epoch));
         let mut members = without_epochs.chain(with_epochs);
         let isr: Vec<i32> = members.clone().map(|(id, _)| id).collect();
+        // The counts differ if the ISR repeats a broker, or names one that is no replica.
         let distinct_replicas = partition.replicas.iter().filter(|id| isr.contains(id)).count();
         if distinct_replicas != isr.len() || !isr.contains(&leader) {
             return Err(ErrorCode::InvalidRequest);
         }
         let recovery_state = LeaderRecoveryState::from_value(proposal.leader_recovery_state)
             .ok_or(ErrorCode::UnknownServerError)?;
+        // A recovering leader must be alone in the ISR, and a recovered one cannot go back (KIP-704).
         if recovery_state == LeaderRecoveryState::Recovering
             && (isr.len() > 1 || partition.leader_recovery_state == LeaderRecoveryState::Recovered)
         {

@@ -47,6 +47,7 @@ impl ControllerState {
                     .with_error_message(None);
                 match self.elect_leader(name, index, election) {
                     Ok(record) => records.push(record),
+                    // A request for all partitions leaves out those that need no election.
                     Err(error)
                         if error.code == ErrorCode::ElectionNotNeeded
                             && request.topic_partitions.is_none() =>

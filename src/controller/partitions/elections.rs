@@ -116,6 +116,7 @@ impl ControllerState {
             elr_enabled: self.image().features.is_elr_enabled(),
         };
         let is_forced = change == BrokerChange::NoneAndForced;
+        // The brokers' reports of their logs decide if no replica is known to have all committed records.
         let verdict = self.log_verdict((topic, index, partition), &is_acceptable_leader, is_forced);
         edit(PartitionChangeBuilder::new(partition, topic.id, index, context).log_verdict(verdict)).build()
     }
@@ -145,6 +146,7 @@ impl ControllerState {
                 changed.apply(topic, record);
             }
         }
+        // These are the broker that leaves the ISR, and the one that must not be in the ELR either.
         let (leaving, unclean) = match change {
             BrokerChange::None | BrokerChange::NoneAndForced | BrokerChange::Returns(_) => (None, None),
             BrokerChange::Leaves(id) => (Some(id), None),
@@ -170,6 +172,7 @@ impl ControllerState {
     ) {
         self.remove_from_isrs(broker.id, records);
         let mut record = registration_change(broker);
+        // In this field, 1 fences, -1 unfences and 0 changes nothing.
         record.fenced = 1;
         records.push((record.into(), 0));
     }
@@ -194,6 +197,7 @@ impl ControllerState {
         if !broker.in_controlled_shutdown {
             let mut record = registration_change(broker);
             record.in_controlled_shutdown = 1;
+            // Version 1 of the record is the first with this field.
             records.push((record.into(), 1));
         }
         self.remove_from_isrs(broker.id, records);

@@ -11,6 +11,7 @@ use crate::metadata::lifecycle::log_report::LogReport;
 /// Returns the brokers whose logs are equally best, in the order of `logs`. An unknown log of the last leader
 /// counts as empty.
 pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>) -> Vec<i32> {
+    // Only a simulation ever switches a rule off.
     let prefix = of_last_leader.filter(|_| !is_off(Rule::ContinueLastLeader));
     let mut candidates = logs.to_vec();
     candidates.retain(|log| prefix.is_none_or(|prefix| continues(log, prefix)));
@@ -20,7 +21,8 @@ pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>)
         .filter(|log| log.is_empty() && log.epochs.is_empty());
     let reached = emptied.map(|log| log.log_end_offset).max();
     candidates.retain(|log| Some(log.log_end_offset) >= reached);
-    // The highest log start decides a tie, so that deleted records do not return. A damaged log loses it.
+    // The highest log start decides a tie, so that deleted records do not return. A damaged log reports the
+    // start -1, and so loses it.
     let rank = |log: &LogReport| (last_epoch(log), log.log_end_offset, log.log_start_offset);
     let best = candidates.iter().map(|log| rank(log)).max();
     candidates.retain(|log| Some(rank(log)) == best);
@@ -31,6 +33,8 @@ fn last_epoch(log: &LogReport) -> Option<i32> {
     log.epochs.last().map(|(epoch, _)| *epoch)
 }
 
+/// True if `log` has all records of `prefix`. If `prefix` ends at offset 10 in epoch 3, then `log` must reach
+/// offset 10. Unless it has committed that far, it must also have epoch 3 and no later one before offset 10.
 fn continues(log: &LogReport, prefix: &LogReport) -> bool {
     let end = prefix.log_end_offset;
     if log.log_end_offset < end {

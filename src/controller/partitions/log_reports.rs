@@ -2,7 +2,8 @@
 //!
 //! When no replica is known to have all committed records, Apache Kafka elects the last leader, whatever is
 //! left of its log. Here the logs are compared (`log_comparison.rs`). Any replica may hold the last copy of a
-//! record, so the comparison waits for all of them, unless the last leader is intact.
+//! record, so the comparison waits for all of them, unless the last leader is intact, which means that its
+//! log has lost nothing.
 //!
 //! Reports are not in the metadata log. One counts only for the leader epoch and the broker epoch that it
 //! names, and is dropped when its broker is fenced, which may have lost power since.
@@ -26,7 +27,8 @@ use crate::stable_sort::CollectByInsert;
 struct ReceivedReport {
     report: LogReport,
     since_ms: i64,
-    /// Its broker has repeated it for a whole session. Live brokers that have not reported by then cannot.
+    /// Its broker has repeated it for a whole session timeout. Live brokers that have not reported by then
+    /// are taken to be unable to.
     is_old: bool,
 }
 
@@ -75,13 +77,14 @@ impl PresentLogs<'_> {
     }
 }
 
+/// True for a kavka broker that sends reports in its heartbeats. An Apache Kafka broker sends none.
 fn reports_itself(image: &MetadataImage, broker_id: i32) -> bool {
     let broker = image.cluster.broker(broker_id);
     broker.is_some_and(|broker| broker.is_signed())
 }
 
 /// False if Apache Kafka's rules apply. A sole replica has no rival. Other brokers are asked for their logs
-/// by a replica that reports itself, so there must be one.
+/// by a replica that reports itself, so there must be one. Only a simulation ever switches a `Rule` off.
 pub(in crate::controller) fn is_comparable(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     partition.replicas.len() > 1
         && partition.replicas.iter().any(|id| reports_itself(image, *id))
@@ -163,6 +166,7 @@ impl ControllerState {
         }
         let waiting =
             self.partitions_where(|it| it.last_leader().is_some() && is_comparable(self.image(), it));
+        // In a ClearElr record, an empty name stands for all topics.
         let affected = waiting.filter(|(topic, ..)| cleared.contains("") || cleared.contains(&*topic.name));
         let restore = |(topic, index, partition): PartitionRef<'_>| {
             let record = PartitionChangeRecord {
@@ -212,10 +216,12 @@ impl ControllerState {
             .of_last_leader
             .filter(|it| it.report.is_intact || is_off(Rule::AwaitAllReplicas));
         let is_awaited = |id: i32| match intact {
-            // The others only guard against a marker that is wrong, so none of them may hold this up.
+            // The others are compared only in case the last leader is wrong about being intact. So only those
+            // that can report are awaited, and only for one session timeout.
             Some(intact) => {
                 !intact.is_old && self.is_replica_online(partition, id) && reports_itself(self.image(), id)
             }
+            // Otherwise every replica is awaited, even a fenced one, until its broker is unregistered.
             None => self.image().cluster.broker(id).is_some(),
         };
         let replicas = partition.replicas.iter().copied();
@@ -243,6 +249,8 @@ impl ControllerState {
         }
         let replicas = partition.replicas.iter().copied();
         let live = replicas.filter(|id| is_acceptable_leader(*id));
+        // An unclean election need not wait if there is no choice, if the wait has lasted a session timeout,
+        // or if every live replica that can report has done so.
         let has_heard_enough = is_forced
             || live.clone().count() == 1
             || present.received.iter().any(|it| it.is_old)
@@ -251,6 +259,7 @@ impl ControllerState {
                 .all(|id| present.contains(id) || !reports_itself(self.image(), id));
         if has_heard_enough {
             let best = present.best(is_acceptable_leader);
+            // If no report qualifies, the first live replica leads.
             verdict.best_present = best.into_iter().chain(live).next();
         }
         Some(verdict)

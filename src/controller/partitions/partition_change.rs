@@ -43,7 +43,8 @@ pub struct PartitionChangeBuilder<'a> {
     unclean_shutdown_replicas: Vec<i32>,
     /// A replica and its new directory.
     target_directory: Option<(i32, Uuid)>,
-    /// Without it, the election is Apache Kafka's.
+    /// `Some` if this partition's logs can be compared, even while no replica has won. With `None`, the
+    /// election is Apache Kafka's.
     log_verdict: Option<LogVerdict>,
 }
 
@@ -127,6 +128,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             partition_id: self.partition_id,
             ..PartitionChangeRecord::default()
         };
+        // The order matters: each step reads the targets and the record as the earlier ones have left them.
         self.complete_reassignment_if_due();
         self.populate_target_elr();
         self.distrust_last_isr_member();
@@ -201,6 +203,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         let replicas = without_removing(&self.target_replicas);
         let contains_all = |wanted: &[i32]| wanted.iter().all(|id| isr.contains(id));
         let would_be_empty = !self.target_removing.is_empty() && (isr.is_empty() || replicas.is_empty());
+        // If the replication factor falls, all replicas that stay must be in sync, not only the added ones.
         let shrinks_too_early =
             self.target_adding.len() < self.target_removing.len() && !contains_all(&replicas);
         if would_be_empty || !contains_all(&self.target_adding) || shrinks_too_early {
@@ -274,6 +277,7 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// The leader and whether the election was unclean.
     fn elect(&self) -> (i32, bool) {
+        // A clean election tries the preferred replica if it is asked for, then the leader, then the others.
         let preferred = (self.election == Election::Preferred)
             .then(|| self.target_replicas.first().copied())
             .flatten();
@@ -285,6 +289,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if let Some(leader) = clean {
             return (leader, false);
         }
+        // All that follows counts as unclean. Where logs are compared, only their verdict can elect.
         if let Some(verdict) = self.log_verdict {
             let unclean = verdict
                 .best_present
@@ -313,6 +318,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if leader == self.partition.leader {
             return;
         }
+        // A leader from the ELR becomes the only member of the ISR.
         if self.target_elr.contains(&leader) {
             self.target_isr = vec![leader];
             self.target_elr.retain(|id| *id != leader);
@@ -326,7 +332,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// Kafka starts a new leader epoch whenever a replica is removed.
+    /// Kafka starts a new leader epoch whenever a replica is removed. A record does that by naming the
+    /// leader, even the same one.
     fn bump_leader_epoch_if_replicas_left(&self, record: &mut PartitionChangeRecord) {
         let all_stay = self
             .partition
@@ -356,6 +363,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn set_elr(&mut self, record: &mut PartitionChangeRecord) {
+        // Up to here, only an unclean election has put an ISR into the record.
         let is_unclean = record.isr.is_some();
         if is_unclean || !self.context.elr_enabled {
             self.target_elr.clear();
@@ -376,6 +384,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if !self.context.elr_enabled {
             return;
         }
+        // A record that names a leader clears the list, and one that takes the leader away notes that leader.
         // What the partition has noted may be from before the feature was switched off and on again.
         let last_known = match record.leader {
             0.. => Vec::new(),

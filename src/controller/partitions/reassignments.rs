@@ -34,6 +34,7 @@ impl ControllerState {
         let may_change_factor = request.allow_replication_factor_change;
         let mut records = Vec::new();
         let mut changed = PendingChanges::default();
+        // Starts or cancels the move of one partition. A null list of replicas cancels.
         let mut alter = |name: &str, requested: &ReassignablePartition| {
             let index = requested.partition_index;
             let unknown = |message: String| Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));

@@ -39,6 +39,7 @@ impl WaitWarnings {
                 example.get_or_insert_with(|| format!("{}-{index}", topic.name));
             }
         }
+        // There is a warning only if some broker is missing, and that is news or due to be repeated.
         let is_due = missing != self.missing || now_ms >= self.repeat_at_ms;
         self.missing = missing;
         let example = example.filter(|_| is_due && !self.missing.is_empty())?;

@@ -107,6 +107,7 @@ impl ControllerState {
             records.push((EndTransactionRecord::default().into(), 0));
         }
         Ok(ControllerResult {
+            // A transaction may span batches. Without one, a single batch keeps the records together.
             is_atomic: !in_transaction,
             ..ControllerResult::of(records, ())
         })

@@ -41,7 +41,8 @@ use crate::raft::{
 const REQUESTS_MAX: usize = 1024;
 /// Raft never fills this queue, because it watches [`RaftListener::backlog`].
 const RAFT_EVENTS_MAX: usize = 1024;
-/// The ids in heartbeats and fetches are not checked yet when their arrival is noted.
+/// Limits each collection of `Contacts`, because the ids in heartbeats and fetches are not checked yet when
+/// their arrival is noted.
 const CONTACTS_MAX: usize = 10_000;
 
 /// The part of raft that the controller uses.
@@ -173,6 +174,7 @@ impl ControllerTask {
             self.publish();
             self.event_times.processing.record(began.elapsed());
         }
+        // Raft has shut down. As a standby, the worker fails the requests that still wait.
         self.worker
             .turn(ControllerEvent::LeaderChange(LeaderAndEpoch::UNKNOWN));
         self.publish();
@@ -305,6 +307,7 @@ impl ControllerService {
                 fetchers.insert(replica_id);
             }
         }
+        // A dead broker's fencing may wait for just this sign, so the task is woken at once.
         if self.status.borrow().awaits_life {
             let _ = self.requests.try_send(ControllerEvent::Tick);
         }

@@ -50,6 +50,8 @@ pub enum ControllerEvent {
 
 /// Sends a response that was already decided, or the error that kept its records from being committed.
 type Respond = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
+/// Makes a decision, or is given the error that prevents one. It returns `None` if it has responded already,
+/// which it does after any error.
 type Decide = Box<
     dyn FnOnce(Result<(&ControllerState, &mut Inputs<'_>), ApiError>) -> Option<ControllerResult<Respond>>
         + Send,
@@ -220,6 +222,7 @@ impl ControllerWorker {
             ControllerEvent::BrokerUnreachable(broker) => self.note_death(broker, false),
             ControllerEvent::Tick => self.run_due_task(),
         }
+        // Any event may have ended the wait of a broker that was found dead and is not fenced yet.
         while let Some(broker) = self.state.next_dead_broker()
             && self.fence(broker, FencingReason::FoundDead)
         {}
@@ -247,6 +250,8 @@ impl ControllerWorker {
     }
 
     fn handle_commit(&mut self, batches: &[CommittedBatch]) {
+        // The active controller has applied its own batches already, and only releases their responses. On a
+        // standby all batches are foreign, and are replayed.
         let own_count = batches.partition_point(|batch| self.epoch.is_some_and(|epoch| batch.epoch <= epoch));
         let (own, foreign) = batches.split_at(own_count);
         for batch in own {
@@ -439,6 +444,7 @@ impl ControllerWorker {
         let expected_offset = self.next_write_offset();
         let mut prepared = prepare(&self.state, expected_offset)?;
         let appended = self.log.append(epoch, records.to_vec());
+        // Raft returns the offset of the last record.
         let base_offset =
             appended.map_err(|error| self.handle_append_error(&error))? + 1 - records.len() as i64;
         assert!(
@@ -476,6 +482,7 @@ impl ControllerWorker {
         match task {
             PeriodicTask::WriteNoOp if config.metadata_max_idle_interval_ms == 0 => i64::MAX,
             PeriodicTask::WriteNoOp => config.metadata_max_idle_interval_ms.into(),
+            // A broker is then fenced at most an eighth of the session timeout late.
             PeriodicTask::FenceExpiredBrokers => i64::from(config.broker_session_timeout_ms / 8).max(1),
             PeriodicTask::UncleanElections => config.unclean_leader_election_interval_ms,
             PeriodicTask::PreferredElections if !config.auto_leader_rebalance_enable => i64::MAX,
@@ -503,6 +510,7 @@ impl ControllerWorker {
                 if let Some(broker) = self.state.expired_broker(now_ms)
                     && self.fence(broker, FencingReason::SessionExpired)
                 {
+                    // Further sessions may have expired.
                     delay_ms = 0;
                 }
             }
@@ -526,6 +534,7 @@ impl ControllerWorker {
         if self.write(ControllerResult::of(records, ())).is_ok() && is_full_round {
             delay_ms = ELECTION_ROUND_PAUSE_MS;
         }
+        // The first timer is this task's. There is none if the write has ended the leadership.
         if let Some((due_ms, _)) = self.timers.first_mut() {
             *due_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
         }

@@ -47,6 +47,7 @@ impl ControllerState {
                 continue;
             }
             let record = AccessControlEntryRecord {
+                // The id of an ACL is drawn like that of a topic.
                 id: new_topic_id(inputs.random),
                 resource_type: creation.resource_type,
                 resource_name: creation.resource_name.clone(),
@@ -95,6 +96,7 @@ impl ControllerState {
                 "Cannot remove more than {MAX_RECORDS_PER_BATCH} acls in a single delete operation."
             ))
         };
+        // All valid filters are matched in one pass. `matches` then has one list for each, in their order.
         let filters = request.filters.iter().map(checked_filter);
         let valid: Vec<AclFilter<'_>> = filters.clone().flatten().collect();
         let matches = self.image().acls.index.matching_each(&valid, MATCHES_MAX);
@@ -124,6 +126,7 @@ impl ControllerState {
     }
 }
 
+/// ANY and MATCH have a meaning only in filters, so no ACL can have them.
 fn has_code_of_a_filter(creation: &AclCreation) -> bool {
     matches!(creation.resource_pattern_type, codes::ANY | codes::MATCH)
         || [

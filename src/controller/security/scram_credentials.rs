@@ -29,6 +29,7 @@ impl ControllerState {
             .map(|upsertion| (&upsertion.name, self.upsert_credential(upsertion)));
         let mut by_user: IndexMap<&StrBytes, Result<MetadataRecord, ApiError>> = IndexMap::new();
         for (name, change) in deletions.chain(upsertions) {
+            // A user who is named twice gets no change at all. An earlier error for that user stands.
             let change = match by_user.get(name) {
                 None => change,
                 Some(Err(_)) => continue,
@@ -39,7 +40,7 @@ impl ControllerState {
             };
             by_user.insert(name, change);
         }
-        // Kafka lists deletions, upsertions and errors, each in the order of a map.
+        // Kafka lists deletions, then upsertions, then errors, each in the order of a Java hash map.
         let mut changes: Vec<_> = by_user.into_iter().collect();
         sort_as_java_hash_map(&mut changes, |(name, _)| name.as_str());
         changes.stable_sort_by_key(|(_, change)| {

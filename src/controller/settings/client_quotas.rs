@@ -40,6 +40,7 @@ impl ControllerState {
                 .map(|change| (change.key.as_str(), (!change.remove).then_some(change.value)))
                 .collect_by_insert();
             // As in Kafka, the first mention of an entity takes effect although the second is reported.
+            // An entry that repeats a key, so that `changes` is shorter, is refused with the same message.
             let outcome = match changes.len() < entry.ops.len() || outcomes.contains_key(&entity) {
                 true => invalid(format!("Ignoring duplicate entity {}", java_text(&entity))),
                 false => validate(&entity, &changes, unknown_hosts),
@@ -110,6 +111,7 @@ fn validate(
 }
 
 fn validate_value(is_of_address: bool, key: &str, value: f64) -> Result<(), ApiError> {
+    // For a key that takes whole numbers, this is the largest one and the name of its type in messages.
     let integer_type = match (is_of_address, key) {
         (true, CONNECTION_CREATION_RATE) => Some((f64::from(i32::MAX), "an INT")),
         (false, PRODUCER_BYTE_RATE | CONSUMER_BYTE_RATE) => Some((i64::MAX as f64, "a LONG")),

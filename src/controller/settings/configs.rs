@@ -111,6 +111,7 @@ impl ControllerState {
             }));
         }
         records.extend(self.clear_elr(&records));
+        // ClearElr also erases the last leader of a leaderless partition, which its election still needs.
         records.extend(self.restore_last_leaders(&records));
         check_batch_size(&records)?;
         let outcome = ControllerResult::atomic(records, answers);
@@ -260,6 +261,7 @@ impl ControllerState {
         }
     }
 
+    /// The name must be the id of a known node, or empty for the defaults of the cluster.
     fn check_node(&self, name: &str) -> Result<(), ApiError> {
         if name.is_empty() {
             return Ok(());
@@ -292,6 +294,7 @@ impl ControllerState {
         let clear = |record: &VersionedRecord| match &record.0 {
             MetadataRecord::Config(record) if *record.name == *MIN_INSYNC_REPLICAS => {
                 let is_topic = record.resource_type == ConfigResourceType::Topic.id();
+                // An empty name clears the ELRs of all topics.
                 let topic_name = match is_topic {
                     true => record.resource_name.clone(),
                     false => StrBytes::new(),
@@ -308,7 +311,8 @@ impl ControllerState {
     }
 }
 
-/// Only a broker knows its directories. A controller can still lift the cordons of one that does not run.
+/// Only a broker knows its directories, so a request that bypasses it may not cordon any. It may still lift
+/// cordons, for example those of a broker that does not run.
 fn refuse_new_cordons(existing: &BTreeMap<String, String>, change: &Change) -> Result<(), ApiError> {
     let asked = change.value.as_deref().unwrap_or_default();
     if change.name != CORDONED_LOG_DIRS || asked.trim().is_empty() {

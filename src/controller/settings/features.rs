@@ -41,7 +41,7 @@ impl UpgradeType {
 const DISABLED: VersionRange = VersionRange { min: 0, max: 0 };
 
 /// From this request version on, the response has no result for each feature.
-const WITHOUT_RESULTS: i16 = 2;
+const FIRST_VERSION_WITHOUT_RESULTS: i16 = 2;
 
 impl ControllerState {
     pub fn update_features(
@@ -84,7 +84,7 @@ impl ControllerState {
         }
         let mut response = UpdateFeaturesResponse::default();
         response.error_message = None;
-        if api_version < WITHOUT_RESULTS {
+        if api_version < FIRST_VERSION_WITHOUT_RESULTS {
             let results = request.feature_updates.iter().map(|update| {
                 UpdatableFeatureResult::default()
                     .with_feature(update.feature.clone())
@@ -167,7 +167,7 @@ impl ControllerState {
         let own_id = self.node_id();
         let own = SUPPORTED_FEATURES.iter().find(|(known, _)| *known == name);
         let own = own.map_or(DISABLED, |(_, range)| *range);
-        if let Some(reason) = reason_beyond(&format!("Local controller {own_id}"), own, level) {
+        if let Some(reason) = reason_out_of_range(&format!("Local controller {own_id}"), own, level) {
             return Some(reason);
         }
         let range_in =
@@ -175,7 +175,7 @@ impl ControllerState {
         let cluster = &self.image().cluster;
         for broker in cluster.brokers.values() {
             let range = range_in(&broker.supported_features);
-            if let Some(reason) = reason_beyond(&format!("Broker {}", broker.id), range, level) {
+            if let Some(reason) = reason_out_of_range(&format!("Broker {}", broker.id), range, level) {
                 return Some(reason);
             }
         }
@@ -184,7 +184,8 @@ impl ControllerState {
         }
         for controller in cluster.controllers.values().filter(|other| other.id != own_id) {
             let range = range_in(&controller.supported_features);
-            if let Some(reason) = reason_beyond(&format!("Controller {}", controller.id), range, level) {
+            if let Some(reason) = reason_out_of_range(&format!("Controller {}", controller.id), range, level)
+            {
                 return Some(reason);
             }
         }
@@ -199,7 +200,8 @@ impl ControllerState {
         ))
     }
 
-    /// Eligible leader replicas need one `min.insync.replicas` for the whole cluster.
+    /// Eligible leader replicas need one `min.insync.replicas` for the whole cluster. Returns the records
+    /// that set it as the cluster's default, if there is none, and remove it from single brokers.
     fn one_min_insync_replicas(&self) -> Vec<VersionedRecord> {
         const KEY: &str = "min.insync.replicas";
         let record = |resource: &ConfigResource, value: Option<String>| -> VersionedRecord {
@@ -241,7 +243,7 @@ fn refusal(message: &str) -> UpdateFeaturesResponse {
     response
 }
 
-fn reason_beyond(who: &str, range: VersionRange, level: i16) -> Option<String> {
+fn reason_out_of_range(who: &str, range: VersionRange, level: i16) -> Option<String> {
     if range.min <= level && level <= range.max {
         None
     } else if range.max == 0 {

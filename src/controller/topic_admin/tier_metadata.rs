@@ -12,7 +12,8 @@ use crate::protocol::{ApiError, ErrorCode};
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 impl ControllerState {
-    /// `harm` completes the sentence "The topic cannot ...".
+    /// Fails if `topic` is `__remote_log_metadata` and another topic may have remote segments. `harm`
+    /// completes the sentence "The topic cannot ...".
     fn refuse_harm(&self, topic: &str, code: ErrorCode, harm: &str) -> Result<(), ApiError> {
         if topic != REMOTE_LOG_METADATA_TOPIC {
             return Ok(());
@@ -47,7 +48,8 @@ impl ControllerState {
         self.refuse_harm(topic, ErrorCode::PolicyViolation, "be deleted")
     }
 
-    /// Both sets of overrides must be valid.
+    /// Refuses a change from the overrides `existing` to `all` by which the topic would lose records. If
+    /// either set is invalid, nothing is checked.
     pub(in crate::controller) fn check_configs_keep_metadata(
         &self,
         topic: &str,
@@ -58,6 +60,7 @@ impl ControllerState {
         let (Ok(before), Ok(after)) = (in_force(existing), in_force(all)) else {
             return Ok(());
         };
+        // A negative retention has no limit.
         let is_shorter = |before: i64, after: i64| after >= 0 && (before < 0 || after < before);
         if after.is_compacted() && !before.is_compacted() {
             self.refuse_harm(topic, ErrorCode::InvalidConfig, "be compacted")?;

@@ -98,6 +98,7 @@ impl ControllerState {
     fn check_total_partitions(&self, topics: &[&CreatableTopic]) -> Result<(), ApiError> {
         let mut total: i64 = 0;
         for topic in topics {
+            // Without a manual assignment, the count -1 asks for the default.
             total += match (topic.assignments.len(), topic.num_partitions) {
                 (0, -1) => i64::from(self.config.config.num_partitions),
                 (0, count) => i64::from(count.max(0)),
@@ -155,7 +156,7 @@ impl ControllerState {
     }
 
     fn check_new_topic_name(&self, name: &str) -> Result<(), ApiError> {
-        // Kafka runs all three checks, and the last that fails wins.
+        // Kafka runs all three checks and reports the last that fails, so they are in reverse order here.
         if self.image().topics.id_of(name).is_some() {
             return Err(ApiError::new(
                 ErrorCode::TopicAlreadyExists,
@@ -415,6 +416,7 @@ impl ControllerState {
         for (topic_id, name) in to_remove {
             let topic = self.image().topics.by_id(topic_id);
             let charge = |()| context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len()));
+            // The topic with the metadata of tiered storage must stay while another topic needs it.
             let spared = topic.map_or(Ok(()), |topic| self.check_topic_can_be_spared(&topic.name));
             if let Err(error) = spared.and_then(charge) {
                 responses.push(deleted(name, topic_id, Some(&error)));
@@ -477,6 +479,7 @@ impl ControllerState {
                 }
             }
         }
+        // A topic that is named both by its id and by its name is not deleted.
         let mut taken: BTreeSet<Uuid> = ids.more_than_once;
         for name in names.once {
             let Some(id) = self.image().topics.id_of(name) else {
@@ -513,13 +516,13 @@ impl ControllerState {
         let mut results = Vec::new();
         for name in names.more_than_once {
             let error = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-            results.push(grown(TopicName(text(name)), Some(&error)));
+            results.push(growth_result(TopicName(text(name)), Some(&error)));
         }
         for topic in topics {
             let error = self
                 .add_partitions(inputs.random, context, topic, &mut records)
                 .err();
-            results.push(grown(topic.name.clone(), error.as_ref()));
+            results.push(growth_result(topic.name.clone(), error.as_ref()));
         }
         check_batch_size(&records)?;
         let mut response = CreatePartitionsResponse::default();
@@ -746,7 +749,7 @@ fn deleted(name: Option<String>, topic_id: Uuid, error: Option<&ApiError>) -> De
     result
 }
 
-fn grown(name: TopicName, error: Option<&ApiError>) -> CreatePartitionsTopicResult {
+fn growth_result(name: TopicName, error: Option<&ApiError>) -> CreatePartitionsTopicResult {
     let mut result = CreatePartitionsTopicResult::default();
     result.name = name;
     result.error_code = error.map_or(0, |error| error.code.code());
