@@ -220,6 +220,8 @@ impl RequestContext {
         }
     }
 
+    /// Returns `None` unless the request changes partitions and such a quota is set. From the strict version
+    /// on, a client above the quota is refused. Older ones are only throttled (KIP-599).
     pub(super) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
         let first_strict_version = match self.api_key {
             ApiKey::CreateTopics => 6,

@@ -146,6 +146,7 @@ impl ResponseHead {
     /// Encodes size prefix, header and body into one buffer.
     pub fn encode<T: Encodable>(&self, response: &T) -> Result<ResponseFrame, EncodeError> {
         let mut buffer = BytesMut::with_capacity(128);
+        // The size is filled in below.
         buffer.put_i32(0);
         self.put_header(&mut buffer);
         response

@@ -12,6 +12,7 @@ use crate::protocol::ApiKey;
 /// A row reads `Name min to max [advertised from n] on listeners => folder::file`. With `on forwarded`,
 /// the handler runs only on controllers, and a broker passes the request to the active controller unchanged.
 macro_rules! table {
+    // A scope gives three flags: on brokers, on controllers, and forwarded by brokers.
     (@scope broker) => { (true, false, false) };
     (@scope controller) => { (false, true, false) };
     (@scope both) => { (true, true, false) };

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 use crate::share::Delivery;
 
-/// Clones share the deliveries. Those that the last clone drops do not count.
+/// Clones share the deliveries. If the last clone is dropped before `confirm`, their records become available
+/// again, as if they had never been fetched.
 #[derive(Clone, Default)]
 pub(crate) struct UnsentDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
@@ -19,6 +20,7 @@ impl UnsentDeliveries {
         self.0.lock().is_empty()
     }
 
+    /// The connection has written the response.
     pub(crate) fn confirm(&self) {
         self.0.lock().drain(..).for_each(Delivery::count_as_sent);
     }

@@ -45,6 +45,7 @@ pub(crate) async fn handle(
 
 /// As in Kafka, the text of an id never begins with a dash, which a tool would take for a flag.
 fn new_instance_id() -> Uuid {
+    // The top six bits make the first character, and `-` is number 62 of the URL-safe base64 alphabet.
     const FIRST_WITH_DASH: u128 = 62 << 122;
     uuid::Builder::from_random_bytes(fastrand::u128(..FIRST_WITH_DASH).to_be_bytes()).into_uuid()
 }

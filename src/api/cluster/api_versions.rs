@@ -28,6 +28,7 @@ pub async fn handle(
     {
         return Err(ErrorCode::RebootstrapRequired.into());
     }
+    // kavka's own questions come in tagged fields. Without them, these add nothing.
     super::founding::answer(context, &request, &mut response);
     super::health::answer(context, &request, &mut response);
     Ok(Reply::Value(response))
@@ -37,9 +38,11 @@ pub(in crate::api) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> Result<ApiVersionsResponse, ApiError> {
+    // The router hands over a version that is too new as version 0.
     if context.requested_version != context.api_version {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    // The cluster id and the node id come together or not at all.
     if context.api_version >= 5 && request.cluster_id.is_none() != (request.node_id == -1) {
         return Err(ErrorCode::InvalidRequest.into());
     }

@@ -35,6 +35,7 @@ pub async fn handle(
         return Err(ErrorCode::InvalidRequest.into());
     }
     let (row, version) = router::route(&head, ListenerScope::Controller).map_err(error_code)?;
+    // The channel is local if this node leads the quorum.
     if !context.broker.controller_channel.is_local() {
         return Err(ErrorCode::NotController.into());
     }

@@ -2,7 +2,8 @@
 //!
 //! No request of Kafka reveals the directory id of a controller that has no leader. So the question and the
 //! answer are a tagged field of ApiVersions. The answer has the node id (4 bytes), the directory id (16) and
-//! the cluster id. The directory id is zero unless the controller is blank.
+//! the cluster id. The directory id is zero unless the controller is blank: it has no record, knows no
+//! voters and has heard of no election.
 
 use bytes::Bytes;
 use uuid::Uuid;

@@ -9,7 +9,8 @@ use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::private_tags::HEALTH_TAG;
 use crate::raft::QuorumContact;
 
-/// A request without the question gets exactly Kafka's response.
+/// The answer is a tagged field with the reason why the node is not healthy, which is empty if it is. A
+/// request without the question gets exactly Kafka's response.
 pub(in crate::api) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
@@ -26,6 +27,7 @@ pub(in crate::api) fn answer(
 
 fn check(context: &RequestContext, question: HealthQuestion) -> Result<(), String> {
     let broker = &context.broker;
+    // A plain question judges only the role of the listener that it came on.
     let is_judged = |scope| question.must_be_ready || question.covers_all_roles || context.scope() == scope;
     // A broker serves its clients without a quorum. But it is not ready, because its metadata may be old.
     if question.must_be_ready || (broker.config.is_controller() && is_judged(ListenerScope::Controller)) {

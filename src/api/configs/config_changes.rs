@@ -61,6 +61,7 @@ pub(super) async fn alter(
     context: &RequestContext,
     asked: ConfigChanges,
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
+    // First this node answers what it can. The rest goes to the controller, and then both are merged.
     let processed = match context.scope() {
         ListenerScope::Broker => on_broker(context, &asked),
         ListenerScope::Controller => on_controller(context, &asked),
@@ -168,9 +169,9 @@ fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<Reso
     })
 }
 
+/// For each resource of a request: its result, or `None` if it is still to be forwarded or stored.
 type Processed = Vec<Option<Result<(), ApiError>>>;
 
-/// Returns `None` for each resource that is still to be stored.
 fn on_controller(context: &RequestContext, asked: &ConfigChanges) -> Processed {
     let mut seen = HashSet::new();
     let unsupported = |resource: &AlterConfigsResource| {

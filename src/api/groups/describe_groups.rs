@@ -24,6 +24,7 @@ pub async fn handle(
     let mut groups = coordinator
         .describe_groups(each_once(&request.groups), context.api_version >= 6)
         .await;
+    // A group that the request repeats was described once, and is now repeated in the response.
     if groups.len() < request.groups.len() {
         let named = coordinator.in_response_order(request.groups);
         groups = as_named(

@@ -33,6 +33,8 @@ pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec
         |id| id.as_str(),
     );
     let mut groups = ask(each_once(&group_ids)).await;
+    // A group that the request repeats was described once, and is now repeated in the response. The order
+    // stays the coordinator's: empty ids first, then the others by partition.
     if groups.len() < group_ids.len() {
         let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
             group_ids.into_iter().partition(|id| !id.is_empty());

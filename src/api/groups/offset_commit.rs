@@ -14,7 +14,8 @@ pub async fn handle(
     mut request: OffsetCommitRequest,
 ) -> Result<Reply<OffsetCommitResponse>, ApiError> {
     context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
-    let mut answer = CommitResults::new(context.api_version >= 10);
+    let names_topics_by_id = context.api_version >= 10;
+    let mut answer = CommitResults::new(names_topics_by_id);
     let topics = std::mem::take(&mut request.topics);
     request.topics = answer.take_valid(context, topics);
     if !request.topics.is_empty() {

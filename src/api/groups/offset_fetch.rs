@@ -114,6 +114,7 @@ async fn fetch_group(
         .fetch_offsets(group, require_stable)
         .await;
     match fetched {
+        // A broker that is cut off from the cluster may have stale offsets.
         Ok(_) if cut_off::may_have_lost_group(context, &asked.group_id) => {
             group_error(context.api_version, &asked, ErrorCode::CoordinatorNotAvailable)
         }

@@ -43,6 +43,8 @@ pub async fn handle(
             group.authorized_operations = context.authorized_operations(ResourceType::Group, &group.group_id);
         }
     }
+    // A group that the request repeats was described once, and is now repeated in the response. The order
+    // stays the coordinator's: empty ids first, then the others by partition.
     if groups.len() < request.group_ids.len() {
         let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
             request.group_ids.into_iter().partition(|id| !id.is_empty());

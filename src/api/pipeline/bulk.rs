@@ -87,6 +87,7 @@ fn lists_many_partitions(topics: &TopicsImage, version: i16, body: &Bytes) -> bo
 
 pub(in crate::api) struct BulkRuntime {
     runtime: Handle,
+    /// Its one permit lets a request with more than `HUGE_ELEMENTS` run.
     huge_turn: Arc<Semaphore>,
 }
 

@@ -1,4 +1,6 @@
 //! Makes the three functions of a row of the table from its handler, whose signature gives the message types.
+//!
+//! They are `answer`, `decode_for` and `refuse_for`. The last two take the handler only to infer the types.
 
 use bytes::Bytes;
 
@@ -78,6 +80,7 @@ fn answer_failure(
     if context.is_forwarded && error.code == ErrorCode::NotController {
         return Err(RequestError::NotController);
     }
+    // The throttling looks at the error to decide whether the request is exempt from quotas.
     context.charges.error.get_or_init(|| error.code);
     refuse(context, body, &error).map(Answer::Ready)
 }

@@ -41,6 +41,7 @@ pub(in crate::api) async fn handle(
 async fn timed(mut handling: Handling<'_>) -> (Result<Answer, RequestError>, Duration) {
     let mut time = Duration::ZERO;
     poll_fn(|task| {
+        // This thread's count of long jobs is reset, so that only those of this poll are added.
         take_long_work_time();
         let began = Instant::now();
         let polled = handling.as_mut().poll(task);
@@ -73,6 +74,7 @@ fn charge(
     } else if let Some(Answer::Ready(frame)) = answer
         && context.api_key.is_forwardable()
     {
+        // The controller has charged a forwarded request too, and its throttle time must not be lost.
         let by_controller = throttle_time_ms(frame, context.api_key, context.api_version);
         throttle.at_least(by_controller.unwrap_or(0), QuotaType::Request)
     } else {
@@ -126,6 +128,7 @@ fn throttled(context: &RequestContext, answer: Answer, throttle: Throttle) -> An
 fn find_throttle_time(frame: &ResponseFrame, key: ApiKey, version: i16) -> Option<(usize, &Bytes, usize)> {
     // The size and the correlation id are followed by one byte of tagged fields in a flexible header.
     let header_bytes = 8 + usize::from(key.response_header_version(version) >= 1);
+    // The header is either a part of its own, or shares the first part with the body.
     let (index, body_start) = match frame.parts.first()?.len() == header_bytes {
         true => (1, 0),
         false => (0, header_bytes),
@@ -162,6 +165,7 @@ impl RequestContext {
         let client = self.quota_client();
         // Kafka counts the size prefix, but not the header.
         let size = |_| 4 + response().iter().map(ResponsePart::len).sum::<usize>();
+        // The response is encoded and measured only if the client has a fetch quota.
         let bytes = quotas.fetch_bytes_max(client).map_or(0, size);
         self.charges
             .fetch

@@ -11,6 +11,8 @@ use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
 use crate::security::acl::AclOperation;
 
+const FIRST_VERSION_WITH_ENDPOINTS: i16 = 1;
+
 pub async fn handle(
     context: &RequestContext,
     request: FetchSnapshotRequest,
@@ -83,7 +85,12 @@ fn response(
         .with_partitions(vec![partition]);
     FetchSnapshotResponse::default()
         .with_topics(vec![topic])
-        .with_node_endpoints(node_endpoints!(fetch_snapshot_response, context, leader, 1))
+        .with_node_endpoints(node_endpoints!(
+            fetch_snapshot_response,
+            context,
+            leader,
+            FIRST_VERSION_WITH_ENDPOINTS
+        ))
 }
 
 impl ErrorResponse<FetchSnapshotRequest> for FetchSnapshotResponse {

@@ -42,6 +42,7 @@ use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+const READ_COMMITTED: i8 = 1;
 
 pub async fn handle(
     context: &RequestContext,
@@ -77,6 +78,7 @@ pub async fn handle(
     };
     let access = FetchAccess::of(context, &image, &params);
     let ResolvedPartitions { known, unknown } = ResolvedPartitions::of(partitions, &image, access);
+    // Parked partitions are those of the session that had no news, and so are not among `known`.
     // Kafka checks the level only when there is something to read. The session has advanced by then.
     if (fetch.has_parked() || !known.is_empty()) && !is_isolation_level(isolation_level) {
         return Err(ErrorCode::UnknownServerError.into());
@@ -86,6 +88,7 @@ pub async fn handle(
     answers.extend(unknown);
     let is_throttled =
         context.throttle_fetch(|| encode(context, fetch.session_id(), false, &fetch.preview(&answers)));
+    // Only now is the session updated, because a throttled response is empty and must not count as sent.
     let FinishedFetch { session_id, answers } = fetch.finish(answers, is_throttled, broker.clock.now_ms());
     Ok(match answers {
         Ok(answers) => Reply::Encoded(encode(context, session_id, params.is_from_follower(), &answers)),
@@ -124,6 +127,7 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
     } else {
         -1
     };
+    // A negative id is a consumer's. A response larger than its quota allows would be throttled for ever.
     let quota_bytes = match replica_id {
         ..0 => context.broker.quotas.fetch_bytes_max(context.quota_client()),
         _ => None,
@@ -134,7 +138,7 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
         .min(quota_bytes.unwrap_or(i32::MAX))
         .max(0);
     let isolation = match (replica_id, request.isolation_level) {
-        (FetchParams::ORDINARY_CONSUMER_ID, 1) => FetchIsolation::TxnCommitted,
+        (FetchParams::ORDINARY_CONSUMER_ID, READ_COMMITTED) => FetchIsolation::TxnCommitted,
         (FetchParams::ORDINARY_CONSUMER_ID, _) => FetchIsolation::HighWatermark,
         _ => FetchIsolation::LogEnd,
     };
@@ -201,7 +205,7 @@ fn requested_partitions(
             all.push((partition, fetch_partition(requested)));
         }
     }
-    // Within a session, most requests name one partition or two.
+    // Within a session, most requests name one partition or two. Those need no map to remove duplicates.
     match &all[..] {
         [] | [_] => all,
         [(first, _), (second, _)] if first != second => all,

@@ -13,6 +13,10 @@ use crate::api::ResponsePart;
 use crate::protocol::ErrorCode;
 use crate::replica::FetchPartitionData;
 
+const DIVERGING_EPOCH_TAG: usize = 0;
+const CURRENT_LEADER_TAG: usize = 1;
+const NODE_ENDPOINTS_TAG: usize = 0;
+
 /// One partition of the response.
 #[derive(Debug, Clone)]
 pub struct PartitionAnswer<'a> {
@@ -114,6 +118,7 @@ impl FetchEncoder {
 
     fn aborted_transactions(&mut self, data: &FetchPartitionData) {
         let Some(transactions) = &data.aborted_transactions else {
+            // This is a null array.
             return match self.is_flexible {
                 true => self.unsigned_varint(0),
                 false => self.buffer.put_i32(-1),
@@ -147,15 +152,16 @@ impl FetchEncoder {
         let current_leader = answer.current_leader.filter(|leader| *leader != (-1, -1));
         let tags = usize::from(diverging_epoch.is_some()) + usize::from(current_leader.is_some());
         self.unsigned_varint(tags);
+        // Each tag is followed by the size of its struct: two numbers, and one byte for its own empty tags.
         if let Some(diverging) = diverging_epoch {
-            self.unsigned_varint(0);
+            self.unsigned_varint(DIVERGING_EPOCH_TAG);
             self.unsigned_varint(4 + 8 + 1);
             self.buffer.put_i32(diverging.epoch);
             self.buffer.put_i64(diverging.end_offset);
             self.no_tags();
         }
         if let Some((leader_id, leader_epoch)) = current_leader {
-            self.unsigned_varint(1);
+            self.unsigned_varint(CURRENT_LEADER_TAG);
             self.unsigned_varint(4 + 4 + 1);
             self.buffer.put_i32(leader_id);
             self.buffer.put_i32(leader_epoch);
@@ -183,8 +189,8 @@ impl FetchEncoder {
             }
             endpoints.no_tags();
         }
-        self.unsigned_varint(1);
-        self.unsigned_varint(0);
+        self.unsigned_varint(1); // number of tagged fields
+        self.unsigned_varint(NODE_ENDPOINTS_TAG);
         self.unsigned_varint(endpoints.buffer.len());
         self.buffer.put_slice(&endpoints.buffer);
     }

@@ -42,6 +42,7 @@ use crate::security::acl::{AclOperation, ResourceType};
 const SEARCHES_AT_ONCE_MAX: usize = 16;
 const CONSUMER_REPLICA_ID: i32 = -1;
 const DEBUGGING_REPLICA_ID: i32 = -2;
+const READ_COMMITTED: i8 = 1;
 
 pub async fn handle(
     context: &RequestContext,
@@ -51,7 +52,7 @@ pub async fn handle(
         return Err(ErrorCode::UnknownServerError.into());
     }
     let duplicates = duplicate_partitions(&request);
-    // A partition that is named twice is answered once, whether its topic is named once or twice.
+    // A partition that is named twice gets one INVALID_REQUEST, whether its topic is named once or twice.
     let mut answered = HashSet::new();
     let mut listed: IndexMap<TopicName, Vec<ListOffsetsPartitionResponse>> = IndexMap::new();
     let mut searched = Box::pin(search_side_by_side(context, &request, &duplicates)).await;
@@ -63,7 +64,7 @@ pub async fn handle(
                 topic
                     .partitions
                     .iter()
-                    .map(|partition| failed(partition, ErrorCode::TopicAuthorizationFailed)),
+                    .map(|partition| without_offset(partition, ErrorCode::TopicAuthorizationFailed)),
             );
             continue;
         }
@@ -77,7 +78,7 @@ pub async fn handle(
             } else if !duplicates.contains(&topic_partition) {
                 answers.push(list_offset(context, &request, &topic_partition, partition).await);
             } else if answered.insert(topic_partition) {
-                answers.push(failed(partition, ErrorCode::InvalidRequest));
+                answers.push(without_offset(partition, ErrorCode::InvalidRequest));
             }
         }
     }
@@ -105,6 +106,7 @@ async fn search_side_by_side(
     if !context.broker.replica_manager.has_tiering() {
         return answers;
     }
+    // Versions before 10 have no timeout, and neither has a request whose timeout is not positive.
     let timeout_ms = u32::try_from(request.timeout_ms)
         .ok()
         .filter(|ms| *ms > 0)
@@ -130,7 +132,7 @@ async fn search_side_by_side(
                 let answer = timeout_at(deadline, list_offset(context, request, &name, partition)).await;
                 (
                     name,
-                    answer.unwrap_or_else(|_| failed(partition, ErrorCode::RequestTimedOut)),
+                    answer.unwrap_or_else(|_| without_offset(partition, ErrorCode::RequestTimedOut)),
                 )
             });
         }
@@ -185,10 +187,10 @@ async fn list_offset(
     partition: &ListOffsetsPartition,
 ) -> ListOffsetsPartitionResponse {
     let Some(spec) = offset_spec(partition.timestamp, context.api_version) else {
-        return failed(partition, ErrorCode::UnsupportedVersion);
+        return without_offset(partition, ErrorCode::UnsupportedVersion);
     };
     let isolation = match (request.replica_id.0, request.isolation_level) {
-        (CONSUMER_REPLICA_ID, 1) => Some(FetchIsolation::TxnCommitted),
+        (CONSUMER_REPLICA_ID, READ_COMMITTED) => Some(FetchIsolation::TxnCommitted),
         (CONSUMER_REPLICA_ID, _) => Some(FetchIsolation::HighWatermark),
         _ => None,
     };
@@ -205,7 +207,7 @@ async fn list_offset(
     );
     match found.await {
         Ok(Some(found)) => {
-            let mut answer = failed(partition, ErrorCode::None);
+            let mut answer = without_offset(partition, ErrorCode::None);
             answer.timestamp = found.timestamp;
             answer.offset = found.offset;
             if context.api_version >= 4 {
@@ -213,18 +215,18 @@ async fn list_offset(
             }
             answer
         }
-        Ok(None) => failed(partition, ErrorCode::None),
+        Ok(None) => without_offset(partition, ErrorCode::None),
         Err(error) => match replica_error(&error) {
             ErrorCode::OffsetNotAvailable if context.api_version < 5 => {
-                failed(partition, ErrorCode::LeaderNotAvailable)
+                without_offset(partition, ErrorCode::LeaderNotAvailable)
             }
-            code => failed(partition, code),
+            code => without_offset(partition, code),
         },
     }
 }
 
-/// A result without an offset. It also serves when no record matches the timestamp.
-fn failed(partition: &ListOffsetsPartition, error: ErrorCode) -> ListOffsetsPartitionResponse {
+/// The result for an error, and with NONE for a timestamp that no record matches.
+fn without_offset(partition: &ListOffsetsPartition, error: ErrorCode) -> ListOffsetsPartitionResponse {
     let mut answer = ListOffsetsPartitionResponse::default();
     answer.partition_index = partition.partition_index;
     answer.error_code = error.code();
@@ -243,7 +245,7 @@ impl ErrorResponse<ListOffsetsRequest> for ListOffsetsResponse {
             failed_topic.partitions = topic
                 .partitions
                 .iter()
-                .map(|partition| failed(partition, error.code))
+                .map(|partition| without_offset(partition, error.code))
                 .collect();
             response.topics.push(failed_topic);
         }

@@ -126,18 +126,21 @@ struct ResponseLayout {
     topics: Vec<(TopicName, Uuid, Vec<PartitionOutcome>)>,
 }
 
+/// Checks each partition, and returns the layout of the response and the batches to append.
 fn split_request(
     context: &RequestContext,
     request: ProduceRequest,
     image: &MetadataImage,
 ) -> (ResponseLayout, Vec<(TopicIdPartition, Bytes)>) {
     let version = context.api_version;
+    // The usual request has one partition, so it need not fill the two collections that find repeated ones.
     let is_single = matches!(request.topic_data.as_slice(), [topic] if topic.partition_data.len() == 1);
     let mut entries: Vec<(TopicIdPartition, Bytes)> = Vec::new();
     let mut seen: HashMap<(Uuid, i32), usize> = HashMap::new();
     let mut refused: HashSet<(TopicName, Uuid, i32)> = HashSet::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
+        // `error` is for the partitions that are not found below.
         let (known, error) = match writable_topic(context, image, &topic) {
             Ok(known) => (Some(known), ErrorCode::UnknownTopicOrPartition),
             Err(error) => (None, error),
@@ -146,6 +149,8 @@ fn split_request(
         for partition in topic.partition_data {
             let index = partition.index;
             let Some(known) = known.filter(|topic| topic.partitions.contains_key(&index)) else {
+                // This broker may be about to learn of the partition. The producer's next batch must then not
+                // overtake this refused one.
                 if error != ErrorCode::TopicAuthorizationFailed
                     && let Some(records) = &partition.records
                 {
@@ -236,7 +241,7 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
         return Err(INVALID_RECORD);
     }
     if version < 7 {
-        match attributes(&records) & 0x07 {
+        match attributes(&records) & CODEC_MASK {
             ..ZSTD => {}
             ZSTD => return Err((ErrorCode::UnsupportedCompressionType, None)),
             // Kafka has no specific error for an unknown codec.
@@ -249,6 +254,7 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
     Ok(records.slice(..size))
 }
 
+const CODEC_MASK: i16 = 0x07;
 const ZSTD: i16 = 4;
 const ATTRIBUTES_OFFSET: usize = 21;
 
@@ -294,7 +300,8 @@ fn check_transactional(request: &ProduceRequest, may_use: impl Fn(&str) -> bool)
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     for records in partitions.filter_map(|partition| partition.records.as_ref()) {
         let first = first_batch(records).map_err(MalformedBatch::into_error)?;
-        if matches!(first, Some((_, 2))) && is_transactional(records) {
+        let has_magic_2 = matches!(first, Some((_, 2)));
+        if has_magic_2 && is_transactional(records) {
             return match &request.transactional_id {
                 Some(id) if may_use(id) => Ok(()),
                 _ => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),

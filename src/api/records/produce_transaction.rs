@@ -40,8 +40,9 @@ pub(in crate::api) async fn verify(
     Ok((verified.guards, refusals))
 }
 
-/// A batch that came before the leadership must not be overtaken by its successor. With a coordinator's
-/// error, the verification has noted the sequence number already.
+/// Notes the batches that were refused because this broker does not lead yet, so that the producer's next
+/// batch cannot overtake them. With a coordinator's error, the verification has noted the sequence number
+/// already.
 fn remember_early_batches(
     context: &RequestContext,
     entries: &[(TopicIdPartition, Bytes)],
@@ -92,6 +93,8 @@ fn transactional_batches(
     Ok((producer, partitions))
 }
 
+/// From version 11 a producer knows TRANSACTION_ABORTABLE, and from 12 its batch adds the partition to the
+/// transaction (KIP-890).
 fn supported_operation(api_version: i16) -> SupportedOperation {
     match api_version {
         ..=10 => SupportedOperation::DefaultError,

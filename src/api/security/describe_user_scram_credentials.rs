@@ -26,6 +26,7 @@ pub async fn handle(
             .and_modify(|is_repeated| *is_repeated = true)
             .or_default();
     }
+    // A request that names nobody asks for all users.
     if is_repeated.is_empty() {
         is_repeated.extend(
             image

@@ -37,6 +37,7 @@ pub(super) fn check_member(
 pub(super) struct PartitionResolver<'a> {
     context: &'a RequestContext,
     image: &'a MetadataImage,
+    /// The last topic id, and whether the client may read that topic.
     decided: Option<(Uuid, bool)>,
 }
 
@@ -90,6 +91,7 @@ impl From<ErrorCode> for Acknowledged {
 #[derive(Default)]
 pub(super) struct PendingAcknowledgements {
     decided: BTreeMap<PartitionKey, Acknowledged>,
+    /// The partition of each of the `confirmations`, which wait for the share coordinator.
     keys: Vec<PartitionKey>,
     confirmations: Vec<Confirmation>,
 }
@@ -106,6 +108,7 @@ impl PendingAcknowledgements {
         let (mut resolver, mut pending) = (PartitionResolver::new(context, &image), Self::default());
         let mut empty = Vec::new();
         for (key, acknowledgements) in requested {
+            // An unknown topic id is reported first, then malformed acknowledgements, then the other errors.
             let refusal = match resolver.resolve(key) {
                 Err(ErrorCode::UnknownTopicId) => Some(ErrorCode::UnknownTopicId),
                 _ if !Acknowledgement::are_well_formed(&acknowledgements, may_renew) => {

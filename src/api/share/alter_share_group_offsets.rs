@@ -37,6 +37,7 @@ pub async fn handle(
             .map(|asked| (asked.partition_index, asked.start_offset));
         (topic.topic_name.0.clone(), partitions.collect())
     });
+    // From now on, the share partitions of this broker cannot rule out that their offsets were reset.
     context.broker.share_partitions.note_reset();
     let (coordinator, persister) = (&context.broker.group_coordinator, &context.broker.share_persister);
     let altered =
@@ -50,6 +51,7 @@ pub async fn handle(
             let result = results
                 .get(&(topic_id, asked.partition_index))
                 .filter(|_| refusal.is_none());
+            // A partition without a result gets its topic's refusal, or else does not exist.
             let unknown = Err(refusal.unwrap_or(ErrorCode::UnknownTopicOrPartition).into());
             let (error_code, message) = error_fields(result.unwrap_or(&unknown));
             let answered = topics.entry(&topic.topic_name).or_insert_with(|| {

@@ -44,6 +44,7 @@ pub async fn handle(
             groups.push(failed(&group_id, ErrorCode::GroupAuthorizationFailed));
             continue;
         }
+        // Only asking again for all topics of a group lets the response outgrow the request.
         let is_repeated = topics.is_none() && !seen.insert(group_id.clone());
         let describer = GroupDescriber {
             context,
@@ -114,7 +115,7 @@ impl GroupDescriber<'_> {
                 unknown.push(without_state(topic, Ok(())));
                 continue;
             };
-            // Kafka throws an exception for these.
+            // Kafka throws an exception for an empty group id, no partitions, or a negative partition.
             if self.group_id.is_empty()
                 || topic
                     .partitions
@@ -174,6 +175,7 @@ impl GroupDescriber<'_> {
             .execute(&key, StateOperation::ReadSummary, self.deadline);
         let summary = summary.await.unwrap_or_default();
         let described = DescribedPartition::default().with_partition_index(partition);
+        // The lag stays unknown unless the state has a start offset and a count of finished records.
         let mut lag = -1;
         if summary.start_offset != NO_OFFSET && summary.delivery_complete_count != -1 {
             let end = broker

@@ -25,8 +25,9 @@ use crate::share::{
 
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
-/// A request can overtake the end of the connection whose session it needs the place of.
-const PLACE_WAIT_MIN: Duration = Duration::from_millis(100);
+/// At the limit of sessions, a new one waits at least this long for another to end. A request can arrive
+/// before the broker has seen the client's old connection close, which ends the old session.
+const SESSION_WAIT_MIN: Duration = Duration::from_millis(100);
 
 type Answers = BTreeMap<PartitionKey, PartitionAnswer>;
 
@@ -41,6 +42,7 @@ pub(crate) async fn handle(
         request.max_records,
         request.max_wait_ms,
     ];
+    // A request that renews locks fetches nothing, so all its limits must be zero.
     if request.is_renew_ack && limits_asked != [0; 4] {
         return Err(ErrorCode::InvalidRequest.into());
     }
@@ -63,7 +65,8 @@ pub(crate) async fn handle(
         answers = fetch(context, &request, (&session, &settings), partitions).await?;
     }
     let mut stored = pin!(pending.outcomes(context));
-    // The locks run while the acknowledgements wait for a share coordinator. Other members can use the time.
+    // The locks of the fetched records run while the acknowledgements wait for a share coordinator. After a
+    // third of their time the answers are dropped, which releases the records for other members.
     let patience = Duration::from_millis(settings.rules.lock_duration_ms.max(0) as u64 / 3);
     let outcomes = match tokio::time::timeout(patience, &mut stored).await {
         Ok(outcomes) => outcomes,
@@ -76,6 +79,7 @@ pub(crate) async fn handle(
     if context.throttle_fetch(|| encode(context, &settings, &answers)) {
         answers.clear();
     }
+    // `must_list` also notes in the session whether the partition had an error, so it is called for each one.
     answers
         .retain(|key, answer| session.must_list(*key, answer.error.is_error()) || answer.delivery.is_some());
     for (key, outcome) in outcomes {
@@ -86,6 +90,7 @@ pub(crate) async fn handle(
     }
     let response = encode(context, &settings, &answers);
     let deliveries = answers.into_values().filter_map(|answer| answer.delivery);
+    // If the connection tracks them, the records count as delivered only when it has written the response.
     match &context.unsent {
         Some(unsent) => unsent.add(deliveries),
         None => deliveries.for_each(Delivery::count_as_sent),
@@ -126,7 +131,8 @@ async fn find_session(
         INITIAL_EPOCH if has_acknowledgements => Err(ErrorCode::InvalidRequest),
         INITIAL_EPOCH => {
             let (began, wait) = (Instant::now(), max_wait(request));
-            let session = open_session(context, member, began + wait.max(PLACE_WAIT_MIN)).await;
+            let session = open_session(context, member, began + wait.max(SESSION_WAIT_MIN)).await;
+            // The wait for the session is deducted from that for records.
             request.max_wait_ms = wait.as_millis().saturating_sub(began.elapsed().as_millis()) as i32;
             session
         }
@@ -145,8 +151,9 @@ impl Drop for Unclaimed<'_> {
     }
 }
 
-/// A bulky request runs on for a moment after its connection has closed, and nothing would end its session.
-/// Its task is dropped at the next yield.
+/// A large request has a task of its own, which runs on for a moment after its connection has closed. Nothing
+/// would end a session that it opens then. So this yields once: a cancelled task is dropped there, and
+/// `Unclaimed` closes the session.
 async fn open_session(
     context: &RequestContext,
     member: &(StrBytes, StrBytes),

@@ -44,7 +44,7 @@ impl ShareFetchBody<'_> {
         // The throttle time is filled in later.
         out.buffer.put_i32(0);
         out.buffer.put_i16(ErrorCode::None.code());
-        out.string(None);
+        out.string(None); // error message
         out.buffer.put_i32(self.lock_duration_ms);
         let topic_id_of = |(((topic_id, _), _), _): &Entry<'_>| *topic_id;
         let topics = self
@@ -80,9 +80,10 @@ impl ShareFetchEncoder {
     fn partition(&mut self, (((_, index), answer), (leader_id, leader_epoch)): &Entry<'_>) {
         self.buffer.put_i32(*index);
         self.buffer.put_i16(answer.error.code());
-        self.string(None);
+        self.string(None); // error message
         self.buffer.put_i16(answer.acknowledged.code.code());
         self.string(answer.acknowledged.message.as_deref());
+        // The current leader is a struct, with tagged fields of its own.
         self.buffer.put_i32(*leader_id);
         self.buffer.put_i32(*leader_epoch);
         self.no_tags();

@@ -82,7 +82,8 @@ pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
     );
 }
 
-/// Starts to create those of `topics` that are not being created yet. Their names must be valid.
+/// Starts to create those of `topics` that are not being created yet. Their names must be valid. Only the
+/// topics of streams groups have `memory_ms`, the time for which a failure is remembered.
 fn start<Response>(
     broker: &Arc<Broker>,
     topics: impl IntoIterator<Item = CreatableTopic>,
@@ -123,6 +124,7 @@ fn start<Response>(
         {
             *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
             let advice = match error.code {
+                // The topics of a streams group bring their own settings, so the advice is not for them.
                 ErrorCode::InvalidReplicationFactor if memory_ms.is_none() => {
                     format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
                 }

@@ -24,6 +24,7 @@ fn take_denied(
     context: &RequestContext,
     request: &mut CreatePartitionsRequest,
 ) -> Vec<CreatePartitionsTopicResult> {
+    // Repeated topics stay in the request, because the controller's error for them takes precedence.
     let invalid = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let denied = request.topics.extract_if(.., |topic| {
         !invalid.contains(&topic.name)

@@ -28,6 +28,7 @@ fn take_denied(context: &RequestContext, request: &mut CreateTopicsRequest) -> V
     if context.has_cluster_permission(AclOperation::Create) {
         return Vec::new();
     }
+    // Invalid topics stay in the request, because the controller's error for them takes precedence.
     let mut invalid = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     invalid.insert(metadata_topic_name());
     let denied = request.topics.extract_if(.., |topic| {

@@ -12,7 +12,8 @@ use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 
-/// True if another broker may soon coordinate this group, or does already.
+/// True if another broker may soon coordinate this group, or does already: no controller has responded for
+/// half a session timeout, and a follower that could be elected has not fetched for a quarter of one.
 ///
 /// A quorum that is merely down elects nobody. Then the other replicas go on fetching from this broker, and
 /// it goes on serving offsets, as in Kafka.

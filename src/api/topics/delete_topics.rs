@@ -41,6 +41,7 @@ async fn take_denied(
         .map(|name| DeleteTopicState::default().with_name(Some(name)));
     request.topics.extend(named);
     let key = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
+    // Repeated topics stay in the request, because the controller's error for them takes precedence.
     let invalid = duplicates(request.topics.iter().map(key));
     request.topics.retain(|topic| {
         let Some((name, error)) = denial(context, &image, topic).filter(|_| !invalid.contains(&key(topic)))

@@ -38,6 +38,7 @@ pub async fn handle(
     let creates_topics = context.broker.config.auto_create_topics_enable
         && (request.allow_auto_topic_creation || context.api_version < 4);
     let (mut missing, mut denied) = (Vec::new(), Vec::new());
+    // This also collects each denial for the response.
     let mut is_allowed = |denial: Option<MetadataResponseTopic>| {
         let is_allowed = denial.is_none();
         denied.extend(denial);
@@ -254,6 +255,7 @@ fn partition(
     partition.replica_nodes = visible(&registration.replicas);
     partition.isr_nodes = visible(&registration.isr);
     partition.offline_replicas = view.offline_replicas(registration);
+    // `node` is `None` without a leader, or if it lacks this listener. Only version 0 shortens the lists.
     let error = match view.node(registration.leader) {
         Some(_)
             if partition.replica_nodes.len() < registration.replicas.len()

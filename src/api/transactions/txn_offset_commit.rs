@@ -75,9 +75,10 @@ async fn commit(
         return Err(coordinator_error(error));
     }
     let guard = verified.guards.remove(&partition);
+    let knows_member_epochs = context.api_version >= 6;
     broker
         .group_coordinator
-        .commit_transactional_offsets(request, guard, context.api_version >= 6)
+        .commit_transactional_offsets(request, guard, knows_member_epochs)
         .await
 }
 
