@@ -23,7 +23,8 @@ const VOTER_ADVICE: &str =
 const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
 const FRUITLESS_PLANS_MAX: usize = 5;
-/// How long a broker may take to delete the replicas that have left it, and to create its new ones.
+/// How long a broker may take to delete the replicas that have left it, and to create its new ones. Until
+/// then its own report leaves a doubt whether the drain is complete.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
 const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -114,6 +115,7 @@ impl Run<'_> {
         Ok((layout, plan))
     }
 
+    /// Carries out `--execute` or `--cancel`, and removes our throttles however that has ended.
     async fn act(&mut self, file: &StateFile) -> ToolResult {
         let _lock = file.lock()?;
         let site = RealSite::new(self.call, self.cluster, file)?;
@@ -335,6 +337,8 @@ impl Run<'_> {
         }
     }
 
+    /// Fails if the last look shows work that is left. Otherwise it says what to do next with what was
+    /// drained.
     fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
         self.document["unmet"] = report::unmet_json(plan);
         let drain = &self.wishes.drain;

@@ -18,6 +18,8 @@ use crate::tools::shell::{Call, ToolResult};
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const ALL: &str = "*";
 const HEARTBEAT_INTERVAL_DEFAULT_MS: u64 = 2000;
+/// Allows for the time that a heartbeat takes to reach the controller.
+const HEARTBEAT_MARGIN: Duration = Duration::from_millis(250);
 
 /// What a broker's configs say about its directories, each spelt as in `log.dirs`.
 struct Cordons {
@@ -50,7 +52,9 @@ impl Cordons {
         }))
     }
 
-    /// A broker describes its directories by their absolute paths, but `log.dirs` may have relative ones.
+    /// The drained directories as `log.dirs` spells them. A broker describes its directories by their
+    /// absolute paths, but `log.dirs` may have relative ones, so the longest entry that ends the path is
+    /// taken.
     fn drained(&self, drain: &Drain) -> BTreeSet<String> {
         let spelling = |path: &String| {
             let matches = |it: &&String| {
@@ -73,7 +77,8 @@ impl Cordons {
     }
 }
 
-/// Returns false if the cluster has no cordons.
+/// Adds what is drained to the broker's cordons. Returns false if the broker or the `metadata.version` is too
+/// old for cordons.
 pub(super) async fn set(
     cluster: &Cluster,
     executor: &mut Executor<'_, impl Site>,
@@ -88,6 +93,7 @@ pub(super) async fn set(
         return Ok(true);
     }
     let ours = &executor.cordons(broker) & &cordons.cordoned;
+    // The journal is written first, so that `--cancel` can lift the cordon even after a kill.
     executor.save_cordons(broker, &ours | &(&wanted - &cordons.cordoned))?;
     let value = if drain.paths.is_empty() {
         ALL.to_owned()
@@ -98,7 +104,7 @@ pub(super) async fn set(
     let result = cluster
         .alter_configs_of(&ConfigResource::broker(broker), vec![change])
         .await;
-    // After a timeout the cordon may be there all the same.
+    // Only a refusal takes the entry back. After a timeout the cordon may be there all the same.
     if matches!(&result, Err(error @ ClusterError::Api(_)) if error.code() != ErrorCode::RequestTimedOut) {
         executor.save_cordons(broker, ours)?;
     }
@@ -113,12 +119,7 @@ pub(super) async fn set(
     }
     // The controller goes on placing replicas on the broker until a heartbeat has told it.
     if wanted == cordons.log_dirs {
-        tokio::time::sleep(
-            cordons
-                .heartbeat_interval
-                .saturating_add(Duration::from_millis(250)),
-        )
-        .await;
+        tokio::time::sleep(cordons.heartbeat_interval.saturating_add(HEARTBEAT_MARGIN)).await;
     }
     Ok(true)
 }

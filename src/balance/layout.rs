@@ -132,6 +132,7 @@ impl Layout {
 }
 
 impl Disk {
+    /// Whether it may receive replicas.
     pub(super) fn is_open(&self) -> bool {
         !self.is_offline && !self.is_cordoned
     }

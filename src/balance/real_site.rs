@@ -25,6 +25,9 @@ use crate::tools::shell::{Call, ToolResult};
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Between its bounds, a pause is the time that the run has taken divided by this.
+const PAUSES_IN_ELAPSED: u32 = 50;
+/// How often the progress is printed if stderr is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const STALLS_SHOWN_MAX: usize = 5;
 /// The sources of a config that a topic or a broker sets for itself at run time.
@@ -95,6 +98,7 @@ impl<'a> RealSite<'a> {
         F: Future<Output = ClusterResult<BTreeMap<ConfigResource, ClusterResult<T>>>>,
     {
         let owners = Vec::from_iter(BTreeSet::from_iter(keys.map(|(owner, _)| owner)));
+        // All topics share one request.
         let groups = || owners.chunk_by(|a, b| matches!((a, b), (Owner::Topic(_), Owner::Topic(_))));
         let requests = groups().map(|group| ask(group.iter().map(|it| resource(it)).collect()));
         let answers = join_all(requests).await;
@@ -223,7 +227,8 @@ impl Site for RealSite<'_> {
     }
 
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
-        // A revert needs no guard. Before Kafka 4.1 there is none, and only the schedule checks the factor.
+        // The second argument allows a change of the replication factor, which only a revert may make. A
+        // cluster before Kafka 4.1 cannot forbid it, and then only the schedule checks the factor.
         let is_revert = targets.values().all(Option::is_none);
         let results = match self.cluster.reassign(targets, is_revert).await {
             Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
@@ -263,7 +268,7 @@ impl Site for RealSite<'_> {
     async fn pause(&self, progress: &Progress) {
         self.show(progress);
         // Long work needs fewer looks, and each look at a large cluster is work for its brokers.
-        let pause = (self.elapsed() / 50)
+        let pause = (self.elapsed() / PAUSES_IN_ELAPSED)
             .clamp(PAUSE_MIN, PAUSE_MAX)
             .max(self.look_time.get());
         let mut stop = self.stop.clone();
@@ -303,6 +308,7 @@ fn own_value(entries: &[ConfigEntry], name: &str) -> Result<Option<String>, Stri
     }
 }
 
+/// Leaves out the error that is `harmless` for this request, and the partitions that were deleted.
 fn refusals(results: ByPartition<()>, harmless: ErrorCode) -> Refusals {
     let errors = results
         .into_iter()

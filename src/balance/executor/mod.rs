@@ -194,6 +194,7 @@ impl<'a, S: Site> Executor<'a, S> {
     /// Meets these needs, and takes our part out of all other configs. A broker that is down has to wait,
     /// since only it accepts changes of its configs.
     async fn set_throttles(&mut self, live: &BTreeSet<i32>, needs: &Needs) -> ToolResult<Failures> {
+        // First, read each config that has a new need, or our part in it and no need any more.
         let is_due = |key: &&Key| {
             !matches!(key.0, Owner::Broker(id) if !live.contains(&id))
                 && needs.get(*key).is_none_or(|it| self.met.get(*key) != Some(it))
@@ -204,6 +205,7 @@ impl<'a, S: Site> Executor<'a, S> {
         let (mut writes, mut outcomes, nothing) = (Configs::new(), Vec::new(), BTreeSet::new());
         for key in due.into_iter().filter(|key| !failures.contains_key(&key.0)) {
             self.met.remove(&key);
+            // A config that is left out belongs to a topic that was deleted.
             let Some(shown) = shown.remove(&key) else {
                 self.journal.throttles.remove(&key);
                 continue;
@@ -224,9 +226,11 @@ impl<'a, S: Site> Executor<'a, S> {
             outcomes.push((key, current, next));
         }
         self.save()?;
+        // The journal now covers both the old and the new values, so the cluster may be changed.
         if !writes.is_empty() {
             failures.extend(self.site.write_configs(&writes).await);
         }
+        // Last, narrow each claim to the new value, unless its write has failed.
         for (key, before, claim) in outcomes {
             match writes.remove(&key) {
                 Some(_) if failures.contains_key(&key.0) => continue,

@@ -34,6 +34,7 @@ pub(super) struct Meter {
     watches: BTreeMap<TopicPartition, Watch>,
 }
 
+/// Follows one running move, which has stalled if what is left of it does not shrink for `STALL`.
 #[derive(Debug, Clone, Copy)]
 struct Watch {
     least_left_bytes: u64,
@@ -85,6 +86,7 @@ impl Meter {
             progress.bytes_per_second = progress.bytes_per_second.min(rate_max);
         }
         self.samples.push_back((now, progress.left_bytes));
+        // A move keeps its watch until it gets closer than ever before, so each stall is reported once.
         let earlier = std::mem::take(&mut self.watches);
         for partition in running {
             let fresh = Watch {
@@ -120,6 +122,7 @@ fn receiver_count(running: &[&PartitionLayout]) -> usize {
     receivers.len()
 }
 
+/// What the future replicas, and the new replicas outside the ISR, still lack.
 fn left_bytes(partition: &PartitionLayout) -> u64 {
     let copies = partition.replicas.iter().filter_map(|replica| {
         let lags = partition.adding.contains(&replica.broker) && !partition.isr.contains(&replica.broker);

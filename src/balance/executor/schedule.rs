@@ -9,7 +9,8 @@ use crate::balance::planner::{Change, Place};
 use crate::common::TopicPartition;
 use crate::stable_sort::CollectByInsert;
 
-/// A move of less is over before the next look at the cluster, so several count as one.
+/// A move of less is over before the next look at the cluster, so several count as one. A small move has the
+/// weight 1, and any other the weight `SMALL_MOVES_IN_ONE`.
 const SMALL_BYTES: u64 = 1 << 20;
 const SMALL_MOVES_IN_ONE: usize = 16;
 
@@ -17,6 +18,7 @@ pub(super) const NO_OLD_COPY: &str = "none of its old replicas is in sync, so re
 
 pub(super) struct Schedule<'a> {
     waiting: Vec<&'a Change>,
+    /// The most that the moves from and to one broker may weigh at a time.
     weight_max: usize,
 }
 
@@ -47,7 +49,8 @@ impl<'a> Schedule<'a> {
         self.waiting.iter().copied()
     }
 
-    /// Unless moves of ours are running, those of others hold nothing back, since they may never end.
+    /// Takes out the changes that may start now, and drops those that are out of date. Unless moves of ours
+    /// are running, one change starts however busy its brokers are, since the moves of others may never end.
     pub(super) fn take_next(&mut self, layout: &Layout, has_running_moves: bool) -> Vec<&'a Change> {
         let (mut usage, mut starting) = (Usage::of(layout), Vec::new());
         self.waiting.retain(|change| {
@@ -79,6 +82,8 @@ impl<'a> Schedule<'a> {
     }
 }
 
+/// Whether the partition is still as the plan found it, and the target disks still take replicas.
+///
 /// Without a leader nobody knows which replica has all records. A new target for a partition that is being
 /// moved would replace somebody's, and could remove a replica before its successor is in sync.
 fn is_current(layout: &Layout, partition: &PartitionLayout, change: &Change) -> bool {
@@ -97,6 +102,7 @@ fn is_current(layout: &Layout, partition: &PartitionLayout, change: &Change) -> 
         && change.moves.iter().all(|it| is_open(&it.to))
 }
 
+/// The position of the place's disk. A place names none if its broker has only one.
 fn disk_at(layout: &Layout, place: &Place) -> usize {
     let mut disks = layout.broker(place.broker).into_iter().flat_map(|it| &it.disks);
     disks
@@ -171,7 +177,8 @@ pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) 
         .collect()
 }
 
-/// Without one, a controller that may elect uncleanly would delete the only replicas with all records.
+/// Whether a replica from before the reassignment is in sync. Without one, a revert by a controller that may
+/// elect uncleanly would delete the only replicas with all records.
 pub(super) fn has_old_copy(partition: &PartitionLayout, isr: &[i32]) -> bool {
     let mut old = partition
         .all_replicas()

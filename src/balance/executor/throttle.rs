@@ -64,6 +64,7 @@ pub(super) fn next(
     claim: &Claim,
     needed: &BTreeSet<String>,
 ) -> (Option<String>, Claim) {
+    // A broker's config is one rate. Ours replaces it, and the earlier one returns when none is needed.
     if let Owner::Broker(_) = owner {
         let earlier = match current.is_some_and(|rate| claim.ours.contains(rate)) {
             true => claim.earlier.clone(),
@@ -75,6 +76,7 @@ pub(super) fn next(
             Claim { earlier, ours },
         );
     }
+    // A topic's config is a list of `partition:broker` entries, in which ours stand beside those of others.
     let theirs = &entries(current) - &claim.ours;
     // A list keeps its spelling for as long as it has the same entries.
     let spelt = |wanted: &BTreeSet<String>, like: Option<&str>| match entries(like) == *wanted {
@@ -85,6 +87,7 @@ pub(super) fn next(
         true => current.map(str::to_owned),
         false => spelt(&theirs, claim.earlier.as_deref()),
     };
+    // `*` throttles every replica already.
     let ours = match theirs.contains("*") {
         true => BTreeSet::new(),
         false => needed - &theirs,

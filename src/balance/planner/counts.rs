@@ -49,7 +49,9 @@ pub(super) fn uneven_pair(state: &State<'_>, partitions: &Range<usize>) -> Optio
 /// Moves replicas from brokers that have many of some partitions to those that have few.
 struct Leveller {
     goal: Goal,
+    /// Each broker's replicas of these partitions. All lists here are indexed by broker.
     counts: Vec<usize>,
+    /// The partitions whose replica on each broker may move.
     movable: Vec<Vec<usize>>,
     /// Where the last search in each broker's list has ended.
     cursors: Vec<usize>,
@@ -113,9 +115,13 @@ impl Leveller {
         Some(())
     }
 
+    /// The fullest broker that can still give, and the emptiest with at least two replicas fewer that may
+    /// take from it. A giver without such a taker is marked as done.
     fn next_pair(&mut self, state: &State<'_>) -> Option<(usize, usize)> {
         let fewest = state.open.iter().map(|it| self.counts[*it]).min()?;
         loop {
+            // Among brokers with as many of these partitions, all their replicas decide, and then their
+            // bytes.
             let weight = |it: &usize| {
                 (
                     self.counts[*it],
@@ -137,12 +143,13 @@ impl Leveller {
         }
     }
 
-    /// Returns a position in the giver's list, or notes that the pair is blocked.
+    /// The best replica to move, as its position in the giver's list, and where it would land. If there is
+    /// none, it notes that the pair is blocked.
     fn choose(&mut self, state: &State<'_>, from: usize, to: usize) -> Option<(usize, Spot)> {
         let (giver, taker) = (&state.brokers[from], &state.brokers[to]);
         // A replica of this size also closes the gap in bytes, which saves a swap. Else the smallest is best.
         let gap = giver.bytes.saturating_sub(taker.bytes);
-        let wanted = match gap > state.wishes.min_difference_bytes {
+        let ideal_size = match gap > state.wishes.min_difference_bytes {
             true => gap / giver.replicas.saturating_sub(taker.replicas).max(2) as u64,
             false => 0,
         };
@@ -158,8 +165,10 @@ impl Leveller {
             };
             let is_copied_anyway = state.slot(partition, from).is_some_and(|slot| slot.has_left());
             let savings = u8::from(is_copied_anyway) + u8::from(state.was_on(partition, to));
+            // Best is what adds least copying: a replica that the plan moves anyway, or one whose partition
+            // the taker had at first. Next counts how near it is to the ideal size.
             choices.push((
-                (Reverse(savings), state.size(partition).abs_diff(wanted)),
+                (Reverse(savings), state.size(partition).abs_diff(ideal_size)),
                 position,
                 spot,
             ));
@@ -169,6 +178,7 @@ impl Leveller {
             }
         }
         if choices.is_empty() {
+            // If racks alone were in the way, the other brokers of the taker's rack can take nothing either.
             let shares_fate =
                 |it: &usize| *it == to || (is_rack_closed && state.brokers[*it].rack == taker.rack);
             self.blocked[from].extend(state.open.iter().copied().filter(shares_fate));

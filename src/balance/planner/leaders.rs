@@ -19,7 +19,8 @@ pub(super) fn even_out(state: &mut State<'_>) {
             .any(|slot| state.hold(*it, slot).is_none())
     };
     let mut partitions: Vec<usize> = (0..state.slots.len()).filter(may_change).collect();
-    // A scattered order takes leaderships from all topics alike. Partitions that change anyway go first.
+    // The order of a multiplicative hash takes leaderships from all topics alike. The lists are used from
+    // their ends, so partitions that change anyway are sorted last.
     partitions.sort_by_cached_key(|it| {
         let scattered = (*it as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (state.slots[*it].iter().any(Slot::has_left), scattered)
@@ -67,11 +68,13 @@ fn find_chain(
     counts: &[usize],
     giver: usize,
 ) -> Option<Vec<(usize, usize, usize)>> {
+    // A breadth-first search, which keeps for each broker the link by which it was reached.
     let mut links = vec![None; counts.len()];
     let mut queue = VecDeque::from([giver]);
     while let Some(from) = queue.pop_front() {
         let reached = queue.len();
         for (&to, partitions) in &mut handovers[from] {
+            // This drops stale entries from the end of the list.
             while partitions
                 .pop_if(|it| state.slots[*it][0].at.broker != from)
                 .is_some()

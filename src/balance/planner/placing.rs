@@ -1,6 +1,12 @@
 //! The first three goals: empties what is drained, spreads partitions over racks, relieves full disks. Pure.
 //!
-//! Each function returns true if it has moved a replica.
+//! The function of each goal returns true if it has moved a replica. Partitions, brokers, disks and racks are
+//! named by their positions. A `Slot` is one replica, and a `Spot` is a broker with one of its disks. An open
+//! broker is one that may receive replicas, and a partition with a hold has to stay as it is.
+//!
+//! A disk has three marks, from low to high. Moves fill it up to `FILL_PERCENT`. Above `FULL_PERCENT` it
+//! gives replicas away, down to the first mark. A drain that finds no other room fills it up to
+//! `BRIM_PERCENT`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -19,12 +25,14 @@ pub(super) fn drain(state: &mut State<'_>) -> bool {
     for partition in partitions {
         match drain_partition(state, partition) {
             Some(()) => has_moved = true,
+            // A partition is drained in full or not at all, so its moves so far are taken back.
             None => state.send_home(partition),
         }
     }
     has_moved
 }
 
+/// Moves each replica of the partition that has to leave. `None` if one of them fits nowhere.
 fn drain_partition(state: &mut State<'_>, partition: usize) -> Option<()> {
     loop {
         let slots = &state.slots[partition];
@@ -38,19 +46,21 @@ fn drain_partition(state: &mut State<'_>, partition: usize) -> Option<()> {
         let Some(from) = leaving.next().map(|slot| slot.at.broker) else {
             return Some(());
         };
+        // The lowest rank wins. In the order of importance, a target should cost the partition no rack, stay
+        // below `FILL_PERCENT`, be another disk of the same broker, add a rack, and be the least crowded.
         let rank = |to: &usize| {
             if *to != from && state.slot(partition, *to).is_some() {
                 return None;
             }
-            let roomy = state.spot_on(partition, *to, FILL_PERCENT);
-            let spot = roomy.or_else(|| state.spot_on(partition, *to, BRIM_PERCENT))?;
-            let gain = state.rack_gain(partition, from, *to);
+            let spot_below_fill = state.spot_on(partition, *to, FILL_PERCENT);
+            let spot = spot_below_fill.or_else(|| state.spot_on(partition, *to, BRIM_PERCENT))?;
+            let rack_gain = state.rack_gain(partition, from, *to);
             Some((
                 (
-                    gain < 0,
-                    roomy.is_none(),
+                    rack_gain < 0,
+                    spot_below_fill.is_none(),
                     *to != from,
-                    -gain,
+                    -rack_gain,
                     crowding(state, partition, *to),
                 ),
                 spot,
@@ -61,7 +71,8 @@ fn drain_partition(state: &mut State<'_>, partition: usize) -> Option<()> {
     }
 }
 
-/// Orders brokers by how well one more replica of the partition suits the later goals.
+/// Orders brokers by how well one more replica of the partition suits the later goals: by their replicas of
+/// the same topic, then by all their replicas, then by their bytes. Lower is better.
 fn crowding(state: &State<'_>, partition: usize, broker: usize) -> (usize, usize, u64) {
     let sums = &state.brokers[broker];
     (state.siblings(partition, broker), sums.replicas, sums.bytes)
@@ -105,6 +116,8 @@ pub(super) fn spread_over_racks(state: &mut State<'_>) -> bool {
     has_moved
 }
 
+/// The least crowded other broker that may take the replica, if the partition gains at least `rack_gain_min`
+/// racks by it. So 1 asks for a further rack, and 0 only that none is lost.
 fn best_spot(state: &State<'_>, partition: usize, from: usize, rack_gain_min: i32) -> Option<Spot> {
     let brokers = state
         .open
@@ -115,23 +128,26 @@ fn best_spot(state: &State<'_>, partition: usize, from: usize, rack_gain_min: i3
 }
 
 pub(super) fn relieve_full_disks(state: &mut State<'_>) -> bool {
-    let (mut lists, mut has_moved) = (None, false);
+    // Listing what may move takes a pass over all partitions, so it waits until a disk is found full.
+    let (mut movable, mut has_moved) = (None, false);
     for broker in state.open.clone() {
         for disk in 0..state.brokers[broker].disks.len() {
             if excess(state, broker, disk, FULL_PERCENT) > 0 {
-                let lists = lists.get_or_insert_with(|| state.movable(0..state.slots.len()));
-                has_moved |= relieve(state, broker, disk, &lists[broker]);
+                let movable = movable.get_or_insert_with(|| state.movable(0..state.slots.len()));
+                has_moved |= relieve(state, broker, disk, &movable[broker]);
             }
         }
     }
     has_moved
 }
 
+/// The bytes by which the disk is filled beyond `percent`.
 pub(super) fn excess(state: &State<'_>, broker: usize, disk: usize, percent: u64) -> u64 {
     let limit = state.layout.brokers[broker].disks[disk].limit(percent);
     state.brokers[broker].disks[disk].bytes.saturating_sub(limit)
 }
 
+/// Moves replicas of these partitions off the disk, until it is down to `FILL_PERCENT` or none can go.
 fn relieve(state: &mut State<'_>, broker: usize, disk: usize, partitions: &[usize]) -> bool {
     let disks = state
         .open
@@ -140,10 +156,12 @@ fn relieve(state: &mut State<'_>, broker: usize, disk: usize, partitions: &[usiz
     let most_room = disks
         .filter_map(|(to, disk)| state.room(to, disk, FILL_PERCENT))
         .max();
+    // An empty partition frees nothing, and one that is larger than the most room fits nowhere.
     let fits = |it: &usize| (1..=most_room.unwrap_or(0)).contains(&state.size(*it));
     let mut partitions: Vec<usize> = partitions.iter().copied().filter(fits).collect();
     partitions.stable_sort_by_key(|partition| state.size(*partition));
-    // The largest go first as long as they do not free more than is needed, and then the smallest that does.
+    // There are two passes. The first goes from large to small, and takes only what frees no more than is
+    // needed. The second goes from small to large and may overshoot, so the smallest that suffices ends it.
     let large_first = partitions.iter().rev().map(|it| (*it, false));
     let mut has_moved = false;
     for (partition, may_overshoot) in large_first.chain(partitions.iter().map(|it| (*it, true))) {
@@ -154,8 +172,8 @@ fn relieve(state: &mut State<'_>, broker: usize, disk: usize, partitions: &[usiz
         if !is_here || excess == 0 || (state.size(partition) > excess && !may_overshoot) {
             continue;
         }
-        let nearby = state.spot_on(partition, broker, FILL_PERCENT);
-        if let Some(spot) = nearby.or_else(|| best_spot(state, partition, broker, 0)) {
+        let on_same_broker = state.spot_on(partition, broker, FILL_PERCENT);
+        if let Some(spot) = on_same_broker.or_else(|| best_spot(state, partition, broker, 0)) {
             state.relocate(partition, broker, spot, Goal::DiskSpace);
             has_moved = true;
         }

@@ -12,6 +12,7 @@ const SMALL_TOPIC_PARTITIONS: usize = 8;
 /// No sum of sizes overflows, whatever a broker reports.
 const PARTITION_BYTES_MAX: u64 = 1 << 50;
 
+/// Where a replica can be. The disk is unknown for one that is offline or being created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Spot {
     pub(super) broker: usize,
@@ -21,13 +22,16 @@ pub(super) struct Spot {
 /// One replica.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
+    /// Where the plan has it so far.
     pub(super) at: Spot,
+    /// Where it was before the plan.
     pub(super) home: Spot,
     /// True if it may not stay at home.
     pub(super) is_drained: bool,
     reason: Goal,
 }
 
+/// Why a replica may not move, or not to a certain broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
     NoLeader,
@@ -35,7 +39,9 @@ pub(super) enum Obstacle {
     Offline,
     /// The controller refuses any assignment that names a cordoned broker.
     Cordoned,
+    /// A drain moves only what it drains.
     NotDrained,
+    /// The target has a replica of the partition already.
     Present,
     Racks,
     NoRoom,
@@ -43,7 +49,8 @@ pub(super) enum Obstacle {
 
 #[derive(Debug)]
 pub(super) struct BrokerSums {
-    /// That of a broker that is down is unknown. Brokers without a rack share one.
+    /// A rack is named by the position of its first live broker. That of a broker that is down is unknown.
+    /// Brokers without a rack share one.
     pub(super) rack: Option<usize>,
     pub(super) is_open: bool,
     pub(super) replicas: usize,
@@ -65,9 +72,11 @@ pub(super) struct State<'a> {
     pub(super) brokers: Vec<BrokerSums>,
     /// The brokers that may receive replicas.
     pub(super) open: Vec<usize>,
+    /// The replicas of each partition, the preferred leader first.
     pub(super) slots: Vec<Vec<Slot>>,
     /// Why a partition stays as it is.
     pub(super) holds: Vec<Option<Obstacle>>,
+    /// The partitions of each topic.
     pub(super) topics: Vec<Range<usize>>,
     pub(super) topic_of: Vec<usize>,
     /// For each topic that is not small, its replicas on each broker.
@@ -144,6 +153,7 @@ impl<'a> State<'a> {
         self.slots.push(slots);
     }
 
+    /// Adds a replica to the sums with a `sign` of 1, and takes it out with -1.
     fn count(&mut self, partition: usize, spot: Spot, sign: isize) {
         let bytes = self.size(partition) as i64 * sign as i64;
         let broker = &mut self.brokers[spot.broker];
@@ -326,6 +336,7 @@ impl<'a> State<'a> {
             }
         };
         let change = |(partition, slots): (&PartitionLayout, &Vec<Slot>)| {
+            // A change of the disk alone is a move only if the old disk is known.
             let moved = slots
                 .iter()
                 .filter(|it| it.has_left() || (it.at != it.home && it.home.disk.is_some()));

@@ -7,7 +7,9 @@ use super::state::{Obstacle, State};
 use crate::stable_sort::StableSort;
 
 const TOLERANCE_PERCENT: u64 = 10;
-/// A swap must gain a tenth of the larger replica's size, and this part of the minimum difference.
+/// To be worth its copying, a swap must gain the larger replica's size divided by this.
+const GAINS_IN_SIZE: u64 = 10;
+/// It must also gain the minimum difference divided by this.
 const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
 /// The class of the replicas that can be swapped for one of another topic.
 const ANY_TOPIC: usize = usize::MAX;
@@ -15,13 +17,14 @@ const ANY_TOPIC: usize = usize::MAX;
 const SHORTLIST: usize = 64;
 
 /// Sizes change all the time. A plan that moves anything goes on to half of each threshold, so that the next
-/// plan does not find one crossed again.
+/// plan does not find one crossed again. The discriminant divides the thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Strictness {
     Loose = 1,
     Tight = 2,
 }
 
+/// The bytes around the mean within which a broker counts as even.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Band {
     pub(super) mean: u64,
@@ -54,10 +57,12 @@ impl Band {
         bytes.abs_diff(self.mean) <= self.tolerance
     }
 
-    /// The bytes that should go from one broker to the other, and the gap between them.
+    /// The bytes that should go from one broker to the other, and the gap between them. `None` if both are
+    /// within the band, or close to each other.
     fn need(&self, state: &State<'_>, heavy: usize, light: usize) -> Option<(u64, u64)> {
         let (high, low) = (state.brokers[heavy].bytes, state.brokers[light].bytes);
         let gap = high.checked_sub(low).filter(|gap| *gap > self.tolerance)?;
+        // Across the mean, the nearer broker should reach it. On the same side, the two should meet halfway.
         let wanted = match (low..=high).contains(&self.mean) {
             true => (high - self.mean).min(self.mean - low).max(self.tolerance / 2),
             false => gap / 2,
@@ -85,7 +90,8 @@ pub(super) fn even_out_bytes(state: &mut State<'_>, strictness: Strictness) -> b
     has_swapped
 }
 
-/// To call off a planned move for another between the same brokers copies less than a swap.
+/// Trades first with the replicas that the plan has moved from a heavy broker to a light one. To call off
+/// such a move for another between the same brokers copies less than a swap.
 fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) -> bool {
     let mut arrivals = BTreeMap::<(usize, usize), Vec<usize>>::new();
     for (partition, slots) in state.slots.iter().enumerate() {
@@ -109,6 +115,7 @@ fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) ->
     has_swapped
 }
 
+/// Lets each broker, the heaviest first, trade with each other, the lightest first.
 fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: usize) -> bool {
     let mut brokers = state.open.clone();
     brokers.stable_sort_by_key(|broker| state.brokers[*broker].bytes);
@@ -152,7 +159,8 @@ fn offers(
     entries.collect()
 }
 
-/// Two replicas that share a class can be swapped without making a topic less even.
+/// Two replicas that share a class can be swapped without making a topic less even. A replica is in the class
+/// of its topic, and also in `ANY_TOPIC` if its move alone keeps that topic even.
 fn classes(
     state: &State<'_>,
     partition: usize,
@@ -196,11 +204,14 @@ fn trade(
             continue;
         };
         let size = state.size(large);
-        let gain_min = (size / 10).max(state.wishes.min_difference_bytes / GAINS_IN_MIN_DIFFERENCE);
+        let gain_min =
+            (size / GAINS_IN_SIZE).max(state.wishes.min_difference_bytes / GAINS_IN_MIN_DIFFERENCE);
         let gain_min = (gain_min / band.strictness as u64).max(1);
         let (Some(largest), Some(shift_max)) = (size.checked_sub(gain_min), gap.checked_sub(gain_min)) else {
             continue;
         };
+        // The bounds for the replica that comes back: it must not be so small that the two brokers merely
+        // change places, and not so large that too little shifts. The ideal shifts just what is still wanted.
         let sizes = (
             size.saturating_sub(shift_max),
             size.saturating_sub(goal_bytes - shifted),
