@@ -22,12 +22,15 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The length of a topic id in a key, with the dash before it.
 const TOPIC_ID_CHARS: usize = 23;
 
+/// How the store misbehaves at present. The default is a healthy store.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Mood {
     pub latency_ms_max: u64,
     pub stalls_until_ms: i64,
-    /// Half of the failures come after the request has taken effect.
+    /// Half of the failures come after the request has taken effect. So a request is tried at two points,
+    /// each with half of this chance, and only 200 fails every request.
     pub failure_percent: u8,
+    /// The chance that a read gets a flipped bit, too few bytes, or the answer that the object is missing.
     pub lie_percent: u8,
     pub refuses_deletions: bool,
 }
@@ -106,6 +109,7 @@ impl SimBucket {
 impl State {
     fn put(&mut self, key: String, bytes: Bytes) {
         if let Some(segment) = key.strip_suffix(".log") {
+            // A key begins with `<topic>-<topic id>/<partition>/`.
             let parts = Vec::from_iter(segment.split('/'));
             let topic = &parts[0][..parts[0].len() - TOPIC_ID_CHARS];
             let plain = match bytes.starts_with(&ZSTD_MAGIC) {

@@ -21,6 +21,7 @@ use crate::sim::isolation::{note, now_ms};
 use crate::sim::scheduler::Scheduler;
 
 const FAULT_PHASE_MS: i64 = 12_000;
+/// How long a power loss that is aimed at a roll waits for one.
 const ROLL_WAIT_MS: i64 = 600;
 /// The checksum of a batch covers its bytes from here on.
 const CHECKSUM_POSITION: usize = 17;
@@ -109,6 +110,7 @@ struct Injector<'a> {
     /// A careful run destroys much, but never the last copy of a record. In the other runs much is lost, and
     /// what clients saw cannot be judged.
     is_careful: bool,
+    /// The highest `min.insync.replicas` that a change of configs may set.
     min_isr_max: usize,
     sequels: Scheduler<Sequel>,
     /// The leaders that have just missed the response to a change of an ISR.
@@ -151,6 +153,7 @@ pub fn inject(world: &mut World) {
     injector.heal();
 }
 
+/// How long a fault lasts: from 10 ms to about 5 s, spread over all magnitudes in between.
 fn duration_ms() -> i64 {
     fastrand::i64(5..80) << fastrand::u8(1..7)
 }
@@ -187,6 +190,7 @@ impl Injector<'_> {
                 self.world.replace_disk(id);
                 self.world.restart_after(id, duration_ms());
             }
+            // Half of the time the folder goes after a clean shutdown, and otherwise with a kill.
             Fault::RemovedFolder if fastrand::bool() => {
                 self.world.stop(id);
                 self.world.restart_after(id, 600 + duration_ms());
@@ -247,6 +251,7 @@ impl Injector<'_> {
         (id, partition.clone())
     }
 
+    /// Whether the node's disk may lose data, because what matters in this run has a copy elsewhere.
     fn may_destroy(&self, id: HostId) -> bool {
         // Without the records that describe them, remote segments are lost, as in Kafka.
         let matters = |topic: &str| self.is_careful || topic == REMOTE_LOG_METADATA_TOPIC;

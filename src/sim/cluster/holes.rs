@@ -47,6 +47,7 @@ fn longer_log_has_a_hole(variant: u64) {
     }
     let segments = log_files::segments(&scene.world.machines[&A].disk, &name);
     assert!(has_unflushed_roll(&scene.world, A));
+    // The first segment keeps five of its batches, and the second all of them.
     scene.world.cut_power_and(A, |disk| {
         for (segment, kept) in segments.iter().zip([5, usize::MAX]) {
             let batches = segment.batches.iter().take(kept);

@@ -227,6 +227,7 @@ impl World {
     /// theirs, because the loss of metadata is the subject of another promise.
     pub fn replace_disk(&mut self, id: HostId) {
         let setup = self.setup.clone();
+        // The first voter that comes this far is noted in `lost_voter`, and stays the only one of the run.
         let loses_metadata = !setup.voters.contains(&id)
             || !setup.has_static_voters
                 && setup.voters.len() == 3

@@ -37,6 +37,7 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
     quorum.trace(format_args!("{shape:?} {:?}", quorum.network.faults));
     // Each run has its own mix, because frequent faults of one kind hide what the other kinds can cause.
     let fault_percent = [5, 15, 35][random.usize(..3)];
+    // The chances of a crash right after a vote, an election and a commit.
     let strike_percents = [40, 60, 15].map(|percent| if random.bool() { percent } else { 0 });
     for _ in 0..ACTIONS {
         let limit_ms = quorum.scheduler.now_ms() + random.i64(0..200);
@@ -95,6 +96,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
         .leader()
         .filter(|_| quorum.random.bool())
         .unwrap_or_else(|| any_node(quorum));
+    // `amount` gives a fault its size: its duration, or how many operations of the disk still succeed.
     let (kind, amount) = (quorum.random.u32(..11), quorum.random.u64(..100));
     quorum.trace(format_args!("fault {kind} of size {amount} strikes node {id}"));
     let now_ms = quorum.scheduler.now_ms();
@@ -108,18 +110,21 @@ fn inject_fault(quorum: &mut SimQuorum) {
         2 => quorum.isolate(id),
         3 => quorum.network.cut(id, other),
         4 => quorum.network.cut(other, id),
+        // The process freezes for up to 1.5 s.
         5 => {
             process.paused_until_ms = now_ms + 15 * amount as i64;
             process.next_turn_ms = i64::MAX;
         }
         6 if amount < 50 => process.client.shutdown(),
         6 => process.client.resign(process.client.leader_and_epoch().epoch),
+        // One of the next writes is torn.
         7 => {
             replica.is_disk_doomed = true;
             replica
                 .disk
                 .tear_write(amount % 3, amount as usize, ErrorKind::Other);
         }
+        // The disk is full for up to 1.5 s, which the node must survive.
         8 => {
             replica
                 .disk

@@ -226,6 +226,7 @@ impl SimQuorum {
             let call = Call {
                 caller: id,
                 incarnation,
+                // The port of a simulated endpoint is its node's id.
                 callee: outgoing.to.port.into(),
                 id: outgoing.id,
                 vote_epoch,
@@ -239,6 +240,8 @@ impl SimQuorum {
         }
     }
 
+    /// Lets the node work, sends what it has produced, checks the invariants, and plans its next turn. The
+    /// event of a turn that has been planned anew since is stale, and does nothing.
     fn turn(&mut self, id: i32) {
         let now_ms = self.scheduler.now_ms();
         let replica = self.replica(id);
@@ -282,6 +285,7 @@ impl SimQuorum {
         match result {
             Ok(Some(deadline_ms)) => {
                 let time_ms = self.replicas[&id].clock.simulation_ms(deadline_ms);
+                // A node may ask for a turn at once only if it has just applied records, or was ever paused.
                 assert!(
                     time_ms > now_ms || !states.is_empty() || self.process(id).unwrap().paused_until_ms > 0,
                     "node {id} spins"

@@ -60,13 +60,15 @@ impl CommittedRecords {
         }
     }
 
-    /// `log` belongs to the newest leader. What it lacks is lost for good.
+    /// `log` belongs to the newest leader. What it lacks is lost for good: that fails the run unless the loss
+    /// was excused, and the lost batches are forgotten. A new leadership (`is_new`) ends all excuses.
     pub fn check_leader(&mut self, id: i32, log: &UnifiedLog, is_new: bool, deleted_below: i64) {
         let mut end_offset = self.end_offset.min(log.log_end_offset());
         // A crash can take the start of a tiered log back below remote records that a client has deleted.
         let start = log
             .log_start_offset()
             .max(deleted_below.min(log.local_log_start_offset()));
+        // This goes back to the last committed batch that the leader has with the same epoch.
         for (offset, committed) in self.batches.range(start..).rev() {
             if *offset < end_offset && log.epoch_for_offset(*offset) == Some(committed.batch.id().1) {
                 break;

@@ -68,6 +68,7 @@ pub fn check_final_log(
     let found = Table::of(log.iter().filter(is_kept));
     for key in expected.last.keys().chain(found.last.keys()) {
         let (found, expected) = (found.last.get(key), expected.last.get(key));
+        // A key may be missing if compaction has removed this value for a newer one that was then lost.
         let lost = expected.zip(committed.lost_keys.get(key));
         if found.is_none() && lost.is_some_and(|(record, went_on_at)| record.offset < *went_on_at) {
             continue;

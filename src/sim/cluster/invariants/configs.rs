@@ -59,6 +59,7 @@ impl ConfigHistory {
 }
 
 impl PartitionInvariants {
+    /// Fails if the log's start has risen further than any retention allows, and otherwise takes note of it.
     /// `known_offset` is that of the broker's metadata before its turn.
     pub(super) fn observe_retention(&mut self, id: i32, log: &UnifiedLog, known_offset: i64) {
         let (name, start) = (&self.name, log.log_start_offset());

@@ -63,6 +63,7 @@ impl Holders {
         }
     }
 
+    /// Tells `committed` from which offset on its records may be lost, after what faults have destroyed.
     pub fn excuse_losses(
         &self,
         name: &TopicPartition,
@@ -95,6 +96,7 @@ impl Holders {
     fn holding(&self, machine: &Machine, name: &TopicPartition, committed: &CommittedRecords) -> Holding {
         let first_destroyed = self.holes.get(&machine.host).and_then(BTreeSet::first);
         let hole = first_destroyed.copied().unwrap_or(i64::MAX);
+        // A log forks at its first batch that is not a committed one. Nothing from there on counts as held.
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
         for segment in log_files::segments_of_topic(&machine.disk, name, self.topic_id) {
             // Deletion and compaction have removed what is missing below the segment.

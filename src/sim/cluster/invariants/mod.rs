@@ -49,6 +49,7 @@ pub struct Invariants {
 /// A high watermark, the latest epoch, and the log start offset with the local one.
 type LogState = (i64, Option<i32>, [i64; 2]);
 
+/// What a node looked like after its last turn.
 #[derive(Default)]
 pub struct SeenProcess {
     /// The offsets of the images of its broker and its controller.
@@ -80,6 +81,7 @@ pub struct PartitionInvariants {
 
 pub struct SeenReplica {
     partition: Arc<Partition>,
+    /// Its high watermark at the last check. The batches below it are not read again.
     checked_below: i64,
     local_start: i64,
 }
@@ -330,6 +332,7 @@ impl PartitionInvariants {
         log_files::segments_of_topic(disk, &self.name, self.topic_id)
     }
 
+    /// Learns from a replica what is newly committed, and then checks its records against what is known.
     fn observe_replica(&mut self, id: i32, partition: Arc<Partition>) {
         let (log, epoch) = (partition.log(), partition.leader_epoch());
         let (high_watermark, is_leader) = (log.high_watermark(), partition.is_leader());
@@ -347,6 +350,7 @@ impl PartitionInvariants {
         }
         self.observe_log_start(id, &log);
         let local_start = log.local_log_start_offset();
+        // The read itself is the check: it panics if the bucket lacks what the disk has newly given up.
         self.read_remote(&log, self.replicas.get(&id).map_or(0, |seen| seen.local_start));
         let before = self.replicas.get(&id).map_or(0, |seen| seen.checked_below);
         if !self.damaged.contains(&id) {

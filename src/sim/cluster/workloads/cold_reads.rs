@@ -43,6 +43,7 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
         };
         let fetched = client.fetch(&name, offset, Isolation::ReadUncommitted).await;
         let seen = &client.invariants.borrow().partitions[&name];
+        // What was lost or may be deleted cannot be compared with the committed records.
         let is_judged = !seen.committed.has_lost && offset >= seen.deleted_below;
         match fetched {
             Ok(fetched) => {
@@ -71,7 +72,9 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
                     activity.count_success();
                 }
             }
-            // A loss is noted when its replica leads, but that replica may answer before it knows so.
+            // Out of range is wrong for an offset that must survive, if the leader gave that answer. The
+            // bound is `promised_end`, because a loss is noted when its replica leads, but that replica may
+            // answer before it knows so.
             Err(error) => assert!(
                 !is_judged
                     || offset > seen.committed.promised_end()
@@ -104,6 +107,7 @@ async fn keep_searching(mut client: Client, activity: &Activity) {
         let first = batches
             .find(|header| header.max_timestamp >= timestamp_ms)
             .map(|header| header.base_offset);
+        // The answer must not lie behind the first batch that is new enough. A negative one names no record.
         assert!(
             seen.committed.has_lost || found < 0 || first.is_none_or(|first| found <= first),
             "{name} passes over offset {first:?} for the time {timestamp_ms}, and answers {found}"

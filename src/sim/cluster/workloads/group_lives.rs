@@ -20,6 +20,7 @@ pub fn life_of(member_id: &str, invariants: &Invariants) -> usize {
     for (key, value) in records.filter_map(|record| record.key.zip(record.value)) {
         let key = GroupRecordKey::decode(key).unwrap();
         let (value, _) = GroupRecordValue::decode(key.record_type(), value).unwrap();
+        // A record may tell the group's protocol and epoch (`now`), and may give the member an assignment.
         let (now, is_named) = match (key, value) {
             (GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key), _) => {
                 (None, *key.member_id == *member_id)
@@ -35,6 +36,7 @@ pub fn life_of(member_id: &str, invariants: &Invariants) -> usize {
             }
             _ => continue,
         };
+        // An upgrade or a downgrade keeps the epoch. Only a lower one under the other protocol ends a life.
         if let Some(((old_protocol, old_epoch), (protocol, epoch))) = last.zip(now) {
             ended_lives += usize::from(protocol != old_protocol && epoch < old_epoch);
         }

@@ -144,6 +144,7 @@ impl Member {
         }
     }
 
+    /// Makes these partitions the member's own, and fails if another member got one in the same epoch.
     fn take(&mut self, partitions: Vec<i32>) {
         let member_id = self.membership.member_id.clone();
         let life = match self.grants.values().next() {
@@ -261,6 +262,7 @@ impl Member {
         );
     }
 
+    /// The group has settled once each partition is in exactly one share, and no share is empty.
     fn report_share(&self, index: usize, is_accepted: bool) {
         let mut group = self.group.borrow_mut();
         group.shares[index] = self.grants.keys().copied().filter(|_| is_accepted).collect();

@@ -120,6 +120,7 @@ impl Client {
         records: &[NewRecord],
     ) -> Result<i64, ErrorCode> {
         let request = produce_request(partition, transactional_id, sequence, records);
+        // From version 12 on, a produce adds its partition to the transaction by itself.
         let version = if self.setup.has_transactions_v2 { 12 } else { 11 };
         let error_of = |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
         let response = self.send(partition, version, request, error_of).await?;

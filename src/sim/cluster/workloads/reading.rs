@@ -57,6 +57,7 @@ impl Client {
                 return Err(ErrorCode::CorruptMessage);
             }
             let header = &batch.header;
+            // `aborting` holds the producers whose aborted transaction has begun, until its marker comes.
             let begun = aborted.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
             aborting.extend(begun.map(|aborted| aborted.producer_id.0));
             if header.is_control() {

@@ -140,6 +140,7 @@ fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
                 .unwrap()
                 .parse::<i64>()
         };
+        // The headers are the topic, the partition, the offset, the group and the delivery count.
         let id = (number(1).unwrap() as i32, number(2).unwrap());
         (id, number(4).unwrap() as i16)
     };
@@ -211,6 +212,7 @@ impl Member {
             if self.session.is_none() && !self.assigned.is_empty() {
                 self.open_session(pick(&self.assigned));
             }
+            // Of eleven records, a member accepts seven, releases two, rejects one and forgets one.
             let choose = || {
                 pick(
                     &[

@@ -355,6 +355,7 @@ impl<'a> Instance<'a> {
         if let Some(offset) = consumed_to {
             self.commit_offset(offset).await?;
         }
+        // Of twenty transactions, the client vanishes in one, aborts four and commits the rest.
         match fastrand::u8(..20) {
             0 => Err(NO_RESPONSE),
             1..5 => self.end(false).await,

@@ -58,6 +58,7 @@ impl SentRecords {
     }
 
     fn count(&self, request: &Bytes, response: &Bytes) {
+        // Both frames begin with their size. In a request, the API key and the version come before the id.
         let correlation_id = i32::from_be_bytes(request[8..12].try_into().unwrap());
         let response = decode_response::<ShareFetchRequest>(response.slice(4..), 2, correlation_id).unwrap();
         for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {

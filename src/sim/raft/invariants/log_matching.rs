@@ -21,6 +21,7 @@ impl LogMatching {
             "node {id} claims an epoch whose records it lacks"
         );
         for pair in epochs.windows(2) {
+            // An entry is an epoch with its start offset. `start` becomes the epoch before, with that offset.
             let (epoch, start) = (pair[1].0, (pair[0].0, pair[1].1));
             assert_eq!(
                 *self.0.entry(epoch).or_insert(start),
