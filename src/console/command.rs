@@ -33,6 +33,7 @@ pub(super) const TOOL: Tool = Tool {
 };
 
 const PROTOCOL: &str = "security.protocol";
+/// The length of the secret path below which a console with a token serves its pages.
 const PATH_CHARS: usize = 16;
 
 fn flags(command: Command) -> Command {
@@ -167,6 +168,8 @@ fn entrance(
             .0
             .keys()
             .any(|key| key.ends_with("sasl.jaas.config") || key.contains("ssl.keystore."));
+    // With a password mechanism but no login of its own, the client is built without SASL, and each user's
+    // login is added later. A client that does have something to lend is guarded by a token.
     let entrance = match (protocol, mechanism) {
         (Some(protocol), Some(mechanism)) if protocol.uses_sasl() && !has_own_login => {
             properties.set(PROTOCOL, if protocol.uses_tls() { "SSL" } else { "PLAINTEXT" });

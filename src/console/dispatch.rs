@@ -43,6 +43,7 @@ const LARGE_FORM: FormLimits = FormLimits {
 const LOGGED_CHARS_MAX: usize = 300;
 pub(super) const FORM_TOKEN: &str = "form-token";
 const NOTICE: &str = "notice";
+/// Limits the log lines about changes.
 static CHANGES: LogLimiter = LogLimiter::new(100, 10_000);
 
 struct FormLimits {
@@ -62,6 +63,8 @@ fn is_from_elsewhere(request: &Request) -> bool {
 }
 
 impl Console {
+    /// First finds the session, or answers with a login. Then it lets the route make its reply, and puts the
+    /// frame around a page. `wanted` is where the browser goes after a login.
     pub(super) async fn respond(self: Rc<Self>, browser: Browser, request: Request) -> Response {
         let name = self.site.page_of(request.uri().path()).to_owned();
         let query = request.uri().query().unwrap_or_default();
@@ -134,6 +137,7 @@ impl Console {
         responses::html(page.status(), layout::page(&frame, page))
     }
 
+    /// Reads the form and runs the route, within the limits on pages and on large forms at a time.
     async fn visit(
         &self,
         route: &'static Route,

@@ -231,7 +231,7 @@ fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, Co
         )))
     };
     let settings = ListenerSettings::new(config, name);
-    // With SASL, only the listener's own key counts.
+    // With SASL, only the listener's own `ssl.client.auth` counts, and not the key without a prefix.
     let asks_for_certificates = protocol.uses_tls()
         && !(protocol.uses_sasl() && settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH)
         && settings

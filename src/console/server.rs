@@ -132,6 +132,7 @@ impl AsRef<[u8]> for CountedBody {
     }
 }
 
+/// A large response takes one of `places`, and is refused if none is free.
 async fn counted_if_large(response: Response, places: Arc<Semaphore>) -> Response {
     if response.body().size_hint().lower() <= LARGE_RESPONSE_BYTES {
         return response;
@@ -160,6 +161,7 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
     if let Some(asset) = responses::asset(name) {
         return asset;
     }
+    // Links are relative, so they work only if the console's own path ends with its slash.
     if site.path().strip_suffix('/') == Some(path) && pages::find(name, false).is_none() {
         return responses::redirect(&site.path(), None);
     }

@@ -33,6 +33,7 @@ pub(crate) struct Session {
     /// A browser also gives the cookie to other programs on the console's host, so it counts only from here.
     browser: Option<Browser>,
     settings: ClientSettings,
+    /// The client, with the time at which it was made.
     client: RefCell<Option<(i64, Cluster)>>,
     notices: RefCell<VecDeque<(u64, String)>>,
     began_ms: i64,

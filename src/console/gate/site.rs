@@ -162,6 +162,7 @@ impl Site {
 
     /// A console that other machines can use needs a login, and TLS on each hop between machines.
     pub(crate) fn check_exposure(&self, has_login: bool) -> Result<(), SiteError> {
+        // The browser must use TLS, and so must a proxy, unless it reaches the console on loopback.
         match self.is_encrypted() && (self.settings.address.uses_tls || self.is_on_loopback()) {
             _ if self.is_local() => Ok(()),
             _ if !has_login => Err(SiteError::NoLogin),
@@ -263,6 +264,7 @@ impl Site {
                  kavka.console.proxy.url, or give it to `kavka console` with --proxy-url.",
             ));
         }
+        // Another site may only link to a page. Whatever is not a read must also name our own origin.
         let is_foreign = text("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none");
         let follows_a_link = method == Method::GET && text("sec-fetch-dest") == Some("document");
         let is_own_origin = only(headers, header::ORIGIN).is_some_and(|origin| {

@@ -59,7 +59,7 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
     })
 }
 
-/// Times and sizes also get their meaning.
+/// Times and sizes also get their meaning, unless they are small enough to read or stand for "no limit".
 fn value(key: &str, value: Option<&str>, is_sensitive: bool) -> Markup {
     let number = value
         .and_then(|text| text.parse::<i64>().ok())
@@ -154,6 +154,7 @@ impl<'a> Subject<'a> {
 async fn form(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
     let entry = subject.entry(visit).await?;
+    // Only a value that is set here, and under this very name and not a synonym, can be deleted.
     let is_own = entry.config_source == subject.own_source as i8
         && entry.synonyms.iter().any(|it| it.name == entry.name);
     let buttons = |label| {
@@ -192,6 +193,7 @@ async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
     let entry = subject.entry(visit).await?;
     let new = visit.query.exact("value").map(str::trim);
+    // Synonyms come in the order of their precedence, so the first other one holds after a deletion.
     let inherited = entry
         .synonyms
         .iter()

@@ -59,6 +59,7 @@ impl Chart<'_> {
             let (first, last) = (x(points.first()?.0), x(points.last()?.0));
             Some(format!("{first:.1},{HEIGHT} {} {last:.1},{HEIGHT}", path(points)))
         };
+        // Each interval of the first line gets a rectangle, whose title is the tooltip.
         let ticks = self.lines.first().map_or(&[][..], |(_, points)| points);
         html! {
             .chart {

@@ -54,6 +54,7 @@ pub(crate) fn amount(amount: f64) -> String {
     )
 }
 
+/// Changes to minutes, hours and days only at two of them, so 90 seconds stay `90 s`.
 pub(crate) fn duration(milliseconds: i64) -> String {
     let of = |size: i64, unit: &str| format!("{} {unit}", amount(milliseconds as f64 / size as f64));
     match milliseconds {
@@ -94,7 +95,8 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
         .filter(|ms| *ms >= 0)
 }
 
-/// True for what is invisible, or turns the text around it back to front.
+/// True for what is invisible, or turns the text around it back to front: control characters, the marks and
+/// overrides of direction, blanks without width, and the separators of lines and paragraphs.
 pub(crate) fn is_hidden(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')

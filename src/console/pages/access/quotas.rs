@@ -248,6 +248,7 @@ async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> ConsoleResult<V
     Ok(found.into_iter().flat_map(|it| it.values).collect())
 }
 
+/// The quota that the address names: its entity, its key and its present value.
 async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)> {
     let (entity, key) = (
         entity_of(&visit.query, Fields::exact)?,

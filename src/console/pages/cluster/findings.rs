@@ -93,6 +93,7 @@ fn of_quorum(overview: &Overview) -> Option<Finding> {
             .filter(|it| it.is_silent())
             .map(|it| it.id.to_string()),
     );
+    // The voters that follow, beyond the majority that the quorum needs.
     let to_spare = (voters.len() - silent.len()).saturating_sub(voters.len() / 2 + 1);
     let subject = match silent.as_slice() {
         [] => return None,

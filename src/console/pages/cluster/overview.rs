@@ -17,6 +17,7 @@ use crate::tools::health::status::{self, Depth};
 /// With more groups, the lag of all of them is too much to ask for every few seconds.
 const GROUPS_MAX: usize = 500;
 const ROWS_MAX: usize = 8;
+const LAGGING_GROUPS_SHOWN_MAX: usize = 5;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let groups = visit.cluster.list_reachable_groups().await?.0.len();
@@ -221,7 +222,7 @@ fn quorum(voters: &[Voter]) -> Markup {
 
 fn most_lag(lags: &[GroupLag]) -> Markup {
     let rows = html! {
-        @for group in lags.iter().take(5) {
+        @for group in lags.iter().take(LAGGING_GROUPS_SHOWN_MAX) {
             tr {
                 td.wide { a href=(Link::group(&group.group_id)) { (text::name(&group.group_id)) } }
                 td { (text::name(&group.state)) }

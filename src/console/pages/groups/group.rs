@@ -70,6 +70,7 @@ impl Group {
     pub(super) fn lag_of(&self, partition: &TopicPartition, end: Option<i64>) -> Option<i64> {
         let position = self.position(partition).ok()?;
         match position.offset {
+            // Without an offset, the lag is known only if the partition has never had a record.
             None => end.filter(|end| *end == 0),
             Some(_) if self.kind == Kind::Share => position.share_lag,
             Some(offset) => Some(end?.saturating_sub(offset).max(0)),

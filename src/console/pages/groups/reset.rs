@@ -125,6 +125,7 @@ fn about(subject: impl std::fmt::Display, problem: impl Into<Problem>) -> Proble
     Problem::new(problem.kind, format!("{subject}: {}", problem.message))
 }
 
+/// The partitions to reset: those that the query names, or else all for which the group has an offset.
 async fn scope(visit: &Visit, group: &Group) -> ConsoleResult<Vec<TopicPartition>> {
     let known = group.positions.as_ref()?;
     let partitions = match (visit.query.text("topic"), visit.query.number("partition")?) {
@@ -154,6 +155,7 @@ async fn scope(visit: &Visit, group: &Group) -> ConsoleResult<Vec<TopicPartition
     }
 }
 
+/// The rows of the preview, and the fingerprint of the state that they are based on.
 async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
     require_fit(group)?;
     let target = target_of(&visit.query, group.kind)?;
@@ -196,6 +198,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         Ok(plan) => plan,
         Err(problem) => return Ok(form_page(visit, &group, None).failed(problem).into()),
     };
+    // With 1 it sums the skipped records, and with -1 those that are read again.
     let sum = |sign: i128| {
         let distances = rows
             .iter()

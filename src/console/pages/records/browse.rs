@@ -64,6 +64,7 @@ fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
         forms::field(label, None, forms::select(name, options, visit.query.text(name)))
     };
     let (count, chosen) = (subject.topic.partitions.len(), visit.query.text("partition"));
+    // A topic with too many partitions for one page offers blocks such as `0-499` in place of "All".
     let blocks = (0..count)
         .step_by(PARTITIONS_MAX)
         .map(|first| format!("{first}-{}", count.min(first + PARTITIONS_MAX) - 1));
@@ -102,6 +103,8 @@ fn first_page_of(page: Link) -> Link {
 }
 
 fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) -> Markup {
+    // The start decides the order of the rows on all pages, but the search for this page may have gone either
+    // way. `onward` continues in its direction, and `backward` leads the other way.
     let (is_newest_first, goes_back) = (
         choice.origin == Origin::Newest,
         choice.direction == Direction::Older,
@@ -199,6 +202,7 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
     let ranges = starts
         .iter()
         .map(|it| (it.partition.clone(), it.towards(Direction::Newer)));
+    // The offsets behind the cursor are searched from their end, so that the newest records are kept.
     let search = Search::new(ranges.collect(), Direction::Older, choice.filter.clone(), ROWS);
     let (search, bound) = reading::run(
         visit,

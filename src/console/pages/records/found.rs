@@ -19,12 +19,13 @@ const NAMED_PARTITIONS_MAX: usize = 10;
 /// Where a page begins in one partition.
 pub(super) struct Start {
     pub(super) partition: TopicPartition,
-    /// It is `None` if the partition cannot be read now.
+    /// The offsets of the partition's log. It is `None` if the partition cannot be read now.
     pub(super) span: Option<Range<i64>>,
     pub(super) offset: Option<i64>,
 }
 
 impl Start {
+    /// The offsets of the log that lie in this direction from the start.
     pub(super) fn towards(&self, direction: Direction) -> Range<i64> {
         let (Some(span), Some(offset)) = (&self.span, self.offset) else {
             return 0..0;
@@ -58,6 +59,7 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
             Origin::Newest => Some(span.end),
             Origin::Beginning => Some(span.start),
             Origin::Offset(offset) => Some(offset.min(span.end)),
+            // The answer is negative if no record is that new.
             Origin::Time(_) => at_time
                 .get(&partition)
                 .map(|it| if *it < 0 { span.end } else { *it }),

@@ -12,8 +12,9 @@ const INDENT_LEVELS_MAX: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
+    /// The first that suits the bytes: indented JSON, readable text, or hex.
     Fitting,
-    /// As it fits, but JSON stays as it is, so that a list has room for many records.
+    /// Like `Fitting`, but JSON is not indented, so that a list has room for many records.
     Compact,
     Text,
     Json,
@@ -42,6 +43,7 @@ impl Format {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Payload {
     head: Vec<u8>,
+    /// The length before the cut.
     pub(super) size: usize,
 }
 
@@ -57,7 +59,7 @@ impl Payload {
         self.head.len() < self.size
     }
 
-    /// The cut may have split the last character.
+    /// The head as text. A last character that the cut has split is left out.
     fn utf8(&self) -> Option<&str> {
         match std::str::from_utf8(&self.head) {
             Err(error) if self.is_cut() && error.error_len().is_none() => {
@@ -67,12 +69,14 @@ impl Payload {
         }
     }
 
+    /// The head as text, if it is JSON or the beginning of an object or an array that was cut.
     fn json(&self) -> Option<&str> {
         self.utf8().filter(|text| match check_json(text) {
-            // A cut within a number is reported as a wrong number at the very end.
+            // A cut is reported as an early end, except within a number: `[1.` has a wrong number. With one
+            // more digit, that too is only an early end.
             Err(error) if self.is_cut() => {
-                let is_whole_number = || check_json(&format!("{text}0")).is_err_and(|error| error.is_eof());
-                text.trim_start().starts_with(['{', '[']) && (error.is_eof() || is_whole_number())
+                let is_cut_in_number = || check_json(&format!("{text}0")).is_err_and(|error| error.is_eof());
+                text.trim_start().starts_with(['{', '[']) && (error.is_eof() || is_cut_in_number())
             }
             result => result.is_ok(),
         })
@@ -127,6 +131,7 @@ fn spelled_out(bytes: &[u8]) -> String {
     written
 }
 
+/// Pairs of hex digits, with a blank between them.
 fn hex(bytes: &[u8]) -> String {
     let digit = |half: u8| char::from_digit(half.into(), 16).unwrap_or('0');
     bytes
@@ -154,6 +159,7 @@ fn indented(json: &str) -> String {
     let (mut depth, mut previous, mut is_in_string, mut is_escaped) = (0_usize, ' ', false, false);
     for letter in json.chars() {
         if is_in_string {
+            // A quote ends the string and a backslash escapes the next letter, unless it is itself escaped.
             (is_in_string, is_escaped) = (is_escaped || letter != '"', !is_escaped && letter == '\\');
             written.push(letter);
             continue;
@@ -161,9 +167,11 @@ fn indented(json: &str) -> String {
         if letter.is_ascii_whitespace() {
             continue;
         }
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(letter, '}' | ']'));
-        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
-        if has_opened != closes || previous == ',' {
+        let (follows_opening, is_closing) = (matches!(previous, '{' | '['), matches!(letter, '}' | ']'));
+        depth = (depth + usize::from(follows_opening)).saturating_sub(usize::from(is_closing));
+        // A line begins after an opening bracket, before a closing one, and after a comma. Where the two
+        // brackets meet, as in `{}`, they stay on one line.
+        if follows_opening != is_closing || previous == ',' {
             written.push('\n');
             written.extend(std::iter::repeat_n(' ', 2 * depth.min(INDENT_LEVELS_MAX)));
         } else if previous == ':' {

@@ -95,6 +95,8 @@ async fn produce(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult {
         .await
         .map_err(|error| {
             let code = error.code();
+            // These two errors are retriable, but come before the append. After the others it may have
+            // happened.
             let is_refusal = matches!(code, ErrorCode::NotEnoughReplicas | ErrorCode::CorruptMessage);
             match (code.is_retriable() && !is_refusal) || code == ErrorCode::UnknownServerError {
                 true => Problem::unavailable(format!(

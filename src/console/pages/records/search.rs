@@ -29,7 +29,8 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// Turns a time or an offset into a number that grows as the search goes on.
+    /// Turns a time or an offset into a number that grows as the search goes on. `!` reverses the order as a
+    /// minus would, but cannot overflow.
     fn rank(self, value: i64) -> i64 {
         if self == Self::Newer { value } else { !value }
     }
@@ -43,7 +44,8 @@ pub(super) struct Lane {
     pub(super) failure: Option<String>,
     /// True once the page has no room for its next match.
     is_outrun: bool,
-    /// The highest rank of time among its matches. So they keep the order of their offsets.
+    /// The highest rank of time among its matches so far. A match is sorted into the page by this and not by
+    /// its own time, so those of one lane keep the order of their offsets.
     match_rank: i64,
     /// The rank of the time of the record that it has passed last.
     seen_rank: i64,
@@ -86,6 +88,7 @@ impl Lane {
                 let by_fetch =
                     (reading.slice_end - start) as f64 * self.fetch_bytes as f64 / size.max(1) as f64;
                 let by_inflation = length * INFLATED_BATCH_MAX as f64 / reading.inflated_bytes.max(1) as f64;
+                // It aims at 80 % of the tighter bound, and grows at most eightfold in one step.
                 self.window = ((0.8 * by_fetch.min(by_inflation)).min(8.0 * length) as i64).max(1);
                 self.left.end = start;
             }
@@ -190,6 +193,7 @@ impl Search {
             .filter(|_| self.page.len() >= self.rows_max)
             .map(|(key, _)| key.0);
         let mut open = Vec::from_iter(self.lanes.iter().enumerate().filter(|(_, lane)| {
+            // The page is full, and this lane has passed the time of its last row.
             let is_beyond = last_rank.is_some_and(|rank| lane.seen_rank >= rank);
             !(lane.left.is_empty() || lane.is_outrun || is_beyond || lane.failure.is_some())
         }));
@@ -265,6 +269,7 @@ impl Search {
         }
     }
 
+    /// Puts a match on the page. If that overfills it, the last row goes, and its lane ends before that row.
     fn offer(&mut self, index: usize, row: Row) {
         let Some(lane) = self.lanes.get_mut(index).filter(|lane| !lane.is_outrun) else {
             return;

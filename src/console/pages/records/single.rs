@@ -36,6 +36,7 @@ async fn read<T: Send + 'static>(
         text::number(offset)
     ));
     let _turn = visit.turn_at_heavy_work().await?;
+    // A fetch of one byte brings just the batch that holds the offset.
     let slice = match fetch(visit, subject, index, offset, 1, IsolationLevel::ReadUncommitted).await {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Err(missing),
         Ok(slice) if slice.bytes.is_empty() => {

@@ -75,6 +75,7 @@ async fn counts(
     let partitions = &partitions;
     let point = |time_ms: i64| async move {
         let offsets = offsets_at(visit, partitions, time_ms.max(0), ReadUncommitted).await;
+        // A negative offset says that no record is that new.
         let since = partitions
             .iter()
             .map(|(id, _)| match (*offsets.get(id)?, measures.spans.get(id)?) {

@@ -54,11 +54,11 @@ impl Readers {
         let (mut groups, failures) = listed?;
         groups.retain(|it| !it.group_type.eq_ignore_ascii_case("share"));
         // No broker lists the groups of a partition that has no leader.
-        let mut stores = coordinators
+        let mut offsets_partitions = coordinators
             .iter()
             .flat_map(|it| it.known_topics())
             .flat_map(|(_, it)| &it.partitions);
-        let has_failures = !failures.is_empty() || stores.any(|it| it.leader.is_none());
+        let has_failures = !failures.is_empty() || offsets_partitions.any(|it| it.leader.is_none());
         let mut readers = Self {
             listed: groups.len(),
             has_failures,
