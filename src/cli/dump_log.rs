@@ -32,6 +32,10 @@ pub(super) const COMMAND: BasicCommand = BasicCommand {
 
 /// A key, a value or headers that inflate beyond this size and beyond their batch's are cut off.
 const PRINTED_SIZE_MAX: usize = 32 << 20;
+/// The bytes behind a batch's offset and length, up to and with its magic.
+const BYTES_THROUGH_MAGIC: u64 = 5;
+/// The length of the smallest message, which has magic 0.
+const RECORD_OVERHEAD_MIN: i32 = 14;
 
 /// Wrong index entries and gaps between offsets. They are printed to stderr after the last file.
 #[derive(Debug, Default)]
@@ -113,7 +117,9 @@ fn dump_log(
         }
     }
     let trailing = batches.size.saturating_sub(batches.position);
-    if trailing > 0 && options.max_bytes == i32::MAX as u64 {
+    // `--max-bytes` may end in the middle of a sound batch.
+    let has_no_limit = options.max_bytes == i32::MAX as u64;
+    if trailing > 0 && has_no_limit {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         writeln!(out, "Found {trailing} invalid bytes at the end of {name}")?;
     }
@@ -290,7 +296,7 @@ impl LogFile {
     pub fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, CliError> {
         let io_error = |error: io::Error| CliError::in_file(&self.path, error);
         let left = self.size.saturating_sub(self.position);
-        if left < LOG_OVERHEAD as u64 + 5 {
+        if left < LOG_OVERHEAD as u64 + BYTES_THROUGH_MAGIC {
             return Ok(None);
         }
         let mut overhead = [0; LOG_OVERHEAD];
@@ -298,7 +304,7 @@ impl LogFile {
             .read_exact_at(&mut overhead, self.position)
             .map_err(io_error)?;
         let length = i32::from_be_bytes([overhead[8], overhead[9], overhead[10], overhead[11]]);
-        if length < 14 {
+        if length < RECORD_OVERHEAD_MIN {
             refuse!(
                 "Found record size {length} smaller than minimum record overhead (14) in file {}.",
                 self.path.display()

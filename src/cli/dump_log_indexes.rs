@@ -135,7 +135,8 @@ pub(super) fn dump_time_index(
         if offset == base_offset && index > 0 {
             return Ok(());
         }
-        // The offsets rise until the preallocated zeros begin.
+        // The search starts at the last entry of the offset index that is not beyond this offset. Its offsets
+        // rise until the preallocated zeros begin.
         let position = offset_entries(&offset_index, base_offset)
             .enumerate()
             .take_while(|(index, (indexed, _))| {
@@ -213,6 +214,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
         ));
         return Ok(());
     }
+    // The CRC follows the version, and covers all that comes after it.
     let stored = (&bytes[2..]).get_i32() as u32;
     let computed = crc32c::crc32c(&bytes[6..]);
     if stored != computed {
@@ -222,6 +224,8 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
         return Ok(());
     }
     for entry in bytes[PRODUCER_SNAPSHOT_HEADER_SIZE..].chunks_exact(PRODUCER_ENTRY_SIZE) {
+        // An entry holds the producer's id and epoch, the last sequence and offset, the offset delta, the
+        // timestamp, the coordinator's epoch, and the first offset of an open transaction.
         let (last_sequence, last_offset) = ((&entry[10..]).get_i32(), (&entry[14..]).get_i64());
         let (offset_delta, timestamp) = ((&entry[22..]).get_i32(), (&entry[26..]).get_i64());
         let first_offset = optional_long(Some((&entry[38..]).get_i64()).filter(|offset| *offset >= 0));

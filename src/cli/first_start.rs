@@ -41,6 +41,7 @@ pub(super) fn prepare_log_dirs(
     if matches!(launch, Launch::Image(_)) {
         misplaced_data::check_image_defaults(&**disk, config, &ensemble.unformatted)?;
     }
+    // A node is new if it has never run on any of its directories.
     let is_new = ensemble.failed.is_empty()
         && ensemble
             .formatted
@@ -50,6 +51,8 @@ pub(super) fn prepare_log_dirs(
         .kavka_auto_format_enable
         .unwrap_or(!matches!(launch, Launch::WithFile));
     let refusal = |reason: &str| not_formatted(config, &ensemble.unformatted, reason);
+    // The image formats with its own options. A node that has run, or that is partly formatted and may not
+    // format, is left to the checks of the start. Any other must be a whole cluster to format itself.
     let mut options = match launch {
         Launch::Image(options) if options.ignore_formatted || (is_new && is_enabled) => options,
         _ if !is_new || (!is_enabled && !ensemble.formatted.is_empty()) => return Ok(()),

@@ -43,7 +43,8 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
             users.push(own);
         }
     }
-    if options.initial_controllers == InitialControllers::None && is_first_controller(config)? {
+    let would_join = options.initial_controllers == InitialControllers::None;
+    if would_join && is_first_controller(config)? {
         options.initial_controllers = initial_controllers(config, &options.cluster_id)?;
     }
     Ok(())
@@ -108,6 +109,7 @@ async fn ask_until_decided(
         for (address, response) in others.iter().zip(&responses) {
             answers.push(match response.as_ref().map(answer_in) {
                 Err(_) => None,
+                // Apache Kafka and earlier releases do not know the question, and count as members.
                 Ok(None) => Some(QuorumPast::Member),
                 Ok(Some((past, id))) if id == cluster_id => Some(past),
                 Ok(Some((_, id))) => {

@@ -78,6 +78,7 @@ pub(super) fn similar_command(word: &str) -> Option<&'static str> {
     }
     let word = word.to_lowercase();
     let word = word.trim_start_matches("kafka-").trim_end_matches(".sh");
+    // The similarity lies between 0 and 1, so an exact match beats all others.
     let likeness = |name: &str| match (word, name) {
         _ if word == name => 2.0,
         ("consume" | "consumer", "console-consumer") | ("produce" | "producer", "console-producer") => 1.0,

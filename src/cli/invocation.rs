@@ -47,6 +47,7 @@ impl Process<'_> {
         let Some(script) = name.strip_prefix("kafka-") else {
             return self.as_kavka(arguments);
         };
+        // The binary itself may have been given a name such as `kafka-node`. That is no link to a script.
         let is_renamed = self.program.file_name() == self.executable.file_name() && !script.ends_with(".sh");
         let script = script.strip_suffix(".sh").unwrap_or(script);
         match commands::script_names().any(|name| name == script) {
@@ -99,6 +100,7 @@ impl Process<'_> {
             && (is_overridden || properties::read(&path).is_ok_and(|file| file.contains_key("process.roles")))
     }
 
+    /// `name` is a tool, or else one of the two launchers: `server-start` or `run-class`.
     fn command(&self, name: &str, manner: Manner, arguments: Vec<OsString>) -> Invocation {
         if let Some(tool) = commands::tool_named(name) {
             return Invocation::Tool(tool, manner, arguments);

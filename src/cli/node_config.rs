@@ -33,6 +33,7 @@ pub(super) fn without_file(overrides: &[(String, String)]) -> BTreeMap<String, S
         if listeners.contains("://0.0.0.0:") {
             defaults.insert("advertised.listeners".to_owned(), entries.join(","));
         }
+        // The node bootstraps from its own controller listener, and gets the default one if it has none.
         let mut endpoints = entries.iter().filter_map(|entry| entry.split_once("://"));
         match endpoints.find(|(name, _)| name.eq_ignore_ascii_case("CONTROLLER")) {
             Some((_, address)) => {

@@ -260,6 +260,7 @@ fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<()
         writeln!(out, "  {problem}")?;
     }
     writeln!(out)?;
+    // The problems are printed already, so the error only sets the exit code.
     Err(CliError::new(""))
 }
 

@@ -148,6 +148,7 @@ fn entries(disk: &SystemDisk, dir: &Path) -> io::Result<Vec<PathBuf>> {
     }
 }
 
+/// True if this user lacks the access that a node needs. A path that is gone is not forbidden.
 fn is_forbidden(path: &Path) -> bool {
     use rustix::io::Errno;
     // Both programs make the snapshots of the metadata log read-only.
@@ -164,6 +165,7 @@ fn is_forbidden(path: &Path) -> bool {
     matches!(result, Err(Errno::ACCESS | Errno::PERM | Errno::ROFS))
 }
 
+/// True if the first batch has the magic 0 or 1.
 fn begins_with_old_format(segment: &Path) -> bool {
     let mut header = [0; MAGIC_POSITION + 1];
     let is_read = File::open(segment)

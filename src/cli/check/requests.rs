@@ -83,6 +83,7 @@ fn parse_metric(line: &str) -> Option<(ApiKey, i16)> {
         value.map(|value| value.trim_matches('"'))
     };
     let name = label("request=")?;
+    // Kafka counts the fetches of consumers as `FetchConsumer`.
     let name = name.strip_suffix("Consumer").unwrap_or(name);
     Some((
         ApiKey::all().find(|key| key.name() == name)?,

@@ -27,6 +27,7 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
                 }
             }
         }
+        // The file passes if dynamic configs may complete it, so the hidden values may be all that lacks.
         (Err(error), Some(hidden)) if security::check(file, true).is_ok() => {
             let fact = format!(
                 "kavka will know the dynamic {hidden}, but the broker hides that from this check: {error}"

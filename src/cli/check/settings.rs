@@ -82,6 +82,8 @@ pub(super) struct SettingsInForce {
     pub hidden: Vec<String>,
 }
 
+/// Compares the file with what the running broker reports, one source after the other: the values that it was
+/// started with, its defaults, and its dynamic configs.
 pub(super) fn check_running(
     file: &KafkaConfig,
     running: &[DescribeConfigsResourceResult],

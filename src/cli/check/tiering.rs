@@ -135,6 +135,7 @@ async fn may_read_and_write(config: &KafkaConfig) -> Option<bool> {
         .ok()?;
     let topic = response.topics.pop()?;
     match topic.error_code {
+        // A negative value means that the broker has left the operations out.
         0 if topic.topic_authorized_operations >= 0 => {
             Some(topic.topic_authorized_operations & READ_AND_WRITE == READ_AND_WRITE)
         }
@@ -149,6 +150,8 @@ async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>,
         return Ok(None);
     };
     for partition in &topic.partitions {
+        // -1 fetches from the log's start. The end is the first high watermark that is seen, so that a topic
+        // that keeps growing does not keep the check busy.
         let (mut catalog, mut offset, mut end) = (Catalog::default(), -1, i64::MAX);
         while offset < end {
             if began.elapsed() > 8 * TIMEOUT {

@@ -98,9 +98,10 @@ fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
 fn check_groups(groups: &[ListedGroup], level: &dyn Fn(&str) -> i16, report: &mut Report) {
     // A feature that was switched off leaves empty groups, which do no harm. Those of the early access in
     // Apache Kafka 4.0 have records that later releases cannot read.
-    let is_4_1 = MetadataVersion::from_name("4.1-IV0")
+    let is_at_least_4_1 = MetadataVersion::from_name("4.1-IV0")
         .is_some_and(|first| level(MetadataVersion::FEATURE_NAME) >= first.0);
-    let is_left_over = |group: &ListedGroup| is_4_1 && group.group_state.eq_ignore_ascii_case("empty");
+    let is_left_over =
+        |group: &ListedGroup| is_at_least_4_1 && group.group_state.eq_ignore_ascii_case("empty");
     let is_served = |group: &ListedGroup| match &*group.group_type.to_lowercase() {
         // Brokers before 3.8 report no type, and have only classic groups.
         "" | "classic" => true,

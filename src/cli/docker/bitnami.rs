@@ -64,6 +64,7 @@ pub(super) fn describe(
     let is_from_variables = match file.or(found) {
         Some(file) => {
             node.properties = container.files.properties(file)?;
+            // A file that `--write-config` has made from the variables counts as them.
             !container.files.exists(&mounted) && container.files.text(file)?.starts_with(WRITTEN_MARK)
         }
         None => {
@@ -151,6 +152,7 @@ fn read_variables(container: &Container, node: &mut Description) -> Result<(), C
         client.extend(node.properties.remove_entry(key));
     }
     node.client_properties = Some(client);
+    // A node that may be alone and names no quorum bootstraps from itself.
     let has_quorum = |key: &str| node.properties.contains_key(&format!("controller.quorum.{key}"));
     // A cluster id suggests several nodes, each of which would found a quorum if that key is misspelled.
     let may_be_alone = node.cluster_id.is_none() || node.initial_controllers.is_some();

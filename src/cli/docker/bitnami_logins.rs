@@ -92,6 +92,7 @@ pub(super) fn properties(
     let listeners = bitnami::mapped_listeners(given).into_iter();
     for (listener, protocol) in listeners.filter(|(_, protocol)| protocol.uses_sasl()) {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
+        // `own` is the login with which the node connects to this listener, and `users` may log in at it.
         let (mut mechanisms, mut own, mut users) = (split_list(enabled), None, logins.clients.clone());
         if is_named(&listener, "inter.broker.listener.name", "INTERNAL") {
             own = Some(logins.broker);

@@ -34,7 +34,7 @@ pub(super) fn properties(
 
 fn stores(container: &Container, node: &Settings) -> Result<Settings, CliError> {
     let kind = container.variable("KAFKA_TLS_TYPE").unwrap_or("JKS");
-    // Each store has its keys, each of them with its file.
+    // Each part is a store, the end of its key (`ssl.<store>.<key>`), and the end of its file's name.
     let parts: &[(&str, &str, &str)] = match kind {
         "JKS" => &[
             ("keystore", "location", "keystore.jks"),

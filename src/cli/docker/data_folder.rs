@@ -20,7 +20,8 @@ pub(in crate::cli) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/
 const BITNAMI_DIR: &str = "/bitnami/kafka/data";
 const MOUNTS: &str = "/proc/self/mountinfo";
 
-/// Sets `log.dirs` unless it is set.
+/// Sets `log.dirs` unless it is set: to the folder that holds data, or else to the best volume that can be
+/// used, or else to the image's own folder.
 pub(super) fn choose(container: &Container, node: &mut Description) -> Result<(), CliError> {
     if node.properties.contains_key("log.dirs") {
         return Ok(());
@@ -49,11 +50,11 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         Some(folder) => folder,
         None => {
             // Bitnami's image fails on a volume that it cannot write, and so does the node then.
-            let is_due =
+            let is_taken_even_if_unwritable =
                 |folder: &str| folder == own || (folder == BITNAMI_DIR && node.source == Source::Bitnami);
             let mut usable = volumes.iter().map(|(_, folder)| *folder);
             usable
-                .find(|folder| is_due(folder) || can_create_in(files, folder))
+                .find(|folder| is_taken_even_if_unwritable(folder) || can_create_in(files, folder))
                 .unwrap_or(own)
         }
     };
@@ -102,6 +103,7 @@ fn folder_with_data(
     mounts: &[Mount],
     folders: [&'static str; 4],
 ) -> Result<Option<&'static str>, CliError> {
+    // `closed` is a folder that cannot be entered, and so may hold data.
     let (mut with_data, mut closed) = (Vec::new(), None);
     for folder in folders {
         match files.try_exists(&Path::new(folder).join(META_PROPERTIES_NAME)) {
@@ -171,6 +173,7 @@ impl Mount {
     }
 
     fn parse(line: &str) -> Option<Self> {
+        // A line is like `2 1 8:1 /source /path rw shared:1 - ext4 /dev/a rw`.
         let mut fields = line.split(' ').skip(2).map(str::to_owned);
         Some(Self {
             device: fields.next()?,
@@ -189,6 +192,7 @@ fn volume_of(folder: &str, mounts: &[Mount]) -> Option<Volume> {
     let mount = mounts
         .iter()
         .find(|mount| covers(&mount.path) && mount.file_system != "tmpfs")?;
+    // Docker names an anonymous volume with 64 hex digits.
     let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut names = mount.source.split('/');
     Some(

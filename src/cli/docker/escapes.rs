@@ -19,6 +19,8 @@ pub(super) fn read(key: &str, text: &str) -> Option<Settings> {
         // Options of a login module may have the names of keys.
         let ends_value =
             !key.ends_with("sasl.jaas.config") && lines.peek().is_some_and(|next| sets_a_key(next));
+        // A line that goes on by a backslash, or that ends the value, stays as it is. Any other line end is
+        // escaped, and so becomes a part of the value.
         match backslashes % 2 == 1 || ends_value {
             true => file.push_str(line),
             false => file.push_str(&line.replace('\r', "\\r").replace('\n', "\\n")),

@@ -106,6 +106,8 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
     };
     let mut node = describe(&container, &arguments)?;
 
+    // Variables that set no key must be in the process's environment. If one is not, the program starts again
+    // with them there, and without the arguments that have assigned them.
     let is_exported = |name: &str| official::key_of_variable(name).is_none() && name != "CLUSTER_ID";
     let mut exports: Settings = assigned
         .into_iter()
@@ -158,7 +160,8 @@ fn describe(container: &Container, arguments: &RunArguments) -> Result<Descripti
 }
 
 fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(), CliError> {
-    // Bitnami's stock file sets `log.dirs`, which leaves `log.dir` without effect.
+    // Bitnami's stock file sets `log.dirs`, which leaves `log.dir` without effect. Only a node whose keys
+    // come from Bitnami's variables builds on that file, and only such a node has client properties.
     let is_on_stock_file = node.client_properties.is_some();
     if node.properties.contains_key("log.dir") && !is_on_stock_file {
         node_config::set_default_log_dir(&mut node.properties, DATA_DIR);
@@ -240,7 +243,8 @@ fn format_options(
     Ok(options)
 }
 
-/// Decides whether a new controller of a dynamic quorum founds the cluster or waits to be added to it.
+/// Decides whether a new controller of a dynamic quorum founds the cluster (`Standalone`) or waits to be
+/// added to it (`None`). With `may_guess`, its one bootstrap server may be itself under another name.
 fn initial_controllers(config: &KafkaConfig, may_guess: bool) -> InitialControllers {
     if !config.controller_quorum_voters.is_empty() || !config.is_controller() {
         return InitialControllers::NotGiven;
