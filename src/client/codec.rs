@@ -9,6 +9,9 @@ use crate::protocol::messages::api_versions_response::ApiVersion;
 use crate::protocol::messages::{ApiVersionsRequest, RequestHeader, ResponseHeader};
 use crate::protocol::{ApiKey, Decodable, Encodable, HeaderVersion, Request, StrBytes, layout};
 
+/// Room for the header and the body of a small request.
+const FRAME_START_BYTES: usize = 256;
+
 /// A node refuses an ApiVersions request that does not name the client's software.
 pub(crate) fn api_versions_request() -> ApiVersionsRequest {
     let mut request = ApiVersionsRequest::default();
@@ -28,7 +31,7 @@ pub fn encode_request<R: Request>(
         true => request.compute_size(version).unwrap_or_default(),
         false => 0,
     };
-    let mut frame = BytesMut::with_capacity(256 + records_bytes);
+    let mut frame = BytesMut::with_capacity(FRAME_START_BYTES + records_bytes);
     RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)

@@ -33,7 +33,8 @@ pub(super) struct Connection {
     address: Address,
     client_id: StrBytes,
     stream: Stream,
-    /// The name that led here, unless the node has proven who it is.
+    /// The host name by which the node was reached, which is watched in case it moves to another address. It
+    /// is `None` for a numeric address, and once the node has confirmed its cluster id and broker id.
     dialed: Option<DialedName>,
     /// Its memory is used again once the caller has dropped the previous response.
     received: BytesMut,
@@ -99,7 +100,8 @@ impl Connection {
                 return Err(self.disconnected(io::Error::other(protocol)));
             }
             let response = self.read_frame().await?;
-            // A refusal is encoded in version 0 (KIP-511). In each version the error code follows the header.
+            // A refusal is encoded in version 0 (KIP-511). In each version, the error code follows the four
+            // bytes of the correlation id.
             if response.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
                 return codec::decode_response::<ApiVersionsRequest>(response, version, 0);
             }
@@ -129,6 +131,7 @@ impl Connection {
             }
             is_proven = !code.is_error();
         }
+        // The next connection begins at this address. If the ids were right, the name needs no more watching.
         self.dialed.iter().for_each(DialedName::confirm);
         self.dialed.take_if(|_| is_proven);
         Ok(())
@@ -202,7 +205,8 @@ impl Connection {
     /// Reads until the buffer holds at least `size` bytes.
     async fn receive(&mut self, size: usize) -> Result<(), ClientError> {
         while self.received.len() < size {
-            // An empty buffer is rewound, so that a large response does not have to be moved later.
+            // An empty buffer is rewound, so that a large response does not have to be moved later. Asking
+            // for more than the room that is left makes it return to the start of its memory.
             if self.received.is_empty() {
                 let _ = self.received.try_reclaim(self.received.capacity() + 1);
                 self.received.reserve(READ_BYTES_MIN);
@@ -230,8 +234,9 @@ impl Connection {
         while self.stream.readable().await.is_ok() && self.is_usable() {}
     }
 
-    /// Controllers and older brokers do not check ids. If an outdated name has led to the wrong one, only
-    /// the name's next answer shows it.
+    /// True if the SASL session is about to end, or if the host name now leads to another address.
+    /// Controllers and older brokers do not check ids, so only the latter shows that an outdated address has
+    /// led to the wrong node.
     pub(super) fn needs_renewal(&self) -> bool {
         self.is_session_ending() || self.dialed.as_ref().is_some_and(DialedName::has_moved)
     }
@@ -267,6 +272,7 @@ async fn connect(
 ) -> io::Result<Socket> {
     let stream;
     (stream, *dialed) = dial(address, connector.receive_buffer_bytes).await?;
+    // With SASL and without TLS, the credentials go to whoever has this address now.
     if let (Some(dialed), Some(_), None) = (&dialed, &connector.sasl, &connector.tls) {
         dialed.check_is_current()?;
     }

@@ -100,8 +100,10 @@ async fn dial_name(
             continue;
         };
         match finished.transpose()? {
+            // Every address has been tried, and has failed.
             None => return Err(failure),
             Some((address, Ok(stream))) => {
+                // The address goes to the back until `confirm` says that the right node has answered there.
                 name.try_last(address);
                 return Ok((stream, DialedName { name, address }));
             }

@@ -85,6 +85,7 @@ impl OtherProtocol {
     pub(super) fn of_first_answer(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [b'H', b'T', b'T', b'P', ..] => Some(Self::Http),
+            // A TLS alert begins with its record type and the major version.
             [0x15, 3, ..] => Some(Self::Tls),
             _ => None,
         }

@@ -85,12 +85,13 @@ impl HostName {
         let mut state = self.state.subscribe();
         let finished = state.borrow().finished_look_ups;
         self.refresh_if_older_than(Duration::ZERO);
-        let deadline = {
+        // With addresses to fall back on, the wait is limited, counted from when the look-up began.
+        let limited_since = {
             let state = state.borrow();
             state.asked.filter(|_| !state.addresses.is_empty())
         };
         let answered = async { drop(state.wait_for(|state| state.finished_look_ups > finished).await) };
-        match deadline {
+        match limited_since {
             Some(asked) => timeout_at(asked + FRESH_ANSWER_WAIT, answered)
                 .await
                 .unwrap_or(()),
@@ -157,6 +158,7 @@ impl HostName {
         state.addresses.iter().find(|each| !tried.contains(each)).copied()
     }
 
+    /// Moves the address to the front, and keeps the order of the others: `false` sorts before `true`.
     pub(super) fn try_first(&self, address: SocketAddr) {
         self.state
             .send_modify(|state| state.addresses.stable_sort_by_key(|each| *each != address));

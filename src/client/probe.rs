@@ -45,6 +45,7 @@ impl Connector {
         for socket_address in found {
             match probe_socket(socket_address).await {
                 accepted @ Probe::Accepted(_) => return accepted,
+                // A refusal never replaces another outcome.
                 probe if outcome.is_none() || probe != Probe::Refused => outcome = Some(probe),
                 _ => {}
             }
