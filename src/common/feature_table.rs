@@ -38,7 +38,8 @@ pub struct Feature {
     default_since: &'static [i16],
 }
 
-/// The features in Kafka's order.
+/// The features in Kafka's order. For example, `[28, 31]` says that a new cluster gets level 1 from
+/// `metadata.version` 28 (4.2-IV0) on, and level 2 from 31 (4.4-IV0) on.
 pub const FEATURES: &[Feature] = &[
     Feature::new(KRAFT_VERSION, true, &[21]),
     Feature::new(TRANSACTION_VERSION, true, &[24, 24]),

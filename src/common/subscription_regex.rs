@@ -66,6 +66,8 @@ fn require(condition: bool, error: &'static str) -> Result<(), RegexError> {
     condition.then_some(()).ok_or(RegexError(error))
 }
 
+/// Translates the expression token by token. A repetition operator is checked against what precedes it, and
+/// every other token is written in a form that the crate reads as RE2/J does.
 fn rewrite(mut expression: &str) -> Result<String, RegexError> {
     let rest = &mut expression;
     let (mut out, mut group_names) = (String::new(), HashSet::new());
@@ -80,8 +82,10 @@ fn rewrite(mut expression: &str) -> Result<String, RegexError> {
                 .split(|c: char| !c.is_ascii_digit())
                 .filter(|count| !count.is_empty());
             let counts = counts.map(|count| count.parse().unwrap_or(u32::MAX));
+            // In `{n,m}`, n may not exceed m, and neither may exceed the limit.
             require(counts.chain([REPEAT_MAX]).is_sorted(), "invalid repeat count")?;
             require(!follows_repetition, "invalid nested repetition operator")?;
+            // Every group opens with a colon in the output, and a literal `|` or `:` is escaped there.
             let has_operand = !out.is_empty() && !out.ends_with(['|', ':']);
             require(has_operand, "missing argument to repetition operator")?;
             // A lazy repetition matches the same names.
@@ -149,6 +153,7 @@ fn open_group<'a>(rest: &mut &'a str, names: &mut HashSet<&'a str>) -> Result<&'
 fn class_items(rest: &mut &str, folded: &[(char, char)]) -> Result<String, RegexError> {
     const POSIX: &str = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
     let mut items = String::new();
+    // A `]` in the first place is a member of the class, not its end.
     while items.is_empty() || take!(rest, r"\]").is_none() {
         if let Some(posix) = take!(rest, r"\[:.{0,64}?:\]") {
             let name = posix[2..posix.len() - 2].replacen('^', "", usize::from(posix.starts_with("[:^")));
@@ -204,6 +209,7 @@ fn named_class(rest: &mut &str) -> Option<Result<String, RegexError>> {
         name if CLASSES_WITHOUT_ASCII.split(' ').any(|known| known == name) => NO_CHARACTER,
         _ => return Some(Err(BAD_CLASS)),
     };
+    // Both `\P{..}` and `\p{^..}` negate, so together they cancel out.
     let is_negated = token.starts_with(r"\P") != token.contains('^');
     Some(Ok(format!("[{}{items}]", if is_negated { "^" } else { "" })))
 }
@@ -218,6 +224,7 @@ fn character(rest: &mut &str) -> Result<char, RegexError> {
     } else if let Some(hex) = take!(rest, r"\\x([[:xdigit:]]{2}|\{[[:xdigit:]]+\})") {
         number(hex[2..].trim_matches(['{', '}']), 16)
     } else if let Some(escaped) = take!(rest, r"\\[[:alnum:]]") {
+        // These letters stand for the control characters at the same positions.
         "afnrtv"
             .find(&escaped[1..])
             .and_then(|index| "\x07\x0c\n\r\t\x0b".chars().nth(index))
