@@ -146,6 +146,7 @@ fn tables() -> &'static Tables {
     })
 }
 
+/// The columns are: scope, key, type, default, valid values, internal, update mode.
 fn parse_row(columns: &[&'static str]) -> ConfigKey {
     let config_type = match columns[2] {
         "BOOLEAN" => ConfigType::Boolean,
@@ -181,6 +182,7 @@ fn parse_row(columns: &[&'static str]) -> ConfigKey {
     }
 }
 
+/// Reads the notation of Kafka's documentation, such as `[1,...]`, `[0,...,1]` or `[compact, delete]`.
 fn parse_valid_values(text: &'static str) -> ValidValues {
     let names = |text: &'static str| {
         text.trim_start_matches('[')

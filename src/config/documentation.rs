@@ -18,6 +18,7 @@ static TEXTS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
             texts.extend(topic_synonyms(key.name).iter().map(|synonym| (*synonym, text)));
         }
     }
+    // The first match counts, so exact names go before the patterns with a star.
     texts.stable_sort_by_key(|(pattern, _)| pattern.contains('*'));
     texts
 });

@@ -95,7 +95,8 @@ pub fn validate_change(
             "Cannot update these configs at default cluster level, broker id must be specified",
         )?;
     }
-    // A metric reporter that Apache Kafka has stored guards nothing, so it need not block other changes.
+    // A key that kavka refuses blocks the change. The exception is a Java metric reporter that was stored
+    // before and stays the same: it guards nothing. Only the keys of reporters have a waiver.
     let stored = match for_one_broker {
         true => current.dynamic_broker(),
         false => current.dynamic_default(),
@@ -335,6 +336,7 @@ fn key_by_key(
     loop {
         let before = remaining.len();
         let mut refused = Vec::new();
+        // One round: a key that fits goes into `config`, and one that is refused remains for the next.
         remaining.retain(|(for_one_broker, name, text)| {
             let mut default = config.dynamic_default().clone();
             let mut own = config.dynamic_broker().clone();
@@ -374,7 +376,7 @@ pub fn waiting_for_restart(file: &KafkaConfig, now: &KafkaConfig) -> Vec<&'stati
     if fixed.any(|endpoint| !now.listeners.contains(endpoint)) {
         vec![LISTENERS]
     } else if now.advertised_broker_listeners.len() > file.advertised_broker_listeners.len() {
-        // Without that key, it follows `listeners`.
+        // If `advertised.listeners` is not set, it follows `listeners`, but the registration does not.
         vec!["advertised.listeners"]
     } else {
         Vec::new()

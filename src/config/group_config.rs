@@ -46,8 +46,8 @@ const ASSIGNORS: &[(&str, &[&str])] = &[
     ("group.streams.assignors", &["sticky"]),
 ];
 
-/// The node's keys that bound a group key: `group.share.min.x` and `group.share.max.x` for `share.x`.
-/// One of the two may not exist.
+/// The node's keys that bound a group key: `group.share.min.x` and `group.share.max.x` for `share.x`, and
+/// likewise without the `num.` of `streams.num.x`. One of the two may not exist.
 fn bound_keys(name: &str) -> [String; 2] {
     let (kind, rest) = name.split_once('.').unwrap_or_default();
     ["min", "max"].map(|side| format!("group.{kind}.{side}.{}", rest.trim_start_matches("num.")))

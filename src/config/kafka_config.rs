@@ -311,6 +311,7 @@ impl KafkaConfig {
     /// Checks `properties` as Kafka does at start.
     pub fn from_properties(properties: BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let properties = ConfigProviders::declared_in(&properties)?.resolve(&properties, |_| true)?;
+        // If an error names a key whose value has a shell's quotes or comment in it, a hint says so.
         Self::from_file_properties(&properties).map_err(|error| {
             let message = error.to_string();
             let mut named = properties.iter().filter(|(key, _)| message.contains(*key));
@@ -365,8 +366,9 @@ impl KafkaConfig {
         dynamic_broker: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigError> {
         let changed = self.with_dynamic_unchecked(dynamic_default, dynamic_broker)?;
-        // The configuration must not claim a protocol that the listener does not speak. But one that is not
-        // fixed may have been removed and added again.
+        // The configuration must not claim a protocol that a listener does not speak, so the protocols stay
+        // as they are. With a stored `listeners`, that holds only for the advertised listeners and those of
+        // the quorum: any other may have been removed and added again with another protocol.
         let has_stored_listeners = dynamic_broker.contains_key(listener_changes::LISTENERS);
         let is_kept = |name: &str| !has_stored_listeners || listener_changes::is_fixed(self, name);
         listener_changes::check_protocols(self, &changed, is_kept).map_err(ConfigError::rule)?;

@@ -3,6 +3,9 @@
 use super::listeners::LISTENER_LIMITS;
 use super::{ConfigError, KafkaConfig, ListenerSettings, group_config};
 
+/// The ids of none, gzip, snappy, lz4 and zstd.
+const COMPRESSION_IDS: std::ops::RangeInclusive<i32> = 0..=4;
+
 macro_rules! require {
     ($condition:expr, $($message:tt)*) => {
         let holds: bool = $condition;
@@ -28,6 +31,7 @@ impl KafkaConfig {
             "log.retention.ms must be unlimited (-1) or, greater than or equal to 1"
         );
         group_config::check_node_keys(self)?;
+        // Reading a listener's limits checks their type and range.
         for endpoint in &self.listeners {
             for key in LISTENER_LIMITS {
                 ListenerSettings::new(self, &endpoint.listener_name).get::<i32>(key)?;
@@ -55,7 +59,7 @@ impl KafkaConfig {
         );
         self.check_quorum()?;
         self.check_listeners()?;
-        self.check_connections()?;
+        self.check_connections_and_groups()?;
         self.check_log_dirs()
     }
 
@@ -194,7 +198,7 @@ impl KafkaConfig {
         Ok(())
     }
 
-    fn check_connections(&self) -> Result<(), ConfigError> {
+    fn check_connections_and_groups(&self) -> Result<(), ConfigError> {
         let queued = self.queued_max_request_bytes;
         require!(
             queued <= 0 || queued >= i64::from(self.socket_request_max_bytes),
@@ -220,7 +224,7 @@ impl KafkaConfig {
             "Disabling the 'classic' protocol is not supported."
         );
         require!(
-            (0..=4).contains(&self.offsets_topic_compression_codec),
+            COMPRESSION_IDS.contains(&self.offsets_topic_compression_codec),
             "Unknown compression type id: {}",
             self.offsets_topic_compression_codec
         );

@@ -50,11 +50,11 @@ pub(super) fn check_protocols(
 /// Compares a requested configuration with the running one. The error is Kafka's text.
 pub(super) fn check(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), String> {
     let is_kept = |name: &str| find(&changed.listeners, name).is_some();
-    // Without this, Kafka stores the keys of a listener unseen.
-    let is_touched = [LISTENERS, PROTOCOL_MAP]
+    // Like Kafka, this compares the keys of a listener only if the list or the map of protocols changes.
+    let changes_list_or_map = [LISTENERS, PROTOCOL_MAP]
         .iter()
         .any(|key| current.original(key) != changed.original(key));
-    if is_touched {
+    if changes_list_or_map {
         let advertised = &current.advertised_broker_listeners;
         if !advertised.iter().all(|endpoint| is_kept(&endpoint.listener_name)) {
             return Err(format!(
@@ -64,7 +64,7 @@ pub(super) fn check(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), 
             ));
         }
         for name in current.listeners.iter().map(|endpoint| &*endpoint.listener_name) {
-            if is_kept(name) && settled_keys(current, name) != settled_keys(changed, name) {
+            if is_kept(name) && unchangeable_keys(current, name) != unchangeable_keys(changed, name) {
                 return Err(format!(
                     "Configs cannot be updated dynamically for existing listener ListenerName({name}), restart \
                      broker or create a new listener for update"
@@ -83,7 +83,7 @@ fn as_scala_set(endpoints: &[Endpoint]) -> String {
 }
 
 /// The keys of one listener that cannot change while it is open, with their values.
-fn settled_keys<'a>(config: &'a KafkaConfig, name: &str) -> BTreeMap<&'a str, &'a str> {
+fn unchangeable_keys<'a>(config: &'a KafkaConfig, name: &str) -> BTreeMap<&'a str, &'a str> {
     let prefix = prefix_of(name);
     let sources = [
         config.file_properties(),
@@ -121,6 +121,8 @@ pub(crate) fn check_protection(
     let (name, protocol) = (&endpoint.listener_name, endpoint.security_protocol);
     let not_in_force = |key: &str| Err(ConfigError::rule(format!("the stored {key} is not in force")));
     let is_of_file = file.listeners.contains(endpoint);
+    // A stored map of protocols that was left out must not ask for another protocol than the listener has. If
+    // it cannot be read or lacks the name, only a listener of the file may open.
     if let Some(text) = stored.get(PROTOCOL_MAP) {
         let is_as_asked = match listeners::parse_security_protocol_map(&value::split_text(text)) {
             Ok(map) => map.get(name).map_or(is_of_file, |asked| *asked == protocol),
@@ -130,7 +132,8 @@ pub(crate) fn check_protection(
             return not_in_force(PROTOCOL_MAP);
         }
     }
-    // The file's list is in force instead, and must not bring back a listener that was removed.
+    // If a stored `listeners` was left out, the file's list is in force instead. That must not bring back a
+    // listener that the stored one has removed.
     if let Some(text) = stored
         .get(LISTENERS)
         .filter(|_| !now.dynamic_broker().contains_key(LISTENERS))
@@ -140,11 +143,13 @@ pub(crate) fn check_protection(
             return not_in_force(LISTENERS);
         }
     }
-    // With a stored list, a name of the file may have been removed and added again with stored guards.
+    // A listener of the file has the file's protection. But with a stored `listeners`, it may have been
+    // removed and added again, so its stored keys count like those of a new listener.
     if is_of_file && !stored.contains_key(LISTENERS) {
         return Ok(());
     }
     let prefix = prefix_of(name);
+    // Each stored key that may protect this listener must be in force, with a value that kavka serves.
     let is_guard = |key: &str| {
         key.starts_with(&prefix)
             || key == "principal.builder.class"

@@ -104,7 +104,8 @@ impl Provider {
 struct AllowedPaths(Vec<String>);
 
 impl AllowedPaths {
-    /// Refuses an empty path, with which every path would begin.
+    /// Refuses an empty path, with which every path would begin. A text of only commas is refused too,
+    /// because its empty list would allow everything.
     fn parse(text: &str) -> Option<Self> {
         let paths = value::split_text(text);
         (paths.is_empty() == text.is_empty() && !paths.iter().any(String::is_empty)).then_some(Self(paths))

@@ -223,6 +223,7 @@ impl StoreSettings {
             url_of(config)?.map_or((None, String::new()), |(at, prefix)| (Some(at), prefix));
         let location = location_of(&keys, from_url)?;
         key_prefix.push_str(keys.text("key.prefix").unwrap_or_default());
+        // What follows the last slash begins the names of objects, and is no folder.
         let mut folders = key_prefix.split('/').rev().skip(1);
         if folders.any(|folder| ["", ".", ".."].contains(&folder)) || key_prefix.contains(char::is_control) {
             return Err(keys.invalid(
@@ -339,6 +340,8 @@ fn is_bucket_name(name: &str) -> bool {
 
 fn location_of(keys: &PluginKeys, from_url: Option<Location>) -> Result<Option<Location>, ConfigError> {
     let other_store = format!("{STORAGE_URL} names another store");
+    // The plug-in's class chooses the backend, or else the URL does. Where both name a store, they must
+    // agree.
     let row = BACKENDS
         .iter()
         .find(|(backend, _, class, _)| match keys.text(BACKEND_CLASS) {

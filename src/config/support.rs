@@ -572,6 +572,8 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
             warnings.push(format!("In a properties file, {hint}."));
         }
         let of_manager = tiering_checks::manager_key(config, name);
+        // The arms with `None` are for names that Kafka's table of a node's keys lacks. An empty arm is a key
+        // that needs no warning.
         match base_key(name) {
             None if of_manager == Some(ManagerKey::ActedOn) => {}
             None if of_manager == Some(ManagerKey::WithoutEffect) => neglected.push(name.as_str()),
@@ -597,9 +599,11 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 "Configuration {name} is ignored: a node reads listener.name.<listener>.<mechanism>.{name}."
             )),
             Some(key) if key.name == name && ACTED_ON.contains(&key.name) => {}
+            // These three kinds of key may also have a listener's prefix.
             Some(key) if LISTENER_LIMITS.contains(&key.name) => {}
             Some(key) if is_sasl_key(key.name) && ACTED_ON.contains(&key.name) => {}
             Some(key) if key.name.starts_with("ssl.") && ACTED_ON.contains(&key.name) => {}
+            // kavka does not act on the rest, which does not matter for a default or a harmless value.
             Some(key) if key.default.is_some_and(|default| default == text.trim()) => {}
             Some(_) if refusal_of(name, text).is_some() => warnings.push(format!(
                 "The Java classes of {name} do not run, which {REPORTERS_ALLOWED} accepts: {text}."

@@ -49,6 +49,7 @@ impl TierPolicy {
         };
         let local_retention_ms = local("local.retention.ms", "retention.ms");
         let local_retention_bytes = local("local.retention.bytes", "retention.bytes");
+        // A lag of -1 stands for the local retention.
         let lag = |name, local| Some(number(name)).filter(|lag| *lag >= 0).unwrap_or(local);
         Some(Self {
             local_retention_ms,

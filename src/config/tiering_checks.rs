@@ -8,6 +8,7 @@ use super::store_settings::{self, StoreSettings};
 use super::topic_config::topic_value;
 use super::{ConfigError, KafkaConfig, tiering};
 
+/// The key that names a manager's class, and the one class for which kavka stands in.
 const STORAGE_MANAGER: (&str, &str) = (
     "remote.log.storage.manager.class.name",
     "io.aiven.kafka.tieredstorage.RemoteStorageManager",
@@ -17,6 +18,9 @@ const METADATA_MANAGER: (&str, &str) = (
     "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
 );
 const METADATA_TOPIC_KEYS: [&str; 4] = ["num.partitions", "replication.factor", "min.isr", "retention.ms"];
+const UNLIMITED: i64 = -1;
+/// A local retention of this value is that of the whole log.
+const SAME_AS_WHOLE: i64 = -2;
 
 /// A controller needs no store. It only has to know that the brokers have one.
 pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
@@ -26,7 +30,8 @@ pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
     }
     for (key, built_in) in [STORAGE_MANAGER, METADATA_MANAGER] {
         if let Some(class) = config.original(key).filter(|class| class.trim() != built_in) {
-            // Without tiered storage the node would make others delete remote segments, so that is no advice.
+            // The message does not advise to switch tiered storage off, because such a node would make the
+            // others delete remote segments.
             let expected = format!(
                 "kavka cannot load Java classes, and stands in only for {built_in}; run this node with Apache \
                  Kafka as long as any topic is tiered with another class"
@@ -71,16 +76,19 @@ struct Limits {
     unit: &'static str,
     /// A node's keys are those of a topic behind `log.`.
     prefix: &'static str,
+    /// The retention of the whole log, and that of its local part.
     whole: i64,
     local: i64,
     copy_lag: i64,
 }
 
 impl Limits {
+    /// With `overrides` these are a topic's limits, and without them the node's defaults.
     fn of(config: &KafkaConfig, overrides: Option<&BTreeMap<String, String>>, unit: &'static str) -> Self {
         let none = BTreeMap::new();
-        let number =
-            |key| topic_value(config, overrides.unwrap_or(&none), &format!("{key}.{unit}")).unwrap_or(-1);
+        let number = |key| {
+            topic_value(config, overrides.unwrap_or(&none), &format!("{key}.{unit}")).unwrap_or(UNLIMITED)
+        };
         Self {
             unit,
             prefix: if overrides.is_some() { "" } else { "log." },
@@ -100,7 +108,7 @@ impl Limits {
         } = *self;
         let expected = match local {
             _ if whole < 0 => return Ok(()),
-            -1 => format!("Value must not be -1 as {prefix}retention.{unit} value is set as {whole}."),
+            UNLIMITED => format!("Value must not be -1 as {prefix}retention.{unit} value is set as {whole}."),
             _ if local > whole => {
                 format!("Value must not be more than {prefix}retention.{unit} property value: {whole}")
             }
@@ -120,7 +128,11 @@ impl Limits {
             copy_lag,
             ..
         } = *self;
-        let local = if self.local == -2 { self.whole } else { self.local };
+        let local = if self.local == SAME_AS_WHOLE {
+            self.whole
+        } else {
+            self.local
+        };
         if local < 0 || copy_lag <= local {
             return Ok(());
         }
@@ -134,7 +146,7 @@ impl Limits {
     }
 
     fn check_without_copying(&self) -> Result<(), ConfigError> {
-        if self.local == -2 || self.local == self.whole {
+        if self.local == SAME_AS_WHOLE || self.local == self.whole {
             return Ok(());
         }
         let unit = self.unit;

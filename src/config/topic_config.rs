@@ -146,6 +146,7 @@ fn in_place_of_invalid(
 ) -> Result<ConfigValue, ConfigError> {
     match (key.name, text.trim().parse::<i32>()) {
         ("segment.bytes", Ok(bytes)) if bytes >= OLD_SEGMENT_BYTES_MIN => Ok(ConfigValue::Int(bytes)),
+        // An unlimited retention and an empty policy both delete nothing.
         ("retention.ms" | "retention.bytes", _) => Ok(ConfigValue::Long(-1)),
         ("cleanup.policy", _) => Ok(ConfigValue::List(Vec::new())),
         ("leader.replication.throttled.replicas" | "follower.replication.throttled.replicas", _)

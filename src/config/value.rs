@@ -222,9 +222,11 @@ fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigErro
 
 /// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`.
 pub(crate) fn duration_seconds(text: &str) -> Option<f64> {
+    // `N` stands for a number. The groups are the sign, and then days, hours, minutes and seconds.
     let pattern = "^([-+]?)P(?:(N)D)?(?:T(?:(N)H)?(?:(N)M)?(?:(N(?:[.][0-9]{0,9})?)S)?)?$";
     let pattern = regex::Regex::new(&pattern.replace('N', "[-+]?[0-9]+")).ok()?;
     let text = text.to_ascii_uppercase().replace(',', ".");
+    // Each part is optional, but at least one must follow a `P` or a `T`.
     let parts = pattern.captures(&text).filter(|_| !text.ends_with(['P', 'T']))?;
     let mut seconds = 0.0;
     for (part, unit) in parts.iter().skip(2).zip([86_400.0, 3600.0, 60.0, 1.0]) {

@@ -23,6 +23,7 @@ pub(crate) fn bucket_of(hash: u32, count: usize, capacity: usize) -> usize {
         .div_ceil(3)
         .max(capacity)
         .next_power_of_two();
+    // `HashMap` mixes the upper half of a hash into the lower one, whose last bits choose the bucket.
     (hash ^ (hash >> 16)) as usize & (buckets - 1)
 }
 

@@ -102,13 +102,16 @@ pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
 /// there is any, the second part is the exact expression, for the crate `fancy-regex`.
 pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<String>)> {
     let (exact, _) = translate_with(pattern, true)?;
+    // `(?=x)` becomes `(?:|x)`, which may match nothing and keeps the numbers of the groups within it.
     let make_optional =
         |expression: String, opening: &&str| expression.replace(&format!("({opening}"), "(?:|");
     let loose = LOOK_AROUND.iter().fold(exact.clone(), make_optional);
     Some((build(&loose)?, (loose != exact).then_some(exact)))
 }
 
-/// True if Java's answer for this text may depend on a `\b` or `\B` that a compiled pattern judges otherwise.
+/// True if Java might match this text otherwise than the compiled pattern, whose `\b` and `\B` know only
+/// ASCII. That needs a pattern with such a boundary, a text with a letter or digit beyond ASCII, and a match
+/// once the boundaries are ignored: `admin\b.*` on `adminé` is an example.
 pub(crate) fn may_misjudge(regex: &Regex, text: &str) -> bool {
     let expression = regex.as_str();
     let may_match = |regex: Option<&Regex>| regex.is_none_or(|regex| regex.is_match(text.as_bytes()));
@@ -137,6 +140,7 @@ fn build(expression: &str) -> Option<Regex> {
         .ok()
 }
 
+/// Returns the expression for the crate, and the warnings about the pattern.
 fn translate(pattern: &str) -> Option<(String, BTreeSet<&'static str>)> {
     translate_with(pattern, false)
 }
@@ -200,6 +204,7 @@ struct PatternTranslator<'a> {
     flags: String,
     /// The flags that return at the end of each open group.
     outer_flags: Vec<String>,
+    /// The texts of the warnings that the pattern has earned so far.
     doubts: BTreeSet<&'static str>,
 }
 
@@ -313,6 +318,7 @@ impl<'a> PatternTranslator<'a> {
         if !self.eat("?") {
             return Some("(".to_owned());
         }
+        // What remains are flags: `(?i-s:` sets them for a new group, and `(?i-s)` for the rest of this one.
         let mut is_on = true;
         loop {
             match self.next_letter()? {
@@ -338,6 +344,7 @@ impl<'a> PatternTranslator<'a> {
             self.doubts.insert(BRACKETED_NAME);
         }
         let negation = if self.eat("^") { "^" } else { "" };
+        // `&&` intersects operands, as in `[a-z&&[^m]]`. A `]` before any member is itself a member.
         let (mut operands, mut members) = (Vec::new(), String::new());
         loop {
             match self.next_letter()? {
@@ -410,7 +417,9 @@ impl<'a> PatternTranslator<'a> {
             'f' => 0x0c,
             'a' => 0x07,
             'e' => 0x1b,
+            // A control character, such as `\cA` for the code 1.
             'c' => u32::from(self.raw_letter()?) ^ 0x40,
+            // An octal number of at most 0377.
             '0' => {
                 let most = if self.rest.starts_with(['0', '1', '2', '3']) {
                     3
@@ -423,6 +432,7 @@ impl<'a> PatternTranslator<'a> {
             'x' if self.eat("{") => u32::from_str_radix(self.until('}')?, 16).ok()?,
             'x' => self.number(2, 16)?,
             'u' => match self.number(4, 16)? {
+                // The first half of a surrogate pair.
                 high @ 0xd800..0xdc00 if self.eat(r"\u") => {
                     let units = [high as u16, self.number(4, 16)? as u16];
                     return char::decode_utf16(units).next()?.ok();

@@ -243,7 +243,9 @@ fn words_of(text: &str, reader: OptionReader) -> Result<Vec<String>, String> {
             false => Ok(Vec::new()),
         };
     };
-    let (mut options, mut stray, mut is_in_quotes) = (Vec::new(), None, false);
+    // A quote that reaches the JVM, as in `KAFKA_OPTS=-Da=1 "-Db=2"`, costs the option behind it. The first
+    // such fault is noted, and is an error only if some option names a property that kavka acts on.
+    let (mut options, mut quote_fault, mut is_in_quotes) = (Vec::new(), None, false);
     for (position, word) in (1_usize..).zip(&words) {
         match with_files(word, reader) {
             Ok(inserted) => {
@@ -252,21 +254,24 @@ fn words_of(text: &str, reader: OptionReader) -> Result<Vec<String>, String> {
                         return Err(format!("word {position} names a file, but begins with a quote"));
                     }
                     if option.starts_with("\"-D") || option.starts_with("'-D") {
-                        stray.get_or_insert(format!("an option in word {position} begins with a quote"));
+                        quote_fault
+                            .get_or_insert(format!("an option in word {position} begins with a quote"));
                     }
                     options.push(option);
                 }
             }
+            // A word such as `@b"` in `-Da="x @b"` was meant as part of a value, not as a file.
             Err(_) if is_in_quotes => {
-                stray.get_or_insert(format!(
+                quote_fault.get_or_insert(format!(
                     "word {position} is no option; quotes do not group words here"
                 ));
             }
             Err(reason) => return Err(format!("word {position} {reason}")),
         }
+        // A shell leaves quotes in the words, so a word with an odd number of them opens or closes a pair.
         is_in_quotes ^= reader == OptionReader::Shell && word.matches(['"', '\'']).count() % 2 == 1;
     }
-    match stray {
+    match quote_fault {
         Some(reason) if options.iter().any(|option| may_guard(option)) => Err(reason),
         _ => Ok(options),
     }

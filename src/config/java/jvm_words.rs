@@ -41,6 +41,7 @@ pub(super) fn split_argument_file(text: &str) -> Vec<String> {
             (None, '"' | '\'') => quote = Some(letter),
             (Some(open), _) if letter == open => (quote, quoted_length) = (None, word.len()),
             (Some(_), '\\') => match letters.next() {
+                // A backslash at the end of a line continues the word on the next.
                 Some('\n' | '\r') => while letters.next_if(char::is_ascii_whitespace).is_some() {},
                 Some('n') => word.push('\n'),
                 Some('r') => word.push('\r'),
