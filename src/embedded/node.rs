@@ -31,7 +31,8 @@ impl NodePorts {
         let mut reserve = || {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
             socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-            // Set before the bind, this could give a port that another cluster has reserved.
+            // This lets the node bind the port too. It must follow the bind, which could otherwise pick a
+            // port that another cluster has reserved.
             socket.set_reuse_address(true)?;
             let address = socket.local_addr()?.as_socket();
             reservations.push(socket);
