@@ -47,6 +47,7 @@ impl JavaRegex {
             if !is_global {
                 break;
             }
+            // After an empty match, the search moves on by one character, or it would never end.
             let next_letter_bytes = name.get(copied..)?.chars().next().map_or(1, char::len_utf8);
             from = copied + if found.is_empty() { next_letter_bytes } else { 0 };
         }
@@ -86,6 +87,8 @@ fn expand(mut replacement: &str, regex: &Regex, groups: &Captures<'_>, result: &
                 .filter_map(|end| Some((rest[..end].parse::<usize>().ok()?, end)));
             (group, replacement) = match numbers.find(|(number, _)| *number < groups.len()) {
                 Some((number, end)) => (groups.get(number), &rest[end..]),
+                // A `$` without a number is an error, and so is an unknown number if the pattern has no
+                // group.
                 None if digits == 0 || groups.len() == 1 => return None,
                 None => {
                     result.push('$');

@@ -98,6 +98,7 @@ impl Socket {
         let _ = self.tcp.try_io(Interest::READABLE, || {
             outcome = read();
             match outcome {
+                // This error is only for tokio, which then clears the readiness. The caller gets `outcome`.
                 Ok(count) if (1..room).contains(&count) => Err(io::ErrorKind::WouldBlock.into()),
                 _ => Ok(()),
             }

@@ -43,6 +43,7 @@ impl<'a> FilterSet<'a> {
                 fields.texts.map(|text| text.is_some()),
             ));
             let pattern_type = match (filter.pattern_type, filter.resource_name) {
+                // Without a name, MATCH selects every pattern.
                 (MATCH, None) => ANY,
                 (pattern_type, _) => pattern_type,
             };
@@ -71,22 +72,26 @@ impl<'a> FilterSet<'a> {
     }
 }
 
+/// Adds the filters whose pattern type and resource name select the ACL. `patterns` is sorted, so each kind
+/// of match is one run of neighbours.
 fn find_patterns(patterns: &[Pattern<'_>], entry: &AccessControlEntry, found: &mut Vec<usize>) {
-    let mut take = |pattern_type: i8, first: Option<&str>, is_wanted: &dyn Fn(Option<&str>) -> bool| {
+    let mut add_run = |pattern_type: i8, first: Option<&str>, is_wanted: &dyn Fn(Option<&str>) -> bool| {
         let start = patterns.partition_point(|(kind, name, _)| (*kind, *name) < (pattern_type, first));
         let run = patterns[start..].iter();
         let run = run.take_while(|(kind, name, _)| *kind == pattern_type && is_wanted(*name));
         found.extend(run.map(|(_, _, position)| *position));
     };
     let name = Some(&*entry.resource_name);
+    // These filters have the ACL's own pattern type or ANY, and no name or exactly the ACL's.
     let own_type = Some(entry.pattern_type).filter(|code| ![ANY, MATCH].contains(code));
     for pattern_type in own_type.into_iter().chain([ANY]) {
-        take(pattern_type, None, &|wanted| wanted.is_none());
-        take(pattern_type, name, &|wanted| wanted == name);
+        add_run(pattern_type, None, &|wanted| wanted.is_none());
+        add_run(pattern_type, name, &|wanted| wanted == name);
     }
-    // The names that an ACL covers follow each other in the sorted list.
+    // A MATCH filter names a resource that the ACL covers. Those names follow each other from the ACL's own
+    // name on, or from the start for a wildcard.
     let first = name.filter(|_| !entry.is_wildcard());
-    take(MATCH, first, &|wanted| {
+    add_run(MATCH, first, &|wanted| {
         wanted.is_some_and(|wanted| entry.covers_name(wanted))
     });
 }

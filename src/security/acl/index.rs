@@ -138,6 +138,7 @@ impl AclIndex {
         filters: &[AclFilter<'_>],
         matches_max: usize,
     ) -> Option<Vec<Matches<'_>>> {
+        // This is `None` if any filter names no principal, so that all principals must be visited.
         let named: Option<BTreeSet<&str>> = filters.iter().map(|filter| filter.principal).collect();
         let principals: Vec<&AclsByResource> = match named {
             Some(names) => names
@@ -170,6 +171,8 @@ impl AclIndex {
         let mut prefixes = self
             .counts_by_resource
             .prefixes(resource_key(resource_type as i8, name));
+        // An ACL on the whole name applies with either pattern type, and one on a shorter prefix only as
+        // PREFIXED.
         wildcard.is_some_and(|counts| counts.literal > 0)
             || prefixes.any(|(counts, is_whole)| is_whole || counts.prefixed > 0)
     }
@@ -212,7 +215,9 @@ impl AclIndex {
             .map(|acl| &*acl.entry)
     }
 
-    /// True if an ACL allows the operation, and no single ACL denies it on all the resources of that one.
+    /// True if an ACL allows the operation, and no single ACL denies it on all the resources of that one. For
+    /// example, denying the prefix `a` overrules allowing the prefix `ab`, but denying the literal `ab` does
+    /// not.
     pub(super) fn allows_on_some_resource(
         &self,
         client: ClientIdentity<'_>,
@@ -223,8 +228,9 @@ impl AclIndex {
             self.applicable(client, operation, resource_type, &allowed.resource_name)
                 .filter(|entry| !entry.allows())
                 .any(|denied| {
-                    denied.is_wildcard()
-                        || !allowed.is_wildcard() && (allowed.is_literal() || !denied.is_literal())
+                    // Only a wildcard covers a wildcard, and a literal name covers no prefix.
+                    let covers_pattern = allowed.is_literal() || !denied.is_literal();
+                    denied.is_wildcard() || (!allowed.is_wildcard() && covers_pattern)
                 })
         };
         let acls = self

@@ -133,6 +133,7 @@ impl<V: Clone + Default> PrefixTree<V> {
     }
 }
 
+/// Frees the nodes in a loop, because the compiler's own drop would recurse. A shared node is left alone.
 impl<V> Drop for PrefixTree<V> {
     fn drop(&mut self) {
         while let Some((_, child)) = self.children.pop() {

@@ -1,5 +1,5 @@
-//! Says whether a client could gain a permission if its requests came from another address than its own.
-//! Pure.
+//! Says whether a client could gain a permission if a relay, such as the console, sent its requests from
+//! another address than its own. Pure.
 //!
 //! The address that the brokers would see need not be known. If each ACL that allows something also covers
 //! the client's own address, and none that denies something names a host, then all that is allowed from
@@ -24,7 +24,8 @@ pub(crate) fn filters_of_principal(principal: &str) -> [AclFilter<'_>; 2] {
     })
 }
 
-/// `address` is `None` if the client's own address is not known.
+/// True if the ACL names a host, unless it allows and that host covers the client's own `address`, which is
+/// `None` if it is not known.
 pub(crate) fn could_be_evaded(acl: &AccessControlEntry, address: Option<IpAddr>) -> bool {
     match HostPattern::of(&acl.host) {
         HostPattern::Any | HostPattern::Nobody => false,

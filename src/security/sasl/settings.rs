@@ -274,6 +274,8 @@ pub(crate) fn validate_request(
     if faults.is_empty() {
         return Ok(());
     }
+    // A fault is old only if the running configuration has it, and the changed one still has it without the
+    // SASL keys of the request.
     let mut untouched = changed.dynamic_broker().clone();
     untouched.retain(|key, _| !(concerns_sasl(key) && set_keys.contains(&key.as_str())));
     let of_untouched = faults_of(&changed.with_dynamic(changed.dynamic_default(), &untouched)?);

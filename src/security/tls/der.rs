@@ -29,6 +29,7 @@ impl<'a> DerElement<'a> {
         (self.tag == INTEGER).then(|| &self.content[zeros..])
     }
 
+    /// Returns `None` for a number that is too large, or negative, as the top bit of its first byte shows.
     pub(super) fn small_integer(&self) -> Option<u16> {
         let add_digit = |sum: u16, digit: &u8| Some(sum.checked_mul(256)? | u16::from(*digit));
         let digits = self
@@ -68,6 +69,7 @@ pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = content.len().to_be_bytes();
     let digits = &length[content.len().leading_zeros() as usize / 8..];
+    // A length below 128 is one byte. A longer one follows a byte with the top bit and its number of bytes.
     match content.len() {
         short @ ..0x80 => [&[tag, short as u8][..], &content].concat(),
         _ => [&[tag, 0x80 | digits.len() as u8][..], digits, &content].concat(),

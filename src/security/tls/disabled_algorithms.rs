@@ -2,6 +2,8 @@
 //!
 //! An entry is a name, or a name with conditions that must all hold: `RSA keySize < 3072 & usage TLSClient`.
 //! As in Java, a name that matches nothing forbids nothing, and a condition that is not known is an error.
+//!
+//! Each method whose name begins with `against` returns the entry that forbids something, if there is one.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,6 +12,9 @@ use super::signature::{SignatureMethod, SubjectKey};
 use crate::config::ConfigError;
 
 const NAMED_CURVES: &str = "jdk.disabled.namedCurves";
+/// 1970-01-01 in a count of days in which 0000-03-01 is day 1.
+const DAY_OF_UNIX_EPOCH: i64 = 719_469;
+const SECONDS_PER_DAY: i64 = 86_400;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AlgorithmList {
@@ -41,6 +46,7 @@ enum EntryCondition {
     KeySize(&'static [Ordering], u32),
     /// The chain ends at a public authority.
     JdkCa,
+    /// It holds from this time on, in seconds since 1970.
     DenyAfter(i64),
     Usage(Vec<AlgorithmUsage>),
 }
@@ -83,10 +89,14 @@ fn start_of_day(date: &str) -> Option<i64> {
     let [year @ 1..=9999, month @ 1..=12, day @ 1..=31] = numbers?[..] else {
         return None;
     };
-    // These years begin in March, so that a leap day is the last of its year.
+    // These years begin in March, which is month 0, so that a leap day is the last of its year.
     let (year, month) = (i64::from(year) - i64::from(month <= 2), i64::from(month + 9) % 12);
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + i64::from(day);
-    Some((days - 719_469) * 86_400)
+    // The Gregorian calendar has a leap day every 4 years, except every 100, but again every 400.
+    let days_before_year = year * 365 + year / 4 - year / 100 + year / 400;
+    // From March on, the lengths 31, 30, 31, 30, 31 repeat, which makes 153 days in 5 months.
+    let days_before_month = (153 * month + 2) / 5;
+    let days = days_before_year + days_before_month + i64::from(day);
+    Some((days - DAY_OF_UNIX_EPOCH) * SECONDS_PER_DAY)
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -105,12 +115,15 @@ impl fmt::Display for DisabledEntry {
 
 impl DisabledEntry {
     fn parse(text: &str, list: AlgorithmList) -> Result<Self, ConfigError> {
-        let is_curve = text.starts_with("NIST ") || text.starts_with("X9.62 ");
-        let split = text.split_once(' ').filter(|_| !is_curve);
+        // A space ends the name, except in the names of curves such as `NIST P-256`, which take no
+        // conditions.
+        let has_space_in_name = text.starts_with("NIST ") || text.starts_with("X9.62 ");
+        let split = text.split_once(' ').filter(|_| !has_space_in_name);
         let name = split.map_or(text, |(name, _)| name);
         let mut entry = Self {
             list,
             text: text.to_owned(),
+            // `SHA-1` and `SHA1` are the same hash, and the names that are looked up have no hyphen there.
             name: name.to_uppercase().replace("SHA-", "SHA"),
             conditions: Vec::new(),
         };
@@ -130,6 +143,7 @@ impl DisabledEntry {
         let is_named = |name: &&str| name.eq_ignore_ascii_case(&self.name);
         let holds = |condition: &EntryCondition| match condition {
             EntryCondition::KeySize(orderings, bits) => {
+                // A size counts only in an entry for the key's algorithm, such as `EC`, not for a curve.
                 used.names.first().is_some_and(is_named)
                     && used
                         .key_bits
@@ -142,18 +156,20 @@ impl DisabledEntry {
         used.names.iter().any(is_named) && self.conditions.iter().all(holds)
     }
 
-    /// A star in the name of a suite stands for any text.
+    /// True if the entry has stars, each of which stands for any text, and matches the suite. For example,
+    /// `TLS_*_RSA_*_SHA256` needs that start and that end, and `_RSA_` somewhere between them.
     fn is_pattern_of(&self, suite: &str) -> bool {
         let Some((start, rest)) = self.name.split_once('*') else {
             return false;
         };
         let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
         let inner = suite.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
-        let skip = |rest: &'_ str, part: &str| rest.find(part).map(|at| at + part.len());
+        let end_of_first = |rest: &'_ str, part: &str| rest.find(part).map(|at| at + part.len());
         inner.is_some_and(|inner| {
+            // The parts between the stars must follow each other. `at` is where the previous one has ended.
             let mut parts = middle.split('*');
             parts
-                .try_fold(0, |at, part| Some(at + skip(&inner[at..], part)?))
+                .try_fold(0, |at, part| Some(at + end_of_first(&inner[at..], part)?))
                 .is_some()
         })
     }
@@ -167,6 +183,7 @@ pub(super) struct AlgorithmUse<'a> {
     pub key_bits: Option<u32>,
     pub usage: Option<AlgorithmUsage>,
     pub now_seconds: Option<i64>,
+    /// The chain ends at a public authority, which is what `jdkCA` asks about.
     pub is_public: bool,
 }
 
@@ -228,6 +245,8 @@ impl DisabledAlgorithms {
 
     /// `suite` is Java's name, such as `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`.
     pub(super) fn against_suite(&self, suite: &str) -> Option<&DisabledEntry> {
+        // An entry may name any part of a suite. In this example, the key exchange is `ECDHE_RSA`, the cipher
+        // `AES_128_GCM` and the hash `SHA256`. A suite of TLS 1.3 names no key exchange.
         let parts = suite.trim_start_matches("TLS_");
         let (exchange, protection) = parts.split_once("_WITH_").unwrap_or(("", parts));
         let (cipher, hash) = protection.rsplit_once('_').unwrap_or_default();
@@ -246,7 +265,8 @@ impl DisabledAlgorithms {
         })
     }
 
-    /// `chain` describes the chain that the key is part of. Java holds an anchor only to the first list.
+    /// `chain` describes the chain that the key is part of. As in Java, only the `certpath` list applies to
+    /// the key of a trust anchor.
     pub(super) fn against_key(
         &self,
         key: &SubjectKey<'_>,
@@ -266,15 +286,19 @@ impl DisabledAlgorithms {
         }
     }
 
-    /// Java applies conditions and the hash of PSS to a certificate's signature only from the first list.
+    /// Judges the signature of a certificate in two steps, as Java does. An entry without conditions counts
+    /// from both lists. An entry with conditions, or one for the hash of RSASSA-PSS, counts only from the
+    /// `certpath` list.
     pub(super) fn against_signature(
         &self,
         method: SignatureMethod,
         chain: AlgorithmUse<'_>,
     ) -> Option<&DisabledEntry> {
         let name = method.java_name();
+        // `SHA256withRSA` is also forbidden by an entry for `SHA256` or for `RSA`.
         let mut names: Vec<&str> = name.split("with").chain([name.as_str()]).collect();
-        let plainly = self.against(&AlgorithmUse::of(&names));
+        // This use has nothing but names, so no condition holds for it.
+        let unconditional = self.against(&AlgorithmUse::of(&names));
         if let SignatureMethod::RsaPss(parameters) = method {
             names.push(parameters.hash.java_name());
         }
@@ -282,7 +306,7 @@ impl DisabledAlgorithms {
             names: &names,
             ..chain
         };
-        plainly.or_else(|| {
+        unconditional.or_else(|| {
             self.in_list(AlgorithmList::CertPath)
                 .find(|entry| entry.forbids(&used))
         })

@@ -62,6 +62,7 @@ impl NameAttribute<'_> {
     }
 
     fn printed(&self) -> String {
+        // Like Java, it writes all other values in hexadecimal.
         let is_printed = self.keyword().is_some() && self.value.tag != UNIVERSAL_STRING;
         let value = match self.text().filter(|_| is_printed) {
             Some(text) => escape(&text),
@@ -80,6 +81,7 @@ impl NameAttribute<'_> {
         (self.oid.clone(), value)
     }
 
+    /// Errs on the side of equality: the values may agree as raw bytes or as decoded texts.
     fn may_equal(&self, other: &Self) -> bool {
         // NFKD can bring out capitals and blanks, which Java would keep. A second folding is stricter.
         let may_fold_alike = |one: &str, other: &str| fold(&fold(one)) == fold(&fold(other));
@@ -182,6 +184,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
 
 fn escape(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
+    // Blanks at the start and at the end are escaped, so this is the range between them.
     let inner = text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
     for (position, letter) in text.char_indices() {

@@ -20,7 +20,8 @@ use super::writer::send_all;
 
 /// A peer may send this much in one handshake. Java allows 32 KiB for each message.
 const RECEIVED_BYTES_MAX: usize = 96 * 1024;
-/// Java answers plaintext with the alert internal_error, and clients recognize a TLS port by it.
+/// Java answers plaintext with the alert internal_error, and clients recognize a TLS port by it. The bytes
+/// are the record's type, version (3, 3) and length (0, 2), the level fatal (2), and that alert (80).
 const ANSWER_TO_PLAINTEXT: [u8; 7] = [record::ALERT, 3, 3, 0, 2, 2, 80];
 
 #[derive(Debug, thiserror::Error)]
@@ -143,6 +144,7 @@ async fn complete(tcp: &TcpStream, side: &mut impl HandshakeSide) -> Result<(), 
     loop {
         let mut outgoing = Vec::new();
         let advanced = advance(side, &mut received, &mut outgoing);
+        // The bytes are sent before a failure is reported, because they may end with its alert.
         let sent = send_all(tcp, &outgoing, SendFlags::empty(), None).await;
         advanced?;
         sent?;
@@ -154,6 +156,7 @@ async fn complete(tcp: &TcpStream, side: &mut impl HandshakeSide) -> Result<(), 
         }
         let start = received.len();
         read_until(tcp, &mut received, start + HEADER_BYTES).await?;
+        // The first record of any TLS peer has one of these types, and the major version 3.
         if received_bytes == 0 && !matches!(received[..], [record::ALERT | record::HANDSHAKE, 3, ..]) {
             let _ = send_all(tcp, &ANSWER_TO_PLAINTEXT, SendFlags::empty(), None).await;
             return Err(HandshakeError::NotTls);
@@ -175,11 +178,13 @@ fn advance(
 ) -> Result<(), HandshakeError> {
     let mut result = Ok(());
     let mut needs_input = false;
+    // After a failure, the loop goes on only to collect the alert that rustls has queued.
     while !needs_input && (result.is_ok() || side.common().wants_write()) {
         let UnbufferedStatus { discard, state } = side.process(received);
         match state {
             Ok(ConnectionState::EncodeTlsData(mut data)) => {
                 let start = outgoing.len();
+                // The first attempt has no room, and tells how much is needed.
                 while let Err(EncodeError::InsufficientSize(size)) = data.encode(&mut outgoing[start..]) {
                     outgoing.resize(start + size.required_size, 0);
                 }

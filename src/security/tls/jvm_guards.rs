@@ -1,6 +1,7 @@
 //! What the operator has forbidden to Java's TLS by system and security properties.
 //!
 //! Each such guard holds in kavka, or it stops the start with its name. None may be dropped silently.
+//! A function whose name begins with `against` returns the guard that forbids something, if there is one.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -133,6 +134,7 @@ impl SideGuards {
     ) -> Result<Self, ConfigError> {
         let property = |name: &str| SystemProperty::find(system, &format!("jdk.tls.{side}.{name}"));
         let mut chain_length_max = CHAIN_LENGTH_MAX;
+        // The limit of one side overrides the general one.
         let general = SystemProperty::find(system, "jdk.tls.maxCertificateChainLength");
         for limit in general
             .into_iter()
@@ -148,6 +150,7 @@ impl SideGuards {
             chain_length_max,
         };
         let against = |scheme: &&Scheme| guards.against(scheme, AlgorithmUsage::HandshakeSignature, disabled);
+        // At least one scheme that can sign must be left. The others are only named to clients.
         let (usable, others): (Vec<_>, Vec<_>) =
             SCHEMES.iter().partition(|scheme| scheme.can_sign_handshake());
         let mut schemes = permitted("signature scheme", usable, against)?;
@@ -169,11 +172,14 @@ impl SideGuards {
         {
             return Some(reason);
         }
+        // Only Ed448 has no method, because kavka cannot verify it.
         let Some((method, key_type)) = scheme.signing else {
             return disabled
                 .against(&AlgorithmUse::of(&[scheme.name, "EdDSA"]))
                 .map(ToString::to_string);
         };
+        // An entry may name the scheme, its type of key or its algorithm, such as `SHA256withRSA`. It may
+        // also name a part of that algorithm, or the curve.
         let (algorithm, key) = (method.java_name(), key_type.java_names());
         let for_usage = AlgorithmUse {
             names: &[scheme.name, key[0], &algorithm],
@@ -181,7 +187,7 @@ impl SideGuards {
             ..AlgorithmUse::default()
         };
         let parts: Vec<_> = algorithm.split("with").collect();
-        // A scheme of ECDSA goes with its curve.
+        // Forbidding a curve forbids its scheme of ECDSA. `ecdsa_sha1` is tied to no curve.
         let of_curve = || {
             let is_tied = matches!(method, SignatureMethod::Ecdsa(hash) if hash != HashFunction::Sha1);
             let group = key_exchange::groups()
@@ -210,6 +216,7 @@ impl SideGuards {
             (signing, _) => signing.is_some_and(|(own, _)| own == method),
         };
         let against = |scheme| self.against(scheme, AlgorithmUsage::CertificateSignature, disabled);
+        // This is `None` as soon as one of these schemes is permitted.
         let reasons: Option<Vec<_>> = SCHEMES.iter().filter(is_alike).map(against).collect();
         reasons?.pop()
     }

@@ -22,7 +22,8 @@ pub(super) fn take_over(tcp: &TcpStream, key: &RecordKey) -> bool {
     if IS_MISSING.load(Ordering::Relaxed) {
         return false;
     }
-    // A sandbox may accept options that it does not know, and would then send plaintext.
+    // A sandbox may accept options that it does not know, and would then send plaintext. So a key of one byte
+    // is offered first, which a real kTLS refuses.
     let result = set_option(tcp, libc::SOL_TCP, libc::TCP_ULP, b"tls").and_then(|()| {
         match set_option(tcp, libc::SOL_TLS, libc::TLS_TX, &[0]) {
             Ok(()) => Err(io::Error::from_raw_os_error(libc::ENOPROTOOPT)),
@@ -50,6 +51,7 @@ pub(super) fn set_key(tcp: &TcpStream, key: &RecordKey) -> io::Result<()> {
     } else {
         libc::TLS_1_2_VERSION
     };
+    // The kernel calls the fixed start of the nonce its salt, and the rest its IV.
     let (cipher, salt_bytes) = match key.cipher {
         Cipher::Aes128Gcm => (libc::TLS_CIPHER_AES_GCM_128, 4),
         Cipher::Aes256Gcm => (libc::TLS_CIPHER_AES_GCM_256, 4),

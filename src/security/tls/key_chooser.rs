@@ -57,6 +57,7 @@ impl KeyChooser {
         host: Option<&str>,
     ) -> Vec<&Arc<CertifiedKey>> {
         let now_seconds = UnixTime::now().as_secs() as i64;
+        // Most important first: the certificate allows this role, it is valid now, and it is for the host.
         let merits = |key: &CertifiedKey| {
             let leaf = der::certificate(key.cert.first()?)?;
             Some((

@@ -291,8 +291,10 @@ impl ListenerTls {
         }
     }
 
+    /// Reads the stores that the latest settings name, and puts them in force if they pass the checks.
     fn reload(&self, state: &mut ListenerState, is_start: bool) -> Result<(), ConfigError> {
         state.stamps_read = state.settings.stamps();
+        // The stores count as refused until the end of this function is reached.
         state.looks_since_refusal = Some(0);
         let stores = self.load_checked(state, &state.settings, is_start)?;
         self.publish(&state.options, &stores)?;
@@ -340,10 +342,12 @@ impl ListenerTls {
         if !is_start {
             self.rules.check(old, &new)?;
         }
+        // Two brokers that both have the new stores must be able to connect.
         if self.is_inter_broker {
             self.rehearse(options, &new, &new)?;
         }
-        // Other nodes still have the old stores. But an expired certificate must be replaceable.
+        // Other nodes still have the old stores, so old and new must accept each other. That is not asked if
+        // the old ones no longer work by themselves, because an expired certificate must be replaceable.
         if self.is_outbound && !is_start && self.rehearse(options, old, old).is_ok() {
             self.rehearse(options, old, &new)?;
             self.rehearse(options, &new, old)?;
@@ -351,6 +355,7 @@ impl ListenerTls {
         Ok(new)
     }
 
+    /// Tries a handshake in memory between a client and a server with these stores.
     fn rehearse(&self, options: &TlsOptions, client: &Stores, server: &Stores) -> Result<(), ConfigError> {
         let mut options = options.clone();
         options.checks_host = false;

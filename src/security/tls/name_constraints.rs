@@ -9,6 +9,9 @@ use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
 use super::distinguished_name::{canonical, common_name, email_addresses, may_be_within};
 use super::host_name::{alternative_names, common_name_for_host, is_for_host};
 
+/// The length of `255.255.255.255`.
+const IPV4_TEXT_BYTES_MAX: usize = 15;
+
 /// `host` is the host that the certificate is about to be accepted for.
 pub(super) fn allow(
     constraints: &NameConstraints<'_>,
@@ -33,7 +36,8 @@ pub(super) fn allow(
     let has_dns_name = alternatives
         .iter()
         .any(|name| matches!(name, GeneralName::DNSName(_)));
-    // Java lets a common name with a wildcard pass, and then takes it for any host that it matches.
+    // Java does not hold a common name with a wildcard to the constraints, but takes it for any host that it
+    // matches. Here, a common name that names the host is always checked.
     let names_host = host.is_some_and(|host| common_name_for_host(certificate, host).is_some());
     let is_dns_name = address.is_none() && is_dns_name(&common_name);
 
@@ -54,6 +58,8 @@ pub(super) fn allow(
     if subject.iter().next().is_some() {
         names.push(GeneralName::DirectoryName(subject.clone()));
     }
+    // Each name must lie in a permitted subtree, if there is any of its type, and certainly in no excluded
+    // one.
     names.iter().all(|name| {
         let permitted = compare(name, constraints.permitted_subtrees.as_deref(), is_within);
         let excluded = compare(name, constraints.excluded_subtrees.as_deref(), is_excluded_by);
@@ -71,7 +77,7 @@ fn address_literal(text: &str) -> Option<Vec<u8>> {
             IpAddr::V6(address) => address.octets().to_vec(),
         });
     }
-    if text.len() > 15 || !text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+    if text.len() > IPV4_TEXT_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return None;
     }
     let Some((front, last)) = text.rsplit_once('.') else {
@@ -109,7 +115,8 @@ fn compare<'a>(
         .collect()
 }
 
-/// Java compares some types of string by their bytes, so another type would give an excluded principal.
+/// Like `is_within`, but a subject is excluded in any type of string. Java compares some types by their
+/// bytes, so a certificate could otherwise get an excluded principal by choosing another type.
 fn is_excluded_by(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     match (name, base) {
         (GeneralName::DirectoryName(name), GeneralName::DirectoryName(base)) => {

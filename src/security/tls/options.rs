@@ -99,20 +99,22 @@ impl TlsOptions {
         };
         let mut lacking_suites = None;
         let suites = cipher_suites(settings, &mut lacking_suites)?;
-        // Java's lists for one side are defaults, that of protocols only for a context of no version.
+        // The properties `jdk.tls.{server,client}.cipherSuites` and `.protocols` are only defaults, which
+        // apply if Kafka's own list is empty. That of protocols also needs an `ssl.protocol` without a
+        // version, such as `TLS`.
         let is_unset = |key| settings.get::<Vec<String>>(key).map(|names| names.is_empty());
         let has_no_version = settings
             .text("ssl.protocol")
             .is_some_and(|name| !name.starts_with("TLSv"));
-        let (lacks_protocols, lacks_suites) =
+        let (uses_jvm_protocols, uses_jvm_suites) =
             (is_unset(PROTOCOLS)? && has_no_version, is_unset(CIPHER_SUITES)?);
         let [server_suites, client_suites] = [&guards.server, &guards.client].map(|side| {
-            let protocols = side.protocols.as_ref().filter(|_| lacks_protocols);
+            let protocols = side.protocols.as_ref().filter(|_| uses_jvm_protocols);
             permitted_suites(
                 &suites,
                 &guards,
                 protocols,
-                side.suites.as_ref().filter(|_| lacks_suites),
+                side.suites.as_ref().filter(|_| uses_jvm_suites),
             )
         });
         Ok(Self {

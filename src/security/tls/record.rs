@@ -91,7 +91,8 @@ impl RecordKey {
         self.prefix_bytes() + usize::from(self.is_tls13) + TAG_BYTES
     }
 
-    /// An explicit nonce counts up, as the kernel's does, so that none is repeated when it takes over.
+    /// The first 4 bytes of the IV are fixed, and the sequence number goes into the other 8. An explicit
+    /// nonce counts up, as the kernel's does, so that none is repeated when it takes over.
     pub(super) fn nonce(&self) -> [u8; 12] {
         let [_, _, _, _, counter @ ..] = self.iv;
         let counter = match self.has_explicit_nonce() {
@@ -105,6 +106,8 @@ impl RecordKey {
 
     /// Returns the additional data of the next record, and counts that record.
     fn next_aad<'a>(&mut self, record: &[u8], aad: &'a mut [u8; 13]) -> Result<Aad<&'a [u8]>, RecordError> {
+        // In TLS 1.3 this data is the header. TLS 1.2 puts the sequence number (8 bytes) before it, and
+        // replaces the length in its last 2 bytes by that of the content.
         aad[..8].copy_from_slice(&self.sequence.to_be_bytes());
         aad[8..].copy_from_slice(&record[..HEADER_BYTES]);
         self.sequence = self.sequence.checked_add(1).ok_or(RecordError::NoKey)?;
@@ -121,6 +124,7 @@ impl RecordKey {
         let (start, end) = (self.prefix_bytes(), record.len() - TAG_BYTES);
         let [high, low] = ((record.len() - HEADER_BYTES) as u16).to_be_bytes();
         let nonce = self.nonce();
+        // Both protocols write the version of TLS 1.2, which is (3, 3).
         record[..HEADER_BYTES].copy_from_slice(&[content_type, 3, 3, high, low]);
         if self.is_tls13 {
             record[0] = APPLICATION_DATA;
@@ -169,6 +173,7 @@ impl RecordKey {
         if !self.is_tls13 {
             return Ok((outer_type, content.len()));
         }
+        // In TLS 1.3, the last byte before the padding of zeros is the true type.
         match content.iter().rposition(|byte| *byte != 0) {
             Some(length) if outer_type == APPLICATION_DATA => Ok((content[length], length)),
             _ => Err(RecordError::Unexpected),
@@ -246,11 +251,13 @@ impl RecordReader {
         let (content_type, length) = self.key.open(window, start)?;
         match (content_type, &window[..length]) {
             (HANDSHAKE, content @ [_, ..]) if self.key.is_tls13 => self.on_handshake(content, next_key)?,
+            // No other record may come between the parts of a handshake message.
             _ if !self.message.is_empty() => return Err(RecordError::Unexpected),
             // Java sends user_canceled before its close_notify.
             (APPLICATION_DATA, []) | (ALERT, [_, USER_CANCELED]) => {}
             (APPLICATION_DATA, _) => {
-                // Otherwise each byte of a login could come with that many key updates.
+                // Each byte of data makes up for one record without data. If the count were reset instead,
+                // each byte of a login could come with the most key updates that are allowed.
                 self.records_without_data = self.records_without_data.saturating_sub(length as u32);
                 return Ok(length);
             }
@@ -268,6 +275,7 @@ impl RecordReader {
     fn on_handshake(&mut self, content: &[u8], next_key: NextKey<'_>) -> Result<(), RecordError> {
         self.message.extend_from_slice(content);
         let mut rest = &self.message[..];
+        // A message begins with its type and three bytes of length. One that is incomplete waits for more.
         while let Some((&[message_type, a, b, c], behind)) = rest.split_first_chunk::<4>() {
             let length = u32::from_be_bytes([0, a, b, c]) as usize;
             match (message_type, length, behind) {

@@ -98,6 +98,7 @@ fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
         other => (0, format!("{other:?}")),
     };
     let mut names: Vec<_> = alternative_names(certificate).iter().map(typed).collect();
+    // This is the order of Java's `HashSet`. The hash of the list `[a, b]` is `31 * (31 + a) + b`.
     let buckets = (names.len() * 4 / 3 + 1).next_power_of_two().max(16);
     names.stable_sort_by_key(|(name_type, text)| {
         let hash = java_hash(text).wrapping_add(31 * (31 + name_type));

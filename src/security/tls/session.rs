@@ -30,6 +30,9 @@ const READ_AHEAD_BYTES: usize = 4 * RECORD_BYTES_MAX;
 pub(super) const TLS13_KEY_BYTES_MAX: u64 = 1 << 37;
 /// Each message uses the cipher for up to two blocks more than its length.
 const MESSAGE_OVERHEAD_BYTES: u64 = 32;
+/// The levels of an alert.
+const WARNING: u8 = 1;
+const FATAL: u8 = 2;
 
 thread_local! {
     static SPARE_READ_AHEAD: Cell<BytesMut> = Cell::default();
@@ -127,6 +130,7 @@ impl SessionState {
     /// Reads once, and appends the decrypted data to `buffer`. `room` must exceed the size of a record.
     fn read_in_place(&mut self, tcp: &TcpStream, buffer: &mut BytesMut, room: usize) -> io::Result<usize> {
         if let Some(end) = self.reader.end {
+            // After the peer's close_notify each read returns 0, and after a fault that fault.
             return Ok(end.map(|()| 0)?);
         }
         let start = buffer.len();
@@ -285,6 +289,7 @@ impl TlsSession {
             .schedule
             .next_write_key()
             .ok_or(RecordError::NoKey)?;
+        // The type, a length of 1 in three bytes, and 0 for "the peer need not replace its own key".
         let mut key_update = &[record::KEY_UPDATE, 0, 0, 1, 0][..];
         if self.is_encrypted_by_kernel() {
             while !key_update.is_empty() {
@@ -305,10 +310,10 @@ impl TlsSession {
     /// Sends close_notify, or the alert for a bad record, if the socket takes it without waiting.
     pub(crate) fn send_last_alert(&self, tcp: &TcpStream) {
         let mut state = self.state.lock();
-        let fatal = |description: AlertDescription| [2, u8::from(description)];
+        let fatal = |description: AlertDescription| [FATAL, u8::from(description)];
         let alert = match state.reader.end {
             _ if state.is_writing => return,
-            None | Some(Ok(())) => [1, u8::from(AlertDescription::CloseNotify)],
+            None | Some(Ok(())) => [WARNING, u8::from(AlertDescription::CloseNotify)],
             Some(Err(RecordError::Alert(_))) => return,
             Some(Err(RecordError::BadMac)) => fatal(AlertDescription::BadRecordMac),
             Some(Err(RecordError::TooLarge)) => fatal(AlertDescription::RecordOverflow),

@@ -21,6 +21,8 @@ const RSA_BITS: std::ops::RangeInclusive<u32> = 2041..=8192;
 pub(super) const AWS_LC_RSA_BITS_MIN: u32 = 2048;
 
 const RSA_PSS: &str = "1.2.840.113549.1.1.10";
+const RSA: &str = "1.2.840.113549.1.1.1";
+const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
 const ED25519: &str = "1.3.101.112";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +101,8 @@ impl PssParameters {
     /// Reads RSASSA-PSS-params (RFC 4055). The mask must be made with the hash of the message.
     fn parse(parameters: DerElement<'_>) -> Option<Self> {
         const MGF1: &str = "1.2.840.113549.1.1.8";
+        // The tags 0xa0 to 0xa3 are the hash, the mask, the length of the salt (by default 20), and the
+        // trailer, which must be 1.
         let (mut hash, mut mask_hash, mut salt_bytes) = (None, None, 20);
         for field in der::children(parameters.encoded)? {
             let [value] = der::fields(field.encoded)?;
@@ -131,6 +135,7 @@ impl SignatureMethod {
     pub(super) fn of(certificate: &X509Certificate<'_>) -> Option<Self> {
         let [signed, outer] = der::fields(certificate.as_raw())?;
         let fields = der::children(signed.encoded)?;
+        // The first SEQUENCE of the signed part, behind the version and the serial number, is the algorithm.
         let inner = fields.iter().find(|field| field.tag == der::SEQUENCE)?;
         Self::parse(outer.encoded).filter(|method| Some(*method) == Self::parse(inner.encoded))
     }
@@ -207,17 +212,18 @@ impl<'a> SubjectKey<'a> {
     /// Returns `None` if kavka cannot verify with the certificate's key.
     pub(super) fn of(certificate: &X509Certificate<'a>) -> Option<Self> {
         let [identifier, bit_string] = der::fields(certificate.tbs_certificate.subject_pki.raw)?;
+        // A BIT STRING begins with the number of its unused bits.
         let encoded = bit_string.content.strip_prefix(&[0])?;
         let (oid, parameters) = algorithm_identifier(identifier.encoded)?;
         let (key_type, bits) = match (oid.as_str(), parameters) {
-            ("1.2.840.113549.1.1.1", None) => (KeyType::Rsa, rsa_bits(encoded)?),
+            (RSA, None) => (KeyType::Rsa, rsa_bits(encoded)?),
             (RSA_PSS, None) => (KeyType::RsaPss(None), rsa_bits(encoded)?),
             (RSA_PSS, Some(parameters)) => (
                 KeyType::RsaPss(Some(PssParameters::parse(parameters)?)),
                 rsa_bits(encoded)?,
             ),
-            // Java takes no compressed point.
-            ("1.2.840.10045.2.1", Some(curve)) if encoded.starts_with(&[4]) => {
+            // Java takes only an uncompressed point, which begins with the byte 4.
+            (EC_PUBLIC_KEY, Some(curve)) if encoded.starts_with(&[4]) => {
                 match curve.object_identifier()?.as_str() {
                     "1.2.840.10045.3.1.7" => (KeyType::P256, 256),
                     "1.3.132.0.34" => (KeyType::P384, 384),

@@ -148,7 +148,8 @@ impl TrustAnchors {
             return Err(CertificateFault::LongChain.of(leaf));
         }
         key_of(leaf)?;
-        // The holder of a trusted key could write any host into another certificate for that key.
+        // Only the very certificate of the trust store needs no path. It is not enough that its key is
+        // trusted, because the holder of that key could write any host into another certificate for it.
         if !self.contains(leaf) {
             self.find_path(leaf, intermediates, demands)?;
         }
@@ -190,7 +191,9 @@ struct PathSearch<'a> {
 }
 
 impl<'a> PathSearch<'a> {
-    /// `below` holds the certificates from the peer's own up to the one that `certificate` has issued.
+    /// Searches depth first for a path to the trust store: it tries the anchors with the issuer's name, and
+    /// then the intermediates that the peer has sent. `below` holds the certificates from the peer's own up
+    /// to the one that `certificate` has issued.
     fn find_issuer(
         &mut self,
         certificate: &'a X509Certificate<'a>,
@@ -312,7 +315,8 @@ pub(super) fn is_valid_at(certificate: &X509Certificate<'_>, now_seconds: i64) -
     (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now_seconds)
 }
 
-/// The parser stops at a list of name constraints that is empty or unreadable, and reports no error.
+/// The parser stops at a list of name constraints that is empty or unreadable, and reports no error. So the
+/// subtrees that it has found are compared with their number in the raw bytes.
 fn has_all_its_subtrees(extension: &X509Extension<'_>) -> bool {
     let ParsedExtension::NameConstraints(constraints) = extension.parsed_extension() else {
         return true;
@@ -403,7 +407,8 @@ fn check_intermediate(
     if !may_issue(issuer) {
         return Err(CertificateFault::NoAuthority);
     }
-    // An authority that certifies its own next key adds no level (RFC 5280).
+    // `below[0]` is the peer's certificate, and the others are authorities. One that certifies its own next
+    // key adds no level (RFC 5280).
     let mut counted = below[1..].to_vec();
     counted.retain(|authority| canonical(authority.subject()) != canonical(authority.issuer()));
     let is_met = |extension: &X509Extension<'_>| match extension.parsed_extension() {

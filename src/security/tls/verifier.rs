@@ -66,6 +66,8 @@ impl PeerVerifier {
             .certificates()
             .map(|anchor| anchor.subject().as_raw().to_vec())
             .collect();
+        // Each name travels with two bytes of length. If they do not fit, none is sent, and clients may show
+        // a certificate of any issuer.
         if names.iter().map(|name| name.len() + 2).sum::<usize>() <= ISSUER_NAMES_BYTES_MAX {
             verifier.issuer_names = names.into_iter().map(DistinguishedName::from).collect();
         }

@@ -65,6 +65,8 @@ impl<'a> RecordWriter<'a> {
         if self.content_bytes == CAPACITY {
             self.flush(SendFlags::MORE).await?;
         }
+        // `buffer` is a row of full-sized records. Each that has room gives `read` the free part of its
+        // content. Only the first of them may be partly `used`, and the rest of the array gets empty slices.
         let records = self
             .buffer
             .chunks_exact_mut(CONTENT_BYTES_MAX + self.overhead_bytes);

@@ -8,6 +8,7 @@ use super::{NO_SECURITY_LAYER, check_security_layers, invalid};
 use crate::config::{ConfigError, ListenerSettings};
 use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
 
+/// The security layer that the client chooses, and a buffer size of zero (RFC 4752).
 const CHOICE: [u8; 4] = [NO_SECURITY_LAYER, 0, 0, 0];
 
 pub fn client(
@@ -29,6 +30,8 @@ impl ClientMechanism for Arc<KerberosLogin> {
     }
 }
 
+/// What the client has sent last: its ticket, then the acknowledgement of the server's proof, and then its
+/// choice among the security layers that the server offers.
 enum SentToken {
     Nothing,
     Ticket(GssCredential, GssName),

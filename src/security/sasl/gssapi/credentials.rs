@@ -48,7 +48,7 @@ pub struct KerberosLogin {
     pub service_name: String,
     principal: Option<String>,
     keytab: Option<String>,
-    /// An empty store stands for the user's default cache.
+    /// The settings by which the library finds the ticket cache. An empty list stands for the user's default.
     ticket_cache: Option<Vec<(&'static CStr, String)>>,
 }
 
@@ -81,6 +81,7 @@ impl KerberosLogin {
                     .map(|name| (c"ccache", name.to_owned())),
             )
         });
+        // Accepting logins needs a keytab. Logging in needs a keytab or a ticket cache.
         if keytab.is_none() && (ticket_cache.is_none() || matches!(usage, CredentialUsage::Accept)) {
             return Err(options.error(
                 "useKeyTab",
@@ -96,7 +97,7 @@ impl KerberosLogin {
             ticket_cache,
         };
         if login.keytab.is_some() {
-            // This finds out whether the keytab has a key of the principal.
+            // This finds out whether the keytab has a key of the principal. `none:` means no replay cache.
             login
                 .for_accepting("none:")
                 .map_err(|error| cannot_start(settings, error))?;
@@ -132,6 +133,7 @@ impl KerberosLogin {
         }
     }
 
+    /// The library adds the default realm to any name that has none.
     pub fn default_realm(&self) -> Option<String> {
         let principal = self.gss.principal("any").ok()?.text().ok()?;
         Some(principal.split_once('@')?.1.to_owned())

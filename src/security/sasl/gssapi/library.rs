@@ -12,10 +12,12 @@ use std::sync::LazyLock;
 const LIBRARY_NAME: &str = "libgssapi_krb5.so.2";
 const ERROR_BITS: u32 = 0xffff_0000;
 const CONTINUE_NEEDED: u32 = 1;
+/// `GSS_C_MUTUAL_FLAG` and `GSS_C_INTEG_FLAG`.
 const MUTUAL_AND_INTEGRITY: u32 = 2 | 32;
 const MAJOR_CODE: c_int = 1;
 const MINOR_CODE: c_int = 2;
 
+/// The object identifiers of the mechanism (1.2.840.113554.1.2.2) and of two types of name, in DER.
 const KERBEROS: &Oid = &Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
 const PRINCIPAL_NAME: &Oid = &Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01");
 const HOST_BASED_NAME: &Oid = &Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04");
@@ -33,6 +35,7 @@ pub enum GssError {
 
 type Raw = *mut c_void;
 
+/// This and the next four are the library's structures of a length or a count, and a pointer.
 #[repr(C)]
 struct Oid(u32, *const u8);
 
@@ -95,7 +98,8 @@ functions! {
 /// An optional parameter that is left out.
 const NONE: Raw = null_mut();
 
-/// Declares the owner of a handle, which is null until a call fills it.
+/// Declares the owner of a handle. `.0` is the library, and `.1` the handle, which is null until a call fills
+/// it.
 macro_rules! handle {
     ($name:ident, $release:ident $(, $extra:expr)?) => {
         pub struct $name(&'static Gss, Raw);
@@ -148,7 +152,8 @@ impl Gss {
         self.import(&format!("{service}@{host}"), HOST_BASED_NAME)
     }
 
-    /// `store` says where the keys and tickets are. Returns the credential and the seconds that it lasts.
+    /// `store` says where the keys and tickets are. It asks for the default lifetime, and returns the
+    /// credential and the seconds that it lasts.
     pub fn acquire(
         &'static self,
         principal: Option<&str>,

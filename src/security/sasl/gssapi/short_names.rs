@@ -47,6 +47,7 @@ impl ShortNamer {
     /// The first rule that applies decides, even if its result is no valid name.
     pub fn short_name(&self, principal: &str) -> Option<String> {
         let (name, realm) = principal.split_once('@').filter(|(_, realm)| is_simple(realm))?;
+        // The parts of `service/host@REALM` are the realm and then at most two components.
         let parts: Vec<&str> = std::iter::once(realm).chain(name.split('/')).collect();
         if parts.len() > 3 {
             return None;
@@ -57,6 +58,8 @@ impl ShortNamer {
                     return Some(parts[1].to_owned());
                 }
                 KerberosRule::Rewrite(rewrite) if rewrite.component_count == parts.len() - 1 => {
+                    // A rule without a filter applies. If Java's answer for a filter is not known, the name
+                    // is refused.
                     let text = fill_in(&rewrite.format, &parts)?;
                     if rewrite
                         .filter

@@ -94,6 +94,7 @@ impl<'a> JaasTokenizer<'a> {
             'r' => '\r',
             't' => '\t',
             'v' => '\x0b',
+            // An octal escape has up to three digits, and is at most `\377`.
             first @ '0'..='7' => {
                 let further_digits = if first <= '3' { 2 } else { 1 };
                 let digits = (0..further_digits).map_while(|_| self.take_if(|c| c.is_digit(8))?.to_digit(8));

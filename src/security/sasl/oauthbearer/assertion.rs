@@ -56,6 +56,7 @@ pub struct AssertionSigner {
     passphrase: Option<String>,
     template_file: Option<PathBuf>,
     claims: Value,
+    /// An assertion is valid for this long after it is made (`exp`), and this long before (`nbf`).
     valid_after_seconds: i32,
     valid_before_seconds: i32,
     includes_id: bool,

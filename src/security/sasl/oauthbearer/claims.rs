@@ -74,6 +74,7 @@ impl ClaimRules {
         {
             return Err(TokenError::claim("iat"));
         }
+        // `nbf` is optional, and `None` is less than any time.
         if token.time_ms("nbf")? > Some(expires_ms.min(now_ms + self.clock_skew_ms)) {
             return Err(TokenError::NotYetValid);
         }

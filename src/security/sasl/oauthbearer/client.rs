@@ -21,6 +21,7 @@ pub fn client(
     modules: &[LoginModule],
 ) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
     let (classes, options) = super::read_classes(settings, modules)?;
+    // If no class decides, a URL is used unless the login module has options for an unsecured token.
     let uses_token_endpoint = classes.uses_token_endpoint.unwrap_or_else(|| {
         non_blank(settings, TOKEN_URL).is_some() && options.with_prefix("unsecuredLogin").next().is_none()
     });
@@ -111,6 +112,7 @@ impl ClientExchange for OAuthClientExchange {
                 self.sent = SentMessage::Token;
                 Ok(Some(message::encode(&token, extensions)))
             }
+            // An empty challenge accepts the token. Any other is an error, which the client must acknowledge.
             SentMessage::Token if challenge.is_empty() => Ok(None),
             SentMessage::Token => {
                 if let TokenSource::Provider(_, cache) = source {

@@ -110,6 +110,7 @@ impl Jwk {
                 .collect();
             Some([vec![0; width.saturating_sub(digits.len())], digits].concat())
         };
+        // An uncompressed point is the byte 4 and then both coordinates, each of `width` bytes.
         let uncompressed = |width: usize| Some([vec![4], number("x", width)?, number("y", width)?].concat());
         let curve = key["crv"].as_str().unwrap_or_default();
         let point = |bytes| KeyMaterial::Point {

@@ -1,4 +1,7 @@
 //! The client's first message (`OAuthBearerClientInitialResponse`). Pure.
+//!
+//! It is `n,[a=NAME],` and pairs such as `auth=Bearer TOKEN`, each followed by the byte 1, and then that byte
+//! once more (RFC 7628).
 
 /// A client sends this alone to acknowledge the server's error challenge.
 pub const SEPARATOR: &str = "\x01";
@@ -60,6 +63,7 @@ fn is_token(token: &str) -> bool {
     })
 }
 
+/// A name is ASCII without a zero byte, in which `=` only begins the escape of a comma or of itself.
 fn is_sasl_name(name: &str) -> bool {
     let mut escapes = name.split('=').skip(1);
     consists_of(name, |byte| (1..0x80).contains(&byte))

@@ -41,6 +41,8 @@ fn read_classes<'a>(
     settings: &ListenerSettings<'a>,
     modules: &'a [LoginModule],
 ) -> Result<(Classes, ModuleOptions<'a>), ConfigError> {
+    // This fails for a class outside of `known`, which is all that the first three calls are for. Otherwise
+    // it says whether the key, if it is set, names the first class of the list.
     let names_first = |key: &str, known: &[&'static str]| {
         built_in_class(settings, key, known).map(|class| class.map(|class| class == known[0]))
     };

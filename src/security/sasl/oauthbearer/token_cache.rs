@@ -53,7 +53,9 @@ impl TokenCache {
         })
     }
 
-    /// `random` is between 0 and 1.
+    /// Returns the cached token, or a new one from `request` if its renewal is due. During the pause after a
+    /// failed request, it returns the old token, or that failure if none is valid. `random` is between 0 and
+    /// 1.
     pub fn token(
         &self,
         now_ms: i64,
@@ -62,6 +64,7 @@ impl TokenCache {
     ) -> Result<String, Arc<ProviderError>> {
         let started = Instant::now();
         let valid = self.cached_if(|token| now_ms < token.expires_ms);
+        // Only a login without a valid token waits for the one that is asking the provider.
         let mut last_failure = match (self.last_failure.try_lock(), &valid) {
             (Some(guard), _) => guard,
             (None, Some(token)) => return Ok(token.clone()),

@@ -35,6 +35,7 @@ impl UnsecuredValidator {
         let scopes =
             scopes(&token.claims[&self.scope_claim]).ok_or_else(|| TokenError::claim(&self.scope_claim))?;
         let (issued_ms, expires_ms) = (token.time_ms("iat")?, token.expires_ms()?);
+        // `iat` is optional, and `None` is less than any time.
         if issued_ms > Some(now_ms.saturating_add(self.clock_skew_ms)) {
             return Err(TokenError::NotYetValid);
         }

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+/// `n,[a=AUTHORIZATION_ID],[m=RESERVED,]n=USER,r=NONCE[,EXTENSIONS]`
 pub(super) struct ClientFirst<'a> {
     pub authorization_id: &'a str,
     pub username: String,
@@ -35,6 +36,7 @@ impl<'a> ClientFirst<'a> {
     }
 }
 
+/// `r=NONCE,s=SALT,i=ITERATIONS`
 pub(super) struct ServerFirst<'a> {
     pub nonce: &'a str,
     pub salt: Vec<u8>,
@@ -55,6 +57,7 @@ impl<'a> ServerFirst<'a> {
     }
 }
 
+/// `c=CHANNEL_BINDING,r=NONCE[,EXTENSIONS],p=PROOF`
 pub(super) struct ClientFinal<'a> {
     pub nonce: &'a str,
     pub proof: Vec<u8>,

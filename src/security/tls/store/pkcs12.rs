@@ -48,6 +48,8 @@ pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry
     Ok(keys.chain(trusted).collect())
 }
 
+/// Finds a key's certificate by their common id, or else by their name. The only key of a file, if it has no
+/// id, gets the first certificate.
 fn leaf_of<'a>(key: &PrivateKeyBag, archive: &'a Pkcs12Archive) -> Option<&'a CertificateBag> {
     let id: Option<&[u8]> = key.local_key_id.as_ref().map(|id| id.as_ref());
     let bags = || archive.certs.iter();

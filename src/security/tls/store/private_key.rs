@@ -18,6 +18,7 @@ use crate::security::tls::signature::{AWS_LC_RSA_BITS_MIN, KeyType, SubjectKey};
 const PBE_SHA1_3DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01, 0x03];
 /// Java has the same limit for key stores.
 const ITERATIONS_MAX: u32 = 5_000_000;
+/// ring signs with the RSA keys that aws-lc-rs refuses, down to this size.
 const RING_RSA_BITS_MIN: u32 = 2047;
 /// The tag of the public key within an ECPrivateKey (RFC 5915).
 const EC_PUBLIC_KEY: u8 = 0xa1;
@@ -41,6 +42,8 @@ pub(super) fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, Store
     Ok(key.as_bytes().to_vec())
 }
 
+/// Triple DES has a key of 24 bytes and blocks of 8. A wrong password may leave valid padding by chance, so
+/// the result must also have the three fields of a PKCS#8 key.
 fn decrypt_3des(parameters: &[u8], data: &[u8], password: &str) -> Option<Vec<u8>> {
     let [salt, iterations] = der::fields(parameters)?;
     let add_digit =

@@ -39,6 +39,7 @@ impl Stores {
 
     fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {
         let mut entries = source.read()?;
+        // The entries with a private key come first, and each kind is in the order of the aliases.
         entries.stable_sort_by_key(|entry| (entry.key.is_none(), entry.alias.clone()));
         let mut failure = StoreError::NoKey;
         for StoreEntry {
@@ -120,7 +121,9 @@ struct StoreSource {
 }
 
 impl StoreSource {
-    /// `store` is `ssl.keystore` or `ssl.truststore`. Either all of `inline_keys` are set, or none.
+    /// `store` is `ssl.keystore` or `ssl.truststore`, and `inline_keys` are the ends of the keys that hold
+    /// its PEM text. Either all of those are set, or none. It first finds the store's place, which is that
+    /// text or a file, and then checks the type and the passwords. It returns `None` if there is no store.
     fn new(
         settings: &ListenerSettings<'_>,
         store: &str,
@@ -137,7 +140,8 @@ impl StoreSource {
         let (is_pem, wants_keys) = (store_type.eq_ignore_ascii_case("PEM"), store == "ssl.keystore");
         let (given, missing): (Vec<&str>, Vec<&str>) =
             inline_keys.iter().partition(|key| filled(key).is_some());
-        let present = inline_keys
+        // If no key is filled, this is one that is set to an empty value.
+        let first_set = inline_keys
             .iter()
             .copied()
             .chain(["location"])
@@ -157,7 +161,7 @@ impl StoreSource {
             (None, _, None) if filled("password").is_some() => {
                 return conflict("password", "is set without", "location");
             }
-            (None, _, None) => match present {
+            (None, _, None) => match first_set {
                 // A variable that was never set must not make the node trust all public authorities.
                 Some(empty) if !wants_keys => {
                     return Err(ConfigError::rule(format!(
