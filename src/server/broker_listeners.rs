@@ -93,7 +93,9 @@ impl BrokerListeners {
             if !is_wanted {
                 tracing::warn!("the stored configs replace the file's listener {endpoint}");
             }
-            // It may have been removed and added again. Opened anew, it has all its stored TLS settings.
+            // With a stored `listeners`, a TLS listener may have been removed and added again with other
+            // settings. So its socket is given up, and `reconcile` opens it anew with all stored TLS
+            // settings.
             let is_opened_anew =
                 endpoint.security_protocol.uses_tls() && stored.contains_key(listener_changes::LISTENERS);
             let is_kept = is_wanted && !is_opened_anew;
@@ -104,6 +106,8 @@ impl BrokerListeners {
         });
     }
 
+    /// Closes the listeners that are gone or have another protocol, and then opens those that are missing.
+    /// The fixed ones, which are advertised or belong to the quorum, stay as the file has them.
     fn reconcile(&self, state: &mut ListenerSet, is_start: bool) {
         let ListenerSet { config, stored, open } = state;
         let (Some(open), Some(served)) = (open, self.served.upgrade()) else {

@@ -33,21 +33,22 @@ pub(super) async fn report_missing_records(
     true
 }
 
-/// Marks the log directories as intact. That must wait while a partition has no leader since this broker led
-/// it: a restart would otherwise vouch for a log that has lost records before this start.
+/// Marks the log directories as intact, which tells the next start that they have lost no records. That must
+/// wait while a replicated partition has had no leader since this broker led it: its log may have lost
+/// records before this start, and a restart would then vouch for it.
 pub(super) async fn mark_intact_when_true(
     node_id: i32,
     (logs, replicas): (Arc<LogManager>, Weak<ReplicaManager>),
     metadata: MetadataCache,
     mut published: watch::Receiver<i64>,
 ) {
-    let waits = |partition: &PartitionRegistration| {
+    let is_leaderless_since_led_here = |partition: &PartitionRegistration| {
         partition.replicas.len() > 1 && partition.last_leader() == Some(node_id)
     };
     let mut waiting: Vec<(Uuid, i32)> = {
         let image = metadata.load();
         let all = image.topics.partitions();
-        let found = all.filter(|(_, _, partition)| waits(partition));
+        let found = all.filter(|(_, _, partition)| is_leaderless_since_led_here(partition));
         found.map(|(topic, index, _)| (topic.id, index)).collect()
     };
     while !waiting.is_empty() {
@@ -55,7 +56,12 @@ pub(super) async fn mark_intact_when_true(
             return;
         }
         let image = metadata.load();
-        waiting.retain(|(id, index)| image.topics.partition(*id, *index).is_some_and(|it| waits(it)));
+        waiting.retain(|(id, index)| {
+            image
+                .topics
+                .partition(*id, *index)
+                .is_some_and(|it| is_leaderless_since_led_here(it))
+        });
     }
     // The same goes for a tiered log, of which remote storage may have more.
     while replicas

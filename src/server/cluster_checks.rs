@@ -43,6 +43,7 @@ pub(super) fn replication_factor_warnings(
     // In a new cluster of combined nodes, the other voters register as brokers a moment later.
     let expected = if config.is_controller() { voters.len() } else { 0 };
     let brokers = i32::try_from(image.cluster.brokers.len().max(expected)).unwrap_or(i32::MAX);
+    // The factor no longer matters once the topic exists, so it then counts as 0.
     let unless_created = |topic, factor: i16| image.topics.by_name(topic).map_or(factor.into(), |_| 0);
     let groups = unless_created(GROUP_METADATA_TOPIC, config.offsets_topic_replication_factor);
     let transactions = unless_created(

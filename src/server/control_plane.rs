@@ -138,6 +138,7 @@ impl ControlPlane {
 
     pub(super) async fn wait_until_unfencing_is_published(&self, config: &KafkaConfig, broker_epoch: i64) {
         let mut published = self.loader.published_offset();
+        // The cache may be ahead of the publishers, so all of them must have seen this image.
         let is_published = |offset: &i64| {
             let image = self.loader.cache().load();
             *offset >= image.offset()

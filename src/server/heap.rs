@@ -27,6 +27,7 @@ struct HeapUsage {
 impl HeapUsage {
     fn measure() -> Option<Self> {
         let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+        // The second and third numbers are the resident pages, and those of them that belong to files.
         let mut pages = statm.split(' ').skip(1).map(str::parse::<i64>);
         let (resident, of_files) = (pages.next()?.ok()?, pages.next()?.ok()?);
         // SAFETY: see the module's invariant. `mallinfo2` would need glibc 2.33. These counters wrap at
@@ -34,6 +35,7 @@ impl HeapUsage {
         let info = unsafe { libc::mallinfo() };
         Some(Self {
             resident_bytes: (resident - of_files) * rustix::param::page_size() as i64,
+            // The bytes in use within the heaps, and those of the large blocks that are mapped by themselves.
             allocated_bytes: i64::from(info.uordblks as u32) + i64::from(info.hblkhd as u32),
         })
     }
@@ -51,6 +53,8 @@ struct TrimRule {
 }
 
 impl TrimRule {
+    /// Lowers the baseline if less is unused now. A trim is due once the unused bytes have grown from there
+    /// by an eighth of the allocated ones, and by at least `FREED_BYTES_MIN`.
     fn is_due(&mut self, usage: HeapUsage) -> bool {
         self.baseline_bytes = self.baseline_bytes.min(usage.unused_bytes());
         usage.unused_bytes() - self.baseline_bytes >= FREED_BYTES_MIN.max(usage.allocated_bytes / 8)

@@ -57,10 +57,11 @@ pub(super) struct Node {
 impl Node {
     /// Opens the directories, binds the ports and starts the control plane. Nothing is served yet.
     pub(super) fn build(mut environment: NodeEnvironment) -> Result<Self, ServerError> {
+        // The signature in the id tells controllers that this broker can compare logs after a fail-over.
         environment.broker_incarnation = incarnation::signed(environment.broker_incarnation);
         let began = Instant::now();
         let config = &*environment.config;
-        // Its settings are checked before anything runs.
+        // Remote storage comes first, so that its settings are checked before anything runs.
         let store = tiered_topics::store(&environment)?;
         let storage = Storage::open(&environment)?;
         let listeners = NodeListeners::bind(config, &environment.security)?;
@@ -195,6 +196,9 @@ impl Node {
         Ok(())
     }
 
+    /// It has four phases. The broker checks the cluster's metadata, registers and catches up. Its publishers
+    /// then load the logs, and it corrects what it has claimed about them. It checks its listeners, starts to
+    /// replicate, and asks to be unfenced. Only then does it serve clients.
     async fn start_broker(&mut self) -> Result<(), ServerError> {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
         let refused = |what| {
@@ -379,6 +383,8 @@ impl Node {
                 tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
             }
             lifecycle.shutdown().await;
+            // The new leaders may lack this broker's last records. They are cut now, while it still knows
+            // that they are not committed.
             if lifecycle.is_shutdown_granted() {
                 self.broker.replica_manager.await_matched_logs().await;
             }

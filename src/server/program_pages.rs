@@ -33,6 +33,8 @@ struct Mapping<'a> {
 /// it, and an emulator does not report that as changed. The breakpoints of a debugger are in anonymous pages.
 fn unchanged_ranges(smaps: &str, address: usize) -> Vec<Range<usize>> {
     let (mut mappings, mut is_read_only) = (Vec::<Mapping<'_>>::new(), false);
+    // Each mapping has a line with its addresses, and then lines of sizes. A page that was written to is
+    // counted under `Anonymous` or `Swap`, so both must be 0.
     for line in smaps.lines() {
         let words = Vec::from_iter(line.split_whitespace());
         if let [addresses, access, _, device, inode, ..] = words[..]

@@ -30,6 +30,7 @@ impl MetadataPublisher for QuotaPublisher {
         if changes.iter().all(|(_, old, new)| rate_in(*old) == rate_in(*new)) {
             return;
         }
+        // An entity without a name is the default for all addresses, and gets the key `None`.
         let mut rates = HashMap::new();
         for (entity, rate) in now.connection_rates() {
             let name = entity.get(IP).and_then(Option::as_deref);

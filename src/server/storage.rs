@@ -26,6 +26,8 @@ impl Storage {
         let NodeEnvironment { config, disk, .. } = node;
         let reserve_bytes = config.kavka_metadata_log_reserve_bytes.unsigned_abs();
         let reserve = Reserve::new(disk.clone(), &config.metadata_log_dir, reserve_bytes);
+        // The reserve is a file that holds space for the metadata log. On a full disk, the start needs that
+        // space.
         reserve.give_up_if_needed();
         let identities = meta_properties::open(
             &**disk,

@@ -34,7 +34,9 @@ pub(super) fn check(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk
 }
 
 /// Names a replica that may still have to get records back from the store, after tiering was switched off.
+/// Its folder then has the tier mark, a file that says that the log may begin below its first segment.
 fn unfinished_switch(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk) -> Option<String> {
+    // The value is false by now, so only the presence of the key is tested.
     let was_tiered = |name: &str| {
         image
             .configs

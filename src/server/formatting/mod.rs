@@ -267,6 +267,7 @@ pub(crate) fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
         }),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     };
+    // The name of the bootstrap checkpoint begins with offset 0 and epoch 0.
     let checkpoint = "00000000000000000000-0000000000";
     holds_only(
         dir,
@@ -301,6 +302,7 @@ fn plan(
     let voters = voters(config, options, random)?;
     let has_static_voters = !config.controller_quorum_voters.is_empty();
     let is_dynamic = options.initial_controllers != InitialControllers::NotGiven;
+    // A static quorum has `kraft.version` 0, and a dynamic one 1.
     let kraft_version = i16::from(!has_static_voters);
     if let Some(level) = options.features.get(KRAFT_VERSION) {
         check_kraft_version(*level, has_static_voters, is_dynamic)?;
@@ -413,6 +415,7 @@ fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) ->
     Ok(())
 }
 
+/// Each record comes with the version in which it is written.
 fn bootstrap_records(plan: &FormatPlan) -> Vec<(MetadataRecord, i16)> {
     let levels = plan.feature_levels.iter().map(|&(name, feature_level)| {
         let name = StrBytes::from_string(name.to_owned());

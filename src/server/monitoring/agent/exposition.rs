@@ -79,6 +79,7 @@ impl Exposition {
                 samples.push((line, value, attribute));
             }
         }
+        // The samples of one metric must stand together. Neighbours of one family need only one look-up.
         let mut by_name = IndexMap::<&str, Vec<&Sample<'_>>>::new();
         for run in samples.chunk_by(|one, next| Arc::ptr_eq(&one.0.family, &next.0.family)) {
             by_name.entry(&run[0].0.family.name).or_default().extend(run);
@@ -86,6 +87,7 @@ impl Exposition {
         by_name
             .values()
             .for_each(|samples| self.write_metric(samples, text));
+        // What this page has not used is forgotten.
         self.remembered.retain(|_, known| known.last_page == self.pages);
         self.families.retain(|family| Arc::strong_count(family) > 1);
         let help = "The attributes for which the outcome of the rules is remembered.";
@@ -163,16 +165,16 @@ impl Exposition {
         let Some((first, ..)) = samples.first() else {
             return;
         };
-        let (family, is_new) = (&first.family, self.version == AgentVersion::SinceOne);
+        let (family, is_new_agent) = (&first.family, self.version == AgentVersion::SinceOne);
         let is_mixed = samples
             .iter()
             .any(|(line, ..)| line.family.metric_type != family.metric_type);
-        let metric_type = if is_new && is_mixed {
+        let metric_type = if is_new_agent && is_mixed {
             "untyped"
         } else {
             family.metric_type
         };
-        let end = if is_new && metric_type == "counter" {
+        let end = if is_new_agent && metric_type == "counter" {
             "_total"
         } else {
             ""
@@ -180,10 +182,13 @@ impl Exposition {
         let name = format!("{}{end}", family.name);
         push_head(text, &name, metric_type, &family.help);
         let mut seen = HashSet::with_capacity(samples.len());
-        let are_new = Vec::from_iter(samples.iter().map(|(line, ..)| seen.insert(&*line.labels)));
-        let tells_apart = is_new && seen.len() < samples.len();
-        for ((line, value, attribute), has_new_labels) in samples.iter().copied().zip(are_new) {
-            if !tells_apart && !has_new_labels {
+        let are_first_with_labels =
+            Vec::from_iter(samples.iter().map(|(line, ..)| seen.insert(&*line.labels)));
+        let tells_apart = is_new_agent && seen.len() < samples.len();
+        for ((line, value, attribute), is_first_with_labels) in
+            samples.iter().copied().zip(are_first_with_labels)
+        {
+            if !tells_apart && !is_first_with_labels {
                 continue;
             }
             text.push_str(&name);

@@ -103,6 +103,7 @@ impl Login {
             )
             .is_ok(),
         };
+        // `&` evaluates both sides, so the time does not tell which of the two was wrong.
         let is_right = is_same(&self.user, user) & knows_password;
         if is_right {
             self.proven.get_or_init(|| fingerprint(credentials));
@@ -138,6 +139,7 @@ fn read_hash(basic: &Setting<'_>) -> Result<SaltedHash, AgentError> {
     })
 }
 
+/// `iterations` is the default for this algorithm, which applies if the file names no number.
 fn read_pbkdf2(
     basic: &Setting<'_>,
     algorithm: pbkdf2::Algorithm,

@@ -13,6 +13,7 @@ impl<'a> ObjectName<'a> {
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (domain, list) = text.split_once(':')?;
         let (mut is_quoted, mut is_escaped) = (false, false);
+        // A comma ends a key unless it is within quotes, where a backslash escapes the next character.
         let ends_key = |letter| {
             is_quoted ^= letter == '"' && !is_escaped;
             is_escaped = letter == '\\' && is_quoted && !is_escaped;
@@ -70,6 +71,7 @@ impl NamePattern {
 /// `*` stands for any text, and `?` for one character.
 fn fits(pattern: &str, text: &str) -> bool {
     let (mut pattern, mut text) = (pattern.chars(), text.chars());
+    // After a star, this holds the rest of the pattern, and the rest of the text that the star has left.
     let mut after_star = None;
     loop {
         let before = text.clone();

@@ -67,6 +67,8 @@ impl AgentOption {
         if arguments.starts_with(':') {
             return Err(MALFORMED);
         }
+        // The arguments are first read as `host:port:file`, where an IPv6 host is in brackets, then as
+        // `port:file`.
         let host_end = match arguments.starts_with('[') {
             true => arguments.find("]:").map(|bracket| bracket + 1),
             false => arguments.find(':'),
@@ -75,6 +77,7 @@ impl AgentOption {
         let (host, (port, file)) = with_host
             .or_else(|| Some(("", split(arguments)?)))
             .ok_or(MALFORMED)?;
+        // The version is the first number in the jar's name. A name without one counts as a new agent.
         let number = jar.trim_start_matches(|letter: char| !letter.is_ascii_digit());
         Ok(Self {
             host: host.to_owned(),

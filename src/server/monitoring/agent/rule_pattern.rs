@@ -38,6 +38,8 @@ impl RulePattern {
             Some(exact) => Some(build(exact)?),
             None => None,
         };
+        // A colon in the pattern, other than that of `(?:`, may be the one before the value. Where it is
+        // unclear what comes before that, the empty pattern stands in, which finds every attribute.
         let is_colon = |(at, _): &(usize, &str)| !pattern[..*at].ends_with("(?");
         let colons = Vec::from_iter(pattern.match_indices(':').filter(is_colon).map(|(at, _)| at));
         let before_value = match colons[..] {

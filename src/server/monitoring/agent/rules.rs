@@ -55,6 +55,9 @@ const KEYS: [&str; 8] = [
     "whitelistObjectNames",
 ];
 
+/// A key that is at most this many edits away from a known one counts as a near miss.
+const TYPO_DISTANCE_MAX: usize = 2;
+
 type AttributeList = Vec<(NamePattern, Vec<String>)>;
 
 pub(super) struct Rules {
@@ -85,7 +88,7 @@ impl Rules {
             warnings.extend(root.get(key).is_named().then(|| format!("{key} has no effect")));
         }
         for (key, setting) in root.entries().unwrap_or_default() {
-            let is_near = |known: &&str| strsim::levenshtein(known, &key) <= 2;
+            let is_near = |known: &&str| strsim::levenshtein(known, &key) <= TYPO_DISTANCE_MAX;
             let meant = KEYS
                 .iter()
                 .copied()
@@ -117,6 +120,7 @@ impl Rules {
         })
     }
 
+    /// The MBean and then its attribute must each be included, if there is such a list, and not be excluded.
     fn admits(&self, bean: &ObjectName<'_>, attribute: &str) -> bool {
         let names = |patterns: &Vec<NamePattern>| patterns.iter().any(|pattern| pattern.matches(bean));
         let lists = |list: &AttributeList| {
@@ -150,6 +154,7 @@ impl Rules {
             if let Some(groups) = rule.pattern.groups_in(&text)? {
                 let mut read_to = 0;
                 verdict.series = self.series(rule, (&bean, name), (&text, &groups), &mut read_to);
+                // The value ends the text, so a group that reaches that far has put it into the series.
                 verdict.depends_on_value |= !rule.is_cached && read_to > text.len() - value.len();
                 break;
             }
@@ -157,6 +162,8 @@ impl Rules {
         Ok(verdict)
     }
 
+    /// Returns `None` if the rule yields no name, or a value that is no number. `read_to` is raised to the
+    /// end of the last part of `text` that the rule's templates have used.
     fn series(
         &self,
         rule: &Rule,
@@ -178,6 +185,7 @@ impl Rules {
                         .collect(),
                 )
             }
+            // The default format puts the value of the first key into the name. The other keys become labels.
             (None, keys) => {
                 let ((_, first), others) = keys?;
                 let labels = others
@@ -209,6 +217,7 @@ impl Rules {
 
 impl Rule {
     fn read(rule: &Setting<'_>) -> Result<Self, AgentError> {
+        // This fails unless the rule is a map.
         rule.entries()?;
         let setting = rule.get("pattern");
         let pattern = RulePattern::new(&setting.scalar()?.unwrap_or_default());
