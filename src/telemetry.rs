@@ -106,7 +106,9 @@ impl LogLevels {
         self.level_among(module, true)
     }
 
-    /// If several loggers of one module are set, the one that shows the most counts.
+    /// Returns the level of the module's own loggers, of which the one that shows the most counts. If none is
+    /// set, the module inherits from its parent, up to the root. Without `with_kafkas_loggers`, only kavka's
+    /// own loggers and the root are heeded.
     fn level_among(&self, module: &str, with_kafkas_loggers: bool) -> &str {
         let own = loggers::all()
             .filter(|(name, _)| with_kafkas_loggers || !loggers::is_of_kafka(name))
@@ -116,6 +118,8 @@ impl LogLevels {
         if let Some(level) = own {
             return level;
         }
+        // Kafka's default file gives some modules their own level, which its loggers above them do not
+        // change.
         let with_kafkas_loggers = with_kafkas_loggers && !loggers::WITH_OWN_LEVEL.contains(&module);
         let inherited = match module.rsplit_once("::") {
             Some((parent, _)) => self.level_among(parent, with_kafkas_loggers),
@@ -141,6 +145,8 @@ impl LogLevels {
             .flat_map(|(_, modules)| modules.iter().copied())
             .collect_by_insert();
         let is_kafkas_set = self.by_logger.keys().any(|name| loggers::is_of_kafka(name));
+        // These modules need a directive of their own, or tracing would apply that of one of Kafka's loggers
+        // above them.
         let shielded = loggers::WITH_OWN_LEVEL.into_iter().filter(|_| is_kafkas_set);
         // Of two directives for one module, the later one counts.
         let directives: Vec<String> = std::iter::once(root)
