@@ -1,6 +1,7 @@
 //! Limits what an accept loop takes in: the rates of new connections, and the connections of one listener.
 //!
-//! As in Kafka, a listener without a limit of its own has that of the node, even if it is protected.
+//! As in Kafka, a listener without a limit of its own has that of the node, even if it is *protected*: the
+//! inter-broker listener of a broker that has others.
 
 use std::collections::HashMap;
 use std::io;

@@ -78,6 +78,7 @@ impl BufferPool {
         if !(POOLED_FROM..=POOLED_BYTES_MAX).contains(&buffer.capacity()) {
             return;
         }
+        // The buffers that go are freed only after the lock is released.
         let mut freed = Vec::new();
         let mut free = self.free.lock();
         if free.users == 0 {

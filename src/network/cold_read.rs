@@ -19,6 +19,7 @@ const READERS_MAX: usize = 16;
 const PIECE_BYTES: usize = 1024 * 1024;
 const READ_BYTES: usize = 64 * 1024;
 
+/// The permits to read, by device.
 static READERS: Mutex<BTreeMap<u64, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
 
 fn readers_of(device: u64) -> Arc<Semaphore> {

@@ -118,7 +118,8 @@ pub struct ServedConnection {
     /// Turns true when the node shuts down.
     pub shutdown: watch::Receiver<bool>,
     pub(super) in_flight: InFlightLimits,
-    /// A request has ended with the peer. Those that it had sent behind are handled, but get no answers.
+    /// A request got no answer, because the peer had closed. Those that it had sent behind that one are
+    /// handled, but get no answers either.
     pub(super) has_lost_answer: bool,
 }
 
@@ -210,6 +211,7 @@ impl ServedConnection {
         arrived: Instant,
     ) -> Result<(), ConnectionEnd> {
         let Frame { bytes, memory } = frame;
+        // A re-authentication takes over the socket, so all earlier answers are written first.
         if let Some(session) = &self.session
             && session.is_renewed_by(&bytes)?
         {
@@ -242,7 +244,10 @@ impl ServedConnection {
         };
         drop(memory);
         self.request_bytes.release();
+        // The handler has left a mute here if the client is above a quota.
         let mute = context.mute.lock().take();
+        // The records of a share fetch count as delivered only once they are written to an open connection.
+        // There is no answer if the peer has closed while the request waited.
         let has_deliveries = watch.has_deliveries();
         if has_deliveries || answer.is_none() {
             self.finish(pending).await?;
@@ -369,6 +374,7 @@ struct Activity {
 impl Activity {
     /// A longer sleep could overflow the timer.
     const FAR: Duration = Duration::from_secs(30 * 24 * 3600);
+    /// The shortest sleep between two looks at the traffic.
     const SOON: Duration = Duration::from_millis(10);
 
     fn new(bytes_moved: Arc<AtomicU64>, usage: Option<Arc<Usage>>) -> Self {

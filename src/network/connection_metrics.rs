@@ -96,6 +96,7 @@ impl CountedConnection {
 
     pub(super) fn set_responses_in_writing(&mut self, count: usize) {
         let before = std::mem::replace(&mut self.responses_in_writing, count as u64);
+        // A decrease wraps around here, and back in the addition.
         let change = self.responses_in_writing.wrapping_sub(before);
         self.listener.responses_in_writing.fetch_add(change, Relaxed);
     }
@@ -136,7 +137,8 @@ impl ConnectionMetrics {
             rows.push((keys, readings, listener.blocked_nanoseconds.load(Relaxed) as f64));
             unsent += listener.responses_in_writing.load(Relaxed);
             let mut open = listener.open_by_software.lock().clone();
-            let unknown = (readings[0] as u64).saturating_sub(open.values().sum());
+            let [open_connections, ..] = readings;
+            let unknown = (open_connections as u64).saturating_sub(open.values().sum());
             open.insert(("unknown".to_owned(), "unknown".to_owned()), unknown);
             by_software.extend(open.into_iter().map(|(software, count)| (software, keys, count)));
         }
@@ -166,6 +168,7 @@ impl ConnectionMetrics {
             .iter()
             .map(|(keys, _, nanoseconds)| (&keys[..1], *nanoseconds));
         page.counter(("kafka.network", "Acceptor", "AcceptorBlockedPercent"), blocked);
+        // Kafka shows this gauge twice: as a total, and for each processor.
         let queues = [&[][..], &[("processor", "0")][..]].map(|keys| (keys, unsent as f64));
         page.gauge(("kafka.network", "RequestChannel", "ResponseQueueSize"), queues);
     }

@@ -49,6 +49,7 @@ impl QuotaLimits {
         Ok(Self {
             per_ip_max: usize::try_from(per_ip_max).unwrap_or(0),
             per_ip_overrides: parse_overrides(overrides)?,
+            // Kafka's default of `i32::MAX` means no limit.
             total_max: (max_connections < i32::MAX as usize).then_some(max_connections),
         })
     }
@@ -67,6 +68,7 @@ struct OpenConnections {
     per_ip: HashMap<IpAddr, usize>,
     total: usize,
     next_id: u64,
+    /// By an id that rises, so the lowest is the oldest.
     evictable: HashMap<u64, Arc<Usage>>,
     /// These connections are evicted, but have not ended yet.
     leaving: HashMap<u64, Arc<Usage>>,

@@ -48,6 +48,7 @@ fn other_protocol(size: i32) -> &'static str {
 #[derive(Debug, Clone)]
 pub struct RequestMemory {
     total: usize,
+    /// One permit for each free byte, or `None` if there is no limit.
     free: Option<Arc<Semaphore>>,
     buffers: BufferPool,
 }
@@ -143,20 +144,20 @@ impl FrameBuffer {
             self.has_joined_pool = true;
             self.buffers.join();
         }
-        let here = self.ahead.len().min(size);
-        let is_all = here == self.ahead.len();
+        let arrived = self.ahead.len().min(size);
+        let is_only_frame = arrived == self.ahead.len();
         let room = self.ahead.capacity();
         // The bytes stay in the buffer that they were read into, unless it is much larger than needed.
-        let has_come = here > SMALL_READ && here >= room / 2;
-        let has_room = is_all && room >= size.min(FIRST_RESERVE) && size >= room / 2;
-        let buffer = if is_all && (has_come || has_room) {
+        let fills_buffer = arrived > SMALL_READ && arrived >= room / 2;
+        let suits_buffer = is_only_frame && room >= size.min(FIRST_RESERVE) && size >= room / 2;
+        let buffer = if is_only_frame && (fills_buffer || suits_buffer) {
             std::mem::take(&mut self.ahead)
-        } else if has_come {
-            self.ahead.split_to(here)
+        } else if fills_buffer {
+            self.ahead.split_to(arrived)
         } else {
             let mut buffer = self.buffers.take(size.min(FIRST_RESERVE - SLACK));
-            buffer.extend_from_slice(&self.ahead[..here]);
-            self.ahead.advance(here);
+            buffer.extend_from_slice(&self.ahead[..arrived]);
+            self.ahead.advance(arrived);
             buffer
         };
         if self.ahead.is_empty() {
@@ -315,6 +316,7 @@ impl FrameReader {
     }
 
     fn take_if_arrived(&mut self, stream: &Socket) -> Option<Frame> {
+        // Under a limit, a frame may have to wait for its memory.
         if self.memory.free.is_some() {
             return None;
         }
@@ -338,6 +340,7 @@ impl FrameReader {
 
     /// Returns `None` if nothing has arrived.
     fn read(&mut self, stream: &Socket) -> Result<Option<usize>, FrameError> {
+        // Under a limit, no large buffer is taken before its memory is reserved.
         match self.buffer.read(stream, self.memory.free.is_none()) {
             Ok(count) => {
                 self.bytes_moved.fetch_add(count as u64, Ordering::Relaxed);

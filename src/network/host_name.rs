@@ -7,6 +7,7 @@
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::net::{SocketAddr, ToSocketAddrs};
 
+// These are the values of `netdb.h`. The flag makes an address without a name an error.
 const NI_MAXHOST: u32 = 1025;
 const NI_NAMEREQD: c_int = 8;
 

@@ -21,8 +21,12 @@ use crate::protocol::{ApiKey, ErrorCode, layout};
 /// The slots below this one belong to the API key of the same number.
 const FETCH_CONSUMER: usize = 128;
 const FETCH_FOLLOWER: usize = 129;
-/// The codes begin at -1.
+/// The codes begin at -1, so each is counted at the index `code + 1`.
 const ERROR_CODES: usize = 256;
+const INDEX_OF_SUCCESS: i16 = 1;
+const API_VERSIONS: usize = 32;
+/// The index of the total in `TIMES`.
+const TOTAL_TIME: usize = 0;
 const TIMES: [&str; 7] = [
     "TotalTimeMs",
     "RequestQueueTimeMs",
@@ -48,6 +52,7 @@ pub(super) struct TimedRequest {
 
 impl TimedRequest {
     pub(super) fn new(frame: &[u8], arrived: Instant) -> Self {
+        // A request begins with its API key and its version. A shorter frame gets -1 for both.
         let [a, b, c, d] = frame.first_chunk().copied().unwrap_or([0xff; 4]);
         Self {
             key: i16::from_be_bytes([a, b]),
@@ -85,7 +90,7 @@ impl TimedRequest {
 
 #[derive(Debug)]
 struct ApiMetrics {
-    count_by_version: [AtomicU64; 32],
+    count_by_version: [AtomicU64; API_VERSIONS],
     count_by_error: [AtomicU64; ERROR_CODES],
     times: [Histogram; TIMES.len()],
 }
@@ -158,7 +163,7 @@ impl RequestMetrics {
             0 => successes += 1,
             _ => add(&api.count_by_error, code.saturating_add(1), 1),
         });
-        add(&api.count_by_error, 1, successes);
+        add(&api.count_by_error, INDEX_OF_SUCCESS, successes);
     }
 
     /// How long the requests of this API have taken from their arrival until their answer was written.
@@ -166,11 +171,12 @@ impl RequestMetrics {
         let slot = usize::try_from(key.code())
             .ok()
             .and_then(|slot| self.slots.get(slot)?.get());
-        slot.map(|api| api.times[0].distribution()).unwrap_or_default()
+        slot.map(|api| api.times[TOTAL_TIME].distribution())
+            .unwrap_or_default()
     }
 
     pub fn collect_metrics(&self, page: &mut Page) {
-        let versions: [String; 32] = std::array::from_fn(|version| version.to_string());
+        let versions: [String; API_VERSIONS] = std::array::from_fn(|version| version.to_string());
         let (mut apis, mut rates, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for (slot, api) in self.slots.iter().enumerate() {
             let name = match slot {

@@ -3,6 +3,8 @@
 //! All pieces but the last are sent with MSG_MORE; otherwise TCP_NODELAY would give a header its own packet.
 //! One call sends at most a megabyte, so that the worker can serve others in between. A file that does not
 //! support sendfile is copied. So are the files of a TLS connection, unless the kernel encrypts it.
+//!
+//! A range's `guard` fails once its log has been truncated, because the file may then hold other records.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,16 +86,16 @@ async fn write_records(mut writer: RecordWriter<'_>, frame: &ResponseFrame) -> i
 
 async fn encrypt_slice(writer: &mut RecordWriter<'_>, slice: &FileSlice) -> io::Result<()> {
     let (mut position, end) = (slice.position, slice.position + slice.length as u64);
-    let mut ready_to = position;
+    let mut cached_until = position;
     while position < end {
-        if position >= ready_to {
-            ready_to = load_into_page_cache(slice, position, (end - position) as usize).await?;
+        if position >= cached_until {
+            cached_until = load_into_page_cache(slice, position, (end - position) as usize).await?;
         }
         let read = |places: &mut [IoSliceMut<'_>]| match slice.file.as_file() {
             Some(file) => Ok(rustix::io::preadv(file, places, position)?),
             None => slice.file.read_at(&mut places[0], position),
         };
-        let count = writer.fill((ready_to - position) as usize, read).await?;
+        let count = writer.fill((cached_until - position) as usize, read).await?;
         slice.guard.check()?;
         if count == 0 {
             return Err(file_too_short(slice));
@@ -171,6 +173,7 @@ fn flags(has_more: bool) -> SendFlags {
 async fn send_pieces(socket: CountingSocket<'_>, pieces: &[&[u8]], has_more: bool) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
     let mut left = &mut slices[..];
+    // This skips empty pieces at the front.
     IoSlice::advance_slices(&mut left, 0);
     while !left.is_empty() {
         let sent = socket
@@ -200,6 +203,7 @@ async fn send_all(socket: CountingSocket<'_>, bytes: &[u8], has_more: bool) -> i
     Ok(())
 }
 
+/// Sends the range straight from memory if the file lies there, or else by sendfile. What is left is copied.
 async fn send_slice(socket: CountingSocket<'_>, slice: &FileSlice, has_more: bool) -> io::Result<()> {
     let mut position = slice.position;
     let mut left = slice.length;
@@ -213,13 +217,13 @@ async fn send_slice(socket: CountingSocket<'_>, slice: &FileSlice, has_more: boo
         left -= piece.len();
         send_all(socket, piece, has_more || left > 0).await?;
     }
-    let mut ready_to = position;
+    let mut cached_until = position;
     while left > 0 {
         let Some(file) = slice.file.as_file() else { break };
-        if position >= ready_to {
-            ready_to = load_into_page_cache(slice, position, left).await?;
+        if position >= cached_until {
+            cached_until = load_into_page_cache(slice, position, left).await?;
         }
-        let piece = left.min((ready_to - position) as usize);
+        let piece = left.min((cached_until - position) as usize);
         let sent = socket
             .send(|| {
                 slice.guard.check()?;
@@ -268,10 +272,10 @@ async fn copy_slice(
     mut left: usize,
     has_more: bool,
 ) -> io::Result<()> {
-    let mut ready_to = position;
+    let mut cached_until = position;
     while left > 0 {
-        if position >= ready_to {
-            ready_to = load_into_page_cache(slice, position, left).await?;
+        if position >= cached_until {
+            cached_until = load_into_page_cache(slice, position, left).await?;
         }
         let mut buffer = vec![0; left.min(COPY_BUFFER)];
         let count = slice.file.read_at(&mut buffer, position)?;

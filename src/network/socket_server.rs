@@ -82,6 +82,7 @@ impl From<&KafkaConfig> for NetworkConfig {
             ipv6_ports: config
                 .listeners
                 .iter()
+                // Only an IPv6 address has a colon.
                 .filter(|endpoint| endpoint.host.contains(':') && endpoint.port != 0)
                 .map(|endpoint| endpoint.port)
                 .collect(),
@@ -472,6 +473,7 @@ struct Acceptor {
     tls: Option<Arc<ListenerTls>>,
     sasl: Option<Arc<ListenerLogin>>,
     metrics: OnceLock<Arc<ListenerMetrics>>,
+    /// This is the inter-broker listener.
     is_privileged: bool,
     shutdown: watch::Receiver<bool>,
 }
@@ -499,6 +501,7 @@ impl Acceptor {
                     }
                 }
             };
+            // A socket for both families shows an IPv4 peer as a mapped IPv6 address.
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
             let accepted_at = Instant::now();
             let admitted = tokio::select! {
@@ -513,6 +516,7 @@ impl Acceptor {
                 self.serve(stream, peer, slot, &mut connections);
             }
         }
+        // This closes the listening socket, while the open connections are served to their end.
         drop(self);
         while let Some(ended) = connections.join_next().await {
             Self::report_panic(ended);
@@ -540,6 +544,7 @@ impl Acceptor {
             listeners,
             ..
         } = self.shared.limits(self.scope);
+        // As in Kafka, clients on other listeners must not use up the connections that brokers need.
         let is_protected = self.is_privileged && listeners.load(Ordering::Relaxed) > 1;
         let (clock, listener) = (&*self.shared.clock, &self.listener_name);
         let stream = accept

@@ -33,6 +33,7 @@ impl ServedConnection {
             }
             Err(_) => HandshakeError::TimedOut,
             Ok(Err(error @ (HandshakeError::Io(_) | HandshakeError::NoPrincipal(_)))) => error,
+            // TLS has refused the client, which gets time to read why.
             Ok(Err(error)) => {
                 sleep(tls.failure_delay).await;
                 let _ = timeout(LINGER_TIMEOUT, linger(self.stream.tcp())).await;

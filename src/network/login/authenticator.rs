@@ -178,6 +178,7 @@ impl SaslAuthenticator {
 struct TokenExchange {
     mechanism: Arc<EnabledMechanism>,
     exchange: Box<dyn ServerExchange>,
+    /// After version 0 of SaslHandshake, tokens travel without a Kafka request around them.
     are_bare: bool,
     can_reauthenticate: bool,
     previous_principal: Option<Principal>,

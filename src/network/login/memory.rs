@@ -21,6 +21,7 @@ const ORDINARY_BYTES_MAX: usize = 16 * 1024;
 /// The lowest rank is evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct LoginRank {
+    /// The bytes beyond `ORDINARY_BYTES_MAX` decide first, and then the id, which is lowest for the oldest.
     excess_bytes: Reverse<usize>,
     id: u64,
     units: usize,
