@@ -100,6 +100,7 @@ impl ControlRecord {
         let mut buffer = value.clone();
         // Later versions only add fields at the end, so the known fields can still be read.
         let record = match control_type {
+            // This is the only record whose version 1 is known.
             ControlRecordType::LeaderChange => LeaderChangeMessage::decode(&mut buffer, version.clamp(0, 1))
                 .map(|message| Self::LeaderChange {
                     leader_id: message.leader_id.0,

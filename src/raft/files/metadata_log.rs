@@ -115,11 +115,13 @@ impl MetadataLog {
         Ok(())
     }
 
+    /// Empties the log unless it continues the latest snapshot.
     fn truncate_to_latest_snapshot(&self) -> Result<(), RaftError> {
         let Some(latest) = self.latest_snapshot_id() else {
             return Ok(());
         };
         let (start, last_offset) = (self.log.log_start_offset(), latest.offset - 1);
+        // The log continues the snapshot if it reaches its end, and has the same epoch for its last record.
         let is_continued = self.log.log_end_offset() >= latest.offset
             && (last_offset < start || self.header_at(last_offset)?.partition_leader_epoch == latest.epoch);
         // A crash in the middle of `restart_at_snapshot` can leave an empty log with the old log's epoch.
@@ -139,6 +141,7 @@ impl MetadataLog {
 
     /// Empties the log, so that it starts where the snapshot ends.
     pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
+        // With this time, the next cleaning removes their files.
         self.forget_snapshots_before(id, i64::MIN)?;
         self.log
             .truncate_fully_and_start_at(id.offset, None)
@@ -416,6 +419,7 @@ impl MetadataLog {
         Ok(true)
     }
 
+    /// Renames the older snapshots to `.deleted`. They are removed `FILE_DELETE_DELAY_MS` after `now_ms`.
     fn forget_snapshots_before(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
         let mut snapshots = self.snapshots.lock();
         let kept = snapshots.split_off(&id);

@@ -101,6 +101,7 @@ fn read_records(disk: &dyn Disk, path: &Path) -> Result<Vec<VersionedRecord>, Ra
     let mut reader = SnapshotReader::open(disk, path, BOOTSTRAP_SNAPSHOT_ID)?;
     let mut records = Vec::new();
     while let Some((header, batch)) = reader.next_raw_batch()? {
+        // This only validates the batch, because its result lacks the versions of the records.
         records::decode_batch(header, &batch).map_err(|reason| RaftError::corrupt(path, reason))?;
         records.extend(versioned_records(header, &batch).map_err(|reason| RaftError::corrupt(path, reason))?);
     }

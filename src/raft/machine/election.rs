@@ -25,6 +25,8 @@ const EARLY_ELECTION_STAGGER_MS: i64 = 50;
 const CANDIDATE_HEAD_START_MS: i64 = 150;
 
 impl RaftNode {
+    /// Resumes the role that `quorum-state` implies. A former leader begins as resigned, and a sole voter
+    /// stands at once.
     pub(in crate::raft) fn start(&mut self, stored: ElectionState, log: &dyn LogView) {
         self.epoch = stored.epoch.max(log.end_offset().epoch);
         if stored.epoch == self.epoch {
@@ -102,16 +104,18 @@ impl RaftNode {
         self.now.monotonic_ms + timeout_ms + self.random_below(timeout_ms)
     }
 
+    /// When this node stands early: after the voters with lower ids, plus a random time whose range doubles
+    /// with each lost round.
     fn early_election_ms(&mut self) -> i64 {
         let ids = self.quorum.last_voters().ids();
-        let rank = ids
+        let voters_ahead = ids
             .filter(|id| *id < self.local.id && Some(*id) != self.leader_id)
             .count() as i64;
         let backoff_ms =
             (EARLY_ELECTION_DELAY_MS << self.lost_rounds.min(16)).min(self.config.election_backoff_max_ms);
         self.now.monotonic_ms
             + EARLY_ELECTION_DELAY_MS
-            + rank * EARLY_ELECTION_STAGGER_MS
+            + voters_ahead * EARLY_ELECTION_STAGGER_MS
             + self.random_below(backoff_ms)
     }
 
@@ -239,6 +243,7 @@ impl RaftNode {
             if heard.endpoints.is_empty() {
                 heard.endpoints = self.quorum.last_voters().endpoints(id).to_vec();
             }
+            // In the same epoch, it is news only if this node cannot reach a leader yet and knows no other.
             let is_news = is_newer
                 || (self.leader_endpoints.is_empty() && self.leader_id.is_none_or(|known| known == id));
             if is_news && !heard.endpoints.is_empty() {
@@ -333,6 +338,7 @@ impl RaftNode {
     }
 
     fn decide_vote(&mut self, request: &Candidacy, log: &dyn LogView) -> Result<bool, ErrorCode> {
+        // A candidate has raised its epoch above that of its last record. A pre-vote raises none.
         let is_epoch_valid = request.last_epoch < request.candidate_epoch
             || (request.pre_vote && request.last_epoch == request.candidate_epoch);
         if request.last_epoch_end_offset < 0 || request.last_epoch < 0 || !is_epoch_valid {
@@ -364,6 +370,8 @@ impl RaftNode {
         Ok(true)
     }
 
+    /// A node that leads, or whose fetches succeed, refuses. Otherwise the log decides, and a node without a
+    /// leader also moves its own election: later if it grants, and earlier if not.
     fn decide_pre_vote(&mut self, is_up_to_date: bool) -> bool {
         let has_no_leader = match &self.role {
             QuorumRole::Leader(_) => return false,
@@ -491,6 +499,7 @@ impl RaftNode {
         self.validate_sender(id, epoch)?;
         let known = self.leader_id.filter(|_| epoch == self.epoch);
         let is_reachable = !endpoints.is_empty() || !self.quorum.last_voters().endpoints(id).is_empty();
+        // An epoch has one leader. If none is known yet, it must be another node that has an address.
         if !known.map_or(id != self.local.id && is_reachable, |known| known == id) {
             // Kafka ends the process here. A stray request must not be able to do that.
             return Err(ErrorCode::UnknownServerError);
@@ -527,6 +536,8 @@ impl RaftNode {
         {
             Some(0) => 0,
             Some(position) => {
+                // With three successors and a maximum of 1000 ms, they wait 0, 250 and 500 ms. The 62 keeps
+                // the shifts within an `i64`.
                 let base = max >> (successors.len() - 1).min(62);
                 max.min(base.saturating_mul(1 << (position - 1).min(62)))
             }

@@ -69,6 +69,7 @@ impl RaftNode {
         }
     }
 
+    /// A quarter of the shorter timeout at most, so that an idle leader answers well before either expires.
     fn fetch_max_wait_ms(&self) -> i64 {
         FETCH_MAX_WAIT_MS
             .min(self.config.fetch_timeout_ms.min(self.config.request_timeout_ms) / 4)
@@ -156,6 +157,7 @@ impl RaftNode {
     /// checks again.
     fn truncate(&mut self, leader_end: OffsetAndEpoch, log: &dyn LogView) {
         let local_end = log.end_offset_for_epoch(leader_end.epoch);
+        // Epoch 0 never has a leader, so there is no end of it in this log to compare with.
         let end_offset = if leader_end.epoch == 0 {
             leader_end.offset.min(log.end_offset().offset)
         } else if local_end.epoch == leader_end.epoch {
@@ -172,6 +174,7 @@ impl RaftNode {
         if self.config.is_controller {
             self.output(Output::Flush);
         }
+        // A leader that knows no high watermark yet sends -1.
         if let (QuorumRole::Follower(state), 0..) = (&mut self.role, leader_high_watermark) {
             let end_offset = log.end_offset().offset;
             state.is_caught_up = end_offset >= leader_high_watermark;

@@ -31,7 +31,8 @@ fn content_for(log: &dyn LogView, offset: i64, epoch: i32) -> FetchContent {
         && latest != BOOTSTRAP_SNAPSHOT_ID
     {
         let start = log.log_start_offset();
-        // An empty replica loads the snapshot faster than the log, even if the log is still whole.
+        // An empty replica loads the snapshot faster than the log, even if the log is still whole. The other
+        // three cases are logs that end before this one starts, or differ from it there.
         if offset == 0
             || offset < start
             || (offset == start && epoch != earliest.epoch)
@@ -59,6 +60,7 @@ impl RaftNode {
         if let Some(voters) = self.voters_to_write() {
             let version = self.quorum.last_kraft_version();
             let quorum = Arc::make_mut(&mut self.quorum);
+            // These two records follow LeaderChange, which is at `base_offset`.
             quorum.add_kraft_version(base_offset + 1, version);
             quorum.add_voters(base_offset + 2, voters.clone());
             records.extend([
@@ -92,6 +94,7 @@ impl RaftNode {
     /// With kraft.version 1, a new leader writes the voters if its own entry is out of date, or if they are
     /// only in the bootstrap checkpoint, which is never replicated.
     fn voters_to_write(&self) -> Option<VoterSet> {
+        // The records of the bootstrap checkpoint count as offset -1.
         let is_unwritten = self.quorum.last_voters_offset() == Some(-1);
         (self.quorum.last_kraft_version() >= 1
             && self.is_voter()
@@ -185,6 +188,7 @@ impl RaftNode {
         }
         self.validate_leader_only(request.current_leader_epoch)?;
         match content_for(log, request.fetch_offset, request.last_fetched_epoch) {
+            // Another node that has the leader's id must not count as a replica.
             FetchContent::RecordsFrom(_) if request.replica.id == self.local.id => {
                 Err(ErrorCode::UnknownServerError)
             }

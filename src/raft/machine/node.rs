@@ -146,6 +146,7 @@ pub struct RaftNode {
     pub(in crate::raft) outbox: Outbox,
     pub(super) shutting_down: bool,
     outputs: Vec<Output>,
+    /// What the last `Output::LeaderChanged` has said.
     announced: LeaderAndEpoch,
     random: u64,
 }
@@ -154,6 +155,7 @@ impl RaftNode {
     pub fn new(config: RaftConfig, quorum: QuorumHistory) -> Self {
         Self {
             local: ReplicaKey::new(config.node_id, config.directory_id),
+            // From a seed of 0, the generator would stay at 0 for ever.
             random: config.seed | 1,
             config,
             quorum: Arc::new(quorum),
@@ -274,10 +276,12 @@ impl RaftNode {
     }
 
     fn on_answer(&mut self, id: RequestId, result: SendResult, log: &dyn LogView) {
+        // A lane is the purpose and the receiver of a request.
         let Some(lane) = self.outbox.complete(id) else {
             return;
         };
         let leader = result.as_ref().ok().and_then(RaftResponse::error_and_leader);
+        // News of a leader or an epoch changes the role, and the answer belongs to the old one.
         if leader.is_some_and(|(_, leader)| self.adopt_leader(leader.clone(), log)) {
             return;
         }

@@ -28,6 +28,7 @@ pub enum RequestPurpose {
     CheckNewVoter,
 }
 
+/// Each lane has its own request in flight, and its own pause.
 pub type Lane = (RequestPurpose, RaftEndpoint);
 
 /// The pause between retries grows to this multiple of `controller.quorum.retry.backoff.ms`.
@@ -46,6 +47,7 @@ struct LaneState {
 pub struct Outbox {
     lanes: BTreeMap<Lane, LaneState>,
     next_id: u64,
+    /// The earliest time at which a request that this round has held back may be sent.
     wake_ms: Option<i64>,
 }
 

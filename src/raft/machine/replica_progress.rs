@@ -167,6 +167,7 @@ impl LeaderState {
         for node in voters.nodes() {
             let known = match old.remove(&node.key.id) {
                 Some(state) if state.key.matches(&node.key) => Some(state),
+                // The voter has a new disk, so the progress of the old one is that of an observer.
                 Some(other_directory) => {
                     self.observers.insert(other_directory.key, other_directory);
                     None

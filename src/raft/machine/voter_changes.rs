@@ -251,6 +251,7 @@ impl RaftNode {
         if !voters.is_voter(&voter.key) {
             return Err(ErrorCode::VoterNotFound);
         }
+        // A static quorum has no voters in its log, so the leader only remembers the entry for an upgrade.
         if let (0, QuorumRole::Leader(state)) = (version, &mut self.role) {
             state.reported_voters = Arc::new(state.reported_voters.with_updated(voter));
         } else if !voters.has_entry(&voter) {

@@ -70,6 +70,7 @@ impl RaftTransport {
         let result = self.exchange(&mut peer, outgoing).await.and_then(|response| {
             response.ok_or_else(|| ClientError::invalid_response("it lacks the metadata partition"))
         });
+        // These are the failures that an operator should see. They also end the connections to that node.
         let failure = match &result {
             Ok(RaftResponse::Failed(ErrorCode::InconsistentClusterId)) => {
                 Some("it belongs to a cluster with another cluster.id".to_owned())

@@ -104,6 +104,8 @@ pub fn fetch(fetch: &MetadataFetch, version: i16) -> messages::FetchRequest {
 pub fn fetch_answer(response: &messages::FetchResponse, listener: &str) -> Option<RaftResponse> {
     let partition = partition_or_return!(response.responses);
     let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+    // An absent field has -1 in both numbers. A divergence comes before a snapshot, and that before records.
+    // A follower treats `Nothing` as an invalid answer.
     let content = match [
         (diverging.end_offset, diverging.epoch),
         (snapshot.end_offset, snapshot.epoch),

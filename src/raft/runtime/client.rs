@@ -37,7 +37,8 @@ use crate::raft::{
 /// What the handles and the driver share.
 pub(in crate::raft) struct RaftShared {
     pub(in crate::raft) node_id: i32,
-    /// What the status does not show: the stored epoch before the first turn, and the fetches of other nodes.
+    /// Whether this node has ever seen a quorum, for `founding`. It covers what the status does not show: the
+    /// stored epoch before the first turn, and the fetches of other nodes.
     pub(super) past: Mutex<QuorumPast>,
     pub(in crate::raft) log: Arc<MetadataLog>,
     pub(in crate::raft) clock: Arc<dyn Clock>,
@@ -218,7 +219,8 @@ impl RaftClient {
         self.shared.status.lock().contact
     }
 
-    /// Records and voters come only from a leader, so the epoch rises before them.
+    /// Whether this node has ever seen a quorum. Records and voters come only from a leader, so the epoch
+    /// rises before them.
     pub(crate) fn past(&self) -> QuorumPast {
         match self.leader_and_epoch().epoch {
             0 => *self.shared.past.lock(),

@@ -85,6 +85,7 @@ impl CommitDelivery {
                 if let Some(last) = chunk.last() {
                     subscriber.next_offset = Some(last.last_offset + 1);
                     is_behind |= last.last_offset + 1 < high_watermark;
+                    // The last listener needs no copy.
                     let batches = if index + 1 == count {
                         std::mem::take(&mut chunk)
                     } else {
@@ -93,6 +94,7 @@ impl CommitDelivery {
                     subscriber.listener.handle_commit(batches);
                 }
             }
+            // A listener hears that this node leads only when it has every batch of the earlier epochs.
             let has_caught_up = self
                 .epoch_start_offset
                 .is_none_or(|start| subscriber.next_offset > Some(start));

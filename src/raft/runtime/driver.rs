@@ -66,12 +66,13 @@ pub struct RaftDriver {
     next_token: u64,
     outgoing: Vec<OutgoingRequest>,
     download: Option<PartialSnapshot>,
-    /// The batches that a full disk has refused, and when they are tried again.
+    /// The batches that a full disk has refused, with their end offsets. They are tried again at `retry_ms`.
     unwritten: VecDeque<(Bytes, i64)>,
     retry_ms: Option<i64>,
     /// The output that a full disk has refused, and those after it.
     blocked: VecDeque<Output>,
     blocked_since_ms: Option<i64>,
+    /// Since when fetched data has been invalid, or has found no room.
     replication_failing_since_ms: Option<i64>,
     is_flush_needed: bool,
     next_retention_ms: i64,
@@ -195,6 +196,7 @@ impl RaftDriver {
             .advance(&self.shared.log, self.node.high_watermark)?;
         let now = self.node.now;
         self.apply_retention(now)?;
+        // Work is left, so the next turn is due at once.
         if is_listener_behind || handled == COMMANDS_PER_TURN {
             return Ok(Some(now.monotonic_ms));
         }

@@ -7,12 +7,14 @@ const WINDOW_MS: i64 = 30_000;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct SampleWindow {
+    /// The time divided by `WINDOW_MS`.
     index: i64,
     count: i64,
     sum: i64,
     max: i64,
 }
 
+/// The current window and the one before. They take turns in the two places.
 #[derive(Debug, Default)]
 struct RecentSamples([SampleWindow; 2]);
 
@@ -54,6 +56,7 @@ impl RecentSamples {
     }
 
     fn per_second(&self, now_ms: i64) -> f64 {
+        // The window before and the past part of this one. In the clock's first window there is none before.
         let covered_ms = (WINDOW_MS + now_ms % WINDOW_MS).min(now_ms.max(WINDOW_MS));
         self.sum(now_ms) * 1000.0 / covered_ms as f64
     }
@@ -83,6 +86,7 @@ impl QuorumTimings {
 
     pub(super) fn note_turn(&mut self, node: &RaftNode) {
         let now_ms = node.now.monotonic_ms;
+        // A write whose leadership has ended gives no sample.
         self.timed_write.take_if(|_| !node.role.is_leader());
         if let Some((_, start_ms)) = self
             .timed_write

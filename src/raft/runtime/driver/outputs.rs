@@ -65,6 +65,7 @@ impl RaftDriver {
     fn execute_or_block(&mut self, output: Output) -> Result<(), RaftError> {
         let error = loop {
             match self.execute(output.clone()) {
+                // The reserve file has just been deleted to make room, so the write is tried again.
                 Err(error) if error.is_no_space() && self.shared.log.give_up_reserve() => {}
                 Err(error) if error.is_no_space() => break error,
                 result => return result,
@@ -244,6 +245,7 @@ impl RaftDriver {
     fn write_snapshot_slice(&mut self, slice: &SnapshotSlice) -> Result<(), RaftError> {
         let (log, id) = (&self.shared.log, slice.id);
         log.check_uncommitted_from(id.offset, self.committed.offset())?;
+        // A slice at position 0 begins a new download, and the file of an earlier one is removed.
         let mut download = match self.download.take().filter(|_| slice.position > 0) {
             Some(download) => download,
             None => PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, 0)?,
