@@ -173,6 +173,7 @@ impl ReplicationContext {
         .iter()
         .find_map(|resource| image.configs.get(resource)?.get(name))
         .and_then(|value| value.trim().parse().ok())
+        // Kafka's default of `i64::MAX` means no limit.
         .filter(|rate| *rate < i64::MAX as u64)
     }
 

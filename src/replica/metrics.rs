@@ -169,7 +169,8 @@ impl ReplicaCounters {
         }
         for (column, name) in ClientTraffic::NAMES.into_iter().enumerate() {
             let samples = rows.iter().map(|(labels, totals)| (&labels[..], totals[column]));
-            // As in Kafka, a topic gets its further meters only when they have counted something.
+            // As in Kafka, a topic always shows the first three meters, and the others once they have counted
+            // something. The row of all topics has no labels, and shows all.
             let is_shown = |(labels, total): &(&[_], f64)| labels.is_empty() || *total > 0.0 || column < 3;
             page.counter((SERVER, "BrokerTopicMetrics", name), samples.filter(is_shown));
         }

@@ -141,6 +141,7 @@ impl ReplicaManager {
             }
             let has_changed = active.has_changed().unwrap_or(true);
             let session = Duration::from_millis(self.context.session_timeout_ms().unsigned_abs());
+            // Only a controller that works fences the dead, so the silence of followers counts anew.
             if active.borrow_and_update().is_none() || has_changed || controller.silence() > session {
                 self.note_lost_controller();
             }
@@ -168,6 +169,7 @@ impl ReplicaManager {
             .iter()
             .filter(|partition| partition.has_stalled_write());
         let stalled_dirs = BTreeSet::from_iter(stalled.map(|partition| partition.log().parent_dir()));
+        // So after a stall all partitions are checked, listed or not.
         if !stalled_dirs.is_empty() {
             let mut others = self.online_partitions();
             others.retain(|partition| names.binary_search(partition.topic_partition()).is_err());
@@ -186,6 +188,8 @@ impl ReplicaManager {
 
     fn check_partition(&self, partition: &Partition, is_stalled: bool, can_withdraw: bool) {
         let followers = partition.silent_followers();
+        // If the followers may be alive, the fault may be this leader's. Then they stay in the ISR, so that
+        // one of them can take over.
         if !can_withdraw || followers == SilentFollowers::AreToBlame {
             partition.shrink_isr_if_followers_lag();
         }
@@ -213,6 +217,8 @@ impl ReplicaManager {
         }
     }
 
+    /// A replica *withdraws* by telling the controller that its directory is `LOST`, which takes it out of
+    /// the ISR. That needs a metadata.version that records directories.
     fn can_withdraw(&self) -> bool {
         self.metadata
             .load()
@@ -229,6 +235,7 @@ impl ReplicaManager {
                 self.directories
                     .assign(partition.id().topic_id, name.partition, directory_id::LOST, None);
             }
+            // The restart of the fetcher below is all that it takes.
             HandoverAction::StartRepair => {}
             HandoverAction::Return => {
                 tracing::info!(partition = %name, "this replica asks to be eligible for the ISR again");

@@ -74,6 +74,7 @@ impl Brokers {
         let change = PartitionChangeRecord {
             topic_id: id(0),
             partition_id: 0,
+            // -2 leaves the leader as it is.
             leader: if is_new { leader } else { -2 },
             isr: Some(isr.to_vec()),
             eligible_leader_replicas: Some(elr.to_vec()),

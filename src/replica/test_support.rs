@@ -25,6 +25,7 @@ use crate::replica::{
 
 pub const NODE: i32 = 1;
 
+/// The monotonic time, and the sum of the wall clock's jumps.
 #[derive(Debug, Default)]
 pub struct TestClock(AtomicI64, AtomicI64);
 
@@ -232,6 +233,7 @@ pub fn change(topic_id: Uuid, leader: Option<i32>, isr: Option<&[i32]>) -> Metad
     PartitionChangeRecord {
         partition_id: 0,
         topic_id,
+        // -2 leaves the leader as it is.
         leader: leader.unwrap_or(-2),
         isr: isr.map(<[i32]>::to_vec),
         ..Default::default()

@@ -104,6 +104,7 @@ impl FetcherPool {
             .fetchers
             .iter()
             .filter(|handle| handle.leader_id == leader_id && handle.index < count);
+        // Until the leader has all its fetchers, each partition gets a new one.
         let existing = candidates.clone().count() as u32;
         let handle = match candidates.min_by_key(|handle| handle.fetcher.lock().partition_count()) {
             Some(handle) if existing == count => handle.clone(),

@@ -44,6 +44,7 @@ impl ClientSession {
         let mut request = FetchRequest::default();
         request.session_id = self.id;
         request.session_epoch = self.epoch;
+        // A full request names all partitions, and an incremental one only the changed ones.
         let mut all = Vec::new();
         if self.epoch == INITIAL_EPOCH {
             self.sent.clear();

@@ -128,6 +128,7 @@ pub struct ReplicaFetcher {
     paused: BTreeSet<(i64, PartitionKey)>,
     has_new_partitions: bool,
     burst_until_ms: i64,
+    /// The last fetch may wait on the leader for longer than `SHORT_WAIT_MS`.
     is_long_fetch: bool,
     request_failures: u32,
     no_request_before_ms: i64,
@@ -176,7 +177,8 @@ impl ReplicaFetcher {
         self.has_new_partitions = true;
     }
 
-    /// Returns the arguments with which the partition was added.
+    /// Returns the arguments with which the partition was added. The change of phase takes it out of all
+    /// indexes.
     pub fn remove(&mut self, key: PartitionKey) -> Option<(TopicIdPartition, i32)> {
         self.set_phase(key, FetchPhase::Updating);
         self.partitions
@@ -214,7 +216,7 @@ impl ReplicaFetcher {
     }
 
     /// Called after a response. True if every partition keeps failing: the leader's name may have led to
-    /// another broker, which has its old address now.
+    /// another broker, which has its old address now. It then also resets the session.
     pub(crate) fn should_reconnect(&mut self, now_ms: i64) -> bool {
         let keeps_failing = |partition: &FollowedPartition| partition.failures >= FAILURES_TO_REPORT;
         let should = std::mem::take(&mut self.was_refused_again)
@@ -417,6 +419,7 @@ impl ReplicaFetcher {
                         },
                     );
                 }
+                // This answer is the leader's end, and the next request asks for its start.
                 (_, Some(_)) => self.set_phase(key, FetchPhase::OutOfRange { leader_end: offset }),
                 (_, None) => {
                     self.back_off(now_ms, key);
@@ -433,6 +436,7 @@ impl ReplicaFetcher {
         position: Option<FollowerPosition>,
     ) -> bool {
         let key = update.partition.key();
+        // `add` has queued a new `Start` meanwhile, which makes this result void.
         let was_added_again = self.updates.contains_key(&key);
         let Some(partition) = self.partitions.get_mut(&key).filter(|_| !was_added_again) else {
             return false;

@@ -182,7 +182,8 @@ impl FetcherTask {
     }
 }
 
-/// To the state machine this is an error like any other, so it asks again until the log has a new beginning.
+/// Tells tiering of each OFFSET_MOVED_TO_TIERED_STORAGE. To the state machine this is an error like any
+/// other, so it asks again until the log has a new beginning.
 fn report_tiered_offsets(manager: &ReplicaManager, response: &FetchResponse) {
     let Some(tiering) = manager.context.tiering.get() else {
         return;
@@ -199,6 +200,7 @@ fn report_tiered_offsets(manager: &ReplicaManager, response: &FetchResponse) {
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
 /// another partition.
 async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: Vec<LogUpdate>) {
+    // The first truncation then writes the recovery points that all of them need.
     let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
     let _expected = manager.log_manager().expect_truncations(truncations);
     let mut syncing = VecDeque::<(LogUpdate, PooledJob<_>)>::new();
@@ -305,7 +307,7 @@ async fn connect(manager: &ReplicaManager, links: &ClusterLinks, handle: &Fetche
     }
 }
 
-/// `MetadataVersion.fetchRequestVersion`.
+/// The highest version of Fetch at each level of metadata.version (`MetadataVersion.fetchRequestVersion`).
 fn fetch_version(metadata_version: MetadataVersion) -> i16 {
     match metadata_version.level() {
         ..=8 => 13,
@@ -317,7 +319,7 @@ fn fetch_version(metadata_version: MetadataVersion) -> i16 {
     }
 }
 
-/// `MetadataVersion.listOffsetRequestVersion`.
+/// The same for ListOffsets (`MetadataVersion.listOffsetRequestVersion`).
 fn list_offsets_version(metadata_version: MetadataVersion) -> i16 {
     match metadata_version.level() {
         ..=8 => 7,

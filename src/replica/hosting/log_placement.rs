@@ -116,7 +116,8 @@ impl ReplicaManager {
         Some(topic_id)
     }
 
-    /// A broker that has fallen far behind gets a snapshot, which proves no removal either.
+    /// A broker that has fallen far behind gets a snapshot, which proves no removal either. So the logs of
+    /// the topics that it lacks become strays, and keep their records.
     pub(super) fn spare_logs_that_a_snapshot_lacks(&self, delta: &MetadataDelta) {
         for topic in delta
             .topics_delta()
@@ -195,10 +196,12 @@ impl ReplicaManager {
         let is_online = assigned_dir
             .as_ref()
             .is_some_and(|dir| logs.is_log_dir_online(dir));
-        let is_unknown =
+        let is_unassigned =
             assigned.is_none_or(|id| id == directory_id::UNASSIGNED || id == directory_id::MIGRATING);
         let is_start = self.started.borrow().is_none();
-        if !is_online && logs.has_offline_log_dirs() && (is_start || !is_unknown) {
+        // A replica without a directory in the metadata is new if it comes while the broker runs. At the
+        // start it may be an old one, in the offline directory.
+        if !is_online && logs.has_offline_log_dirs() && (is_start || !is_unassigned) {
             return Err(LogError::DirectoryOffline {
                 dir: assigned_dir.unwrap_or_else(|| "of this partition".into()),
             });

@@ -87,6 +87,7 @@ impl ReplicaManager {
         self.reconcile_queues.creations_and_deletions_ended().await;
     }
 
+    /// Queues the partitions. A queue that gets no thread of its own is drained on this one.
     fn reconcile(&self, partitions: Vec<TopicPartition>) {
         let with_queue = |name| match self.get_partition(&name).ok() {
             Some(partition) => (
@@ -141,6 +142,7 @@ impl ReplicaManager {
                 }
                 self.reconcile_queues.report_progress(queue);
             }
+            // These go on to the queue that deletes their logs.
             self.reconcile(stopped);
         }
     }
@@ -231,10 +233,12 @@ impl ReplicaManager {
         let config_changes = self.config_changes.lock();
         match opened {
             Ok(log) => {
+                // The log may have missed a config that has changed while it was being created.
                 if *config_changes != config_changes_before {
                     log.update_config(self.log_config_of(&name.topic));
                 }
                 let partition = Partition::new(topic_id, log, self.context.clone());
+                // Batches that were refused before the partition was hosted must not be overtaken.
                 let mut early_batches = self.early_batches.lock();
                 *partition.refused_batches.lock() = early_batches.take(partition.id());
                 self.insert_hosted(name, HostedPartition::Online(Arc::new(partition)));

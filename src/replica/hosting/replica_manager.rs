@@ -273,6 +273,7 @@ impl ReplicaManager {
         // Even a brief search runs on the pool, because it reads old parts of the log.
         let brief = search.clone();
         let found = match self.gate.run(&log_dir, true, move || brief(Effort::Brief)).await {
+            // The brief effort was not enough.
             Some(None) => self.gate.run_long(&log_dir, search).await,
             found => found.flatten(),
         };

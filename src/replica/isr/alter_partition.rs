@@ -60,6 +60,7 @@ impl AlterPartitionQueue {
         self.in_flight = std::iter::from_fn(|| self.unsent.pop_first())
             .take(PROPOSALS_PER_REQUEST_MAX)
             .collect();
+        // The leader does not fetch from itself, so a proposal lacks its own broker epoch.
         let member = |&(id, epoch): &(i32, i64)| {
             let epoch = if id == broker_id { broker_epoch } else { epoch };
             BrokerState::default()
@@ -118,6 +119,7 @@ impl AlterPartitionQueue {
                         self.not_before_ms = now_ms + RETRY_BACKOFF_MS;
                         decided.push((key, proposal, IsrDecision::Refused));
                     }
+                    // The proposal stays pending at its partition, until newer metadata ends it.
                     ErrorCode::None
                     | ErrorCode::UnknownTopicOrPartition
                     | ErrorCode::UnknownTopicId

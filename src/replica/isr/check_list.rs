@@ -13,6 +13,7 @@ const CHECKS_PER_ROUND: usize = 30;
 /// A broker with no more partitions than this checks all of them every time.
 const TURNS_PER_CHECK_MIN: usize = 64;
 
+/// One pass over all partitions, which is spread over several checks.
 #[derive(Default)]
 struct Round {
     waiting: Vec<TopicPartition>,

@@ -46,6 +46,7 @@ pub struct ReplicaHealth {
     pub min_isr: usize,
     pub is_disk_full: bool,
     pub is_stalled: bool,
+    /// It leads, and its followers run but do not reach it.
     pub is_unreachable: bool,
     pub is_damaged: bool,
 }
@@ -62,8 +63,11 @@ pub enum SilentFollowers {
 }
 
 impl SilentFollowers {
+    /// `silence_ms` is how long none of them has fetched. With a session of 9 s and a lag time of 10 s, they
+    /// are to blame for up to 5 s, may be alive until 11 s, and are alive from then on.
     pub fn after(silence_ms: Option<i64>, lag_time_max_ms: i64, session_timeout_ms: i64) -> Self {
         let proof_ms = session_timeout_ms + FENCING_DELAY_MS;
+        // The ISR must not stay as it is for much longer than `replica.lag.time.max.ms` allows.
         let can_wait = proof_ms <= lag_time_max_ms.saturating_add(SHRINK_DELAY_MS_MAX);
         // A follower that has fetched lately reaches the leader, and is only slow.
         match silence_ms.filter(|silence_ms| can_wait && *silence_ms > lag_time_max_ms / 2) {
@@ -122,7 +126,8 @@ impl DoublingPause {
 pub struct Handover {
     phase: HandoverPhase,
     has_refused_append: bool,
-    /// The log's offsets during a write, and when they were first seen.
+    /// The log's start offset, recovery point and end offset during a write, and when they were first seen.
+    /// They change when the write gets ahead.
     write: Option<([i64; 3], i64)>,
     repair_pause: DoublingPause,
     handover_pause: DoublingPause,
@@ -150,7 +155,7 @@ impl Handover {
             .is_some_and(|(_, since_ms)| now_ms - since_ms >= session_timeout_ms.max(STALL_MS_MIN))
     }
 
-    /// Called periodically.
+    /// Called periodically. If there are several troubles, the first arm that matches decides.
     pub fn check(&mut self, now_ms: i64, health: &ReplicaHealth) -> Option<HandoverAction> {
         use HandoverPhase::{DiskFull, HandingOver, Leaving, Repairing, Returning, Serving, Stalled};
         let can_leave = health.has_leader && health.other_isr_members > 0;
@@ -158,6 +163,7 @@ impl Handover {
         let blocks_appends =
             std::mem::take(&mut self.has_refused_append) && health.is_disk_full && health.is_in_isr;
         let minds_damage = health.is_damaged && now_ms >= self.repair_pause.until_ms;
+        // A repair takes the replica out of the ISR, so the others must meet `min.insync.replicas` alone.
         let wants_repair = minds_damage && can_leave && health.other_isr_members >= health.min_isr;
         let deadline_ms = now_ms + PROGRESS_TIMEOUT_MS;
         let withdraw = |reason| Some(HandoverAction::Withdraw { reason });

@@ -26,6 +26,7 @@ use crate::replica::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, Last
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub const UNKNOWN_BROKER_EPOCH: i64 = -1;
 
+/// A follower that has been sent the same records this often seems to refuse them.
 const DELIVERIES_TO_SUSPECT: u32 = 4;
 
 /// A new ISR, with the epochs of the state that it is based on.
@@ -68,7 +69,8 @@ pub struct PartitionState {
     previous_leadership: Option<(RangeInclusive<i32>, i64)>,
     /// Empty unless this broker leads.
     followers: Vec<FollowerProgress>,
-    /// The newest round of `partition/confirmation`.
+    /// The newest round of `partition/confirmation`, in which the leader proves by a fresh fetch of each
+    /// follower that it has not been replaced.
     confirmation_round: u64,
     lag_time_max_ms: i64,
 }
@@ -297,6 +299,7 @@ impl PartitionState {
                 return None;
             }
             let broker = cluster.broker(follower.replica_id);
+            // Only kavka signs its registration, and only kavka withdraws.
             has_witness |= broker.is_some_and(|broker| broker.is_signed());
             last_heard_ms = last_heard_ms
                 .max(follower.last_fetch_ms())
@@ -339,6 +342,7 @@ impl PartitionState {
                 && self.is_eligible(follower, cluster)
         };
         let PartitionRegistration { replicas, leader, .. } = &*self.registration;
+        // The loop below sees only `followers`, so each other replica in the ISR must be among them.
         let is_overlooked = |id: &i32| id != leader && self.follower(*id).is_none() && replicas.contains(id);
         assert!(
             !self.is_leader() || !self.isr.iter().any(is_overlooked),
@@ -543,7 +547,8 @@ impl FollowerProgress {
         self.idle_fetches = None;
     }
 
-    /// True while a session has parked the partition for this follower.
+    /// True while the follower's fetch session has *parked* the partition: it skips the read, because there
+    /// is no news, and its requests count as idle fetches.
     pub(crate) fn is_parked(&self) -> bool {
         let fetches = self.idle_fetches.as_ref();
         fetches.is_some_and(|fetches| !fetches.has_ended())

@@ -60,6 +60,7 @@ impl ReplicaManager {
     ) -> BTreeMap<Address, Vec<LogReport>> {
         let (board, mut wanted) = (&self.context.log_reports, BTreeMap::<_, Vec<_>>::new());
         let brokers = image.cluster.brokers.values();
+        // A broker that has signed its registration is a kavka that reports its own logs.
         for broker in brokers.filter(|it| !it.fenced && !it.is_signed()) {
             let Some(listener) = broker.listener(listener_name) else {
                 continue;
@@ -87,6 +88,7 @@ async fn inquire(
     let start = |report: LogReport| {
         LogInquiry::new(LogReport {
             log_start_offset: starts[&key_of(&report)],
+            // This is a lower bound, until an answer about an epoch tells the real one.
             high_watermark: starts[&key_of(&report)],
             log_end_offset: ends[&key_of(&report)],
             ..report
@@ -141,6 +143,7 @@ async fn list_offsets(
     Ok(offsets)
 }
 
+/// Fetches beyond the end of each log, so that the answer tells where the asked epoch ends there.
 async fn ask_for_epochs(
     peer: &mut Peer,
     image: &MetadataImage,

@@ -58,6 +58,7 @@ impl LogInquiry {
         }
     }
 
+    /// Each epoch that is found must start below the later one. Any other answer ends the inquiry.
     pub fn take_answer(&mut self, answer: EpochAnswer) {
         let Some(asked) = self.question() else { return };
         if let EpochAnswer::Ends { high_watermark, .. } = answer {
@@ -96,6 +97,7 @@ impl LogInquiry {
         }
     }
 
+    /// A negative epoch ends the inquiry. So does epoch 0, which starts where the log does.
     fn find_start_of(&mut self, epoch: i32) {
         if epoch == 0 {
             self.report.epochs.push((0, self.report.log_start_offset));

@@ -57,10 +57,12 @@ pub enum AlterLogDirError {
     Log(#[from] LogError),
 }
 
+// The values of `Move::assignment`: how far the controller has been told of the target directory.
 const NOT_ASSIGNED: u8 = 0;
 const ASSIGNING: u8 = 1;
 const ASSIGNED: u8 = 2;
-/// A handover's assignment has replaced that of the move, which has to be sent again.
+/// The replica has withdrawn or returned meanwhile (`isr/handover`). That assignment has replaced the move's,
+/// which has to be sent again.
 const REPLACED: u8 = 3;
 
 struct Move {
@@ -195,6 +197,7 @@ impl ReplicaManager {
                 }
                 Ok(partition) => {
                     let logs = self.log_manager();
+                    // Once the metadata names the copy's directory, each append must reach the copy too.
                     let prepared = match self.directories.is_assigned(&self.metadata.load(), &future) {
                         true => partition.start_mirror(logs, &future),
                         false => logs.reset_future_if_compacted(&partition.log(), &future),
@@ -315,6 +318,7 @@ impl ReplicaManager {
             let _ = logs.delete_future(topic_partition);
             return MoveStep::Done;
         }
+        // A log is mirrored once its appends write to the future log too.
         let outcome = match partition.is_mirrored_to(&future) {
             true => self.swap_when_assigned(moving, &partition, &future),
             false => self.catch_up(moving, &partition, &future),
@@ -408,6 +412,7 @@ impl ReplicaManager {
             }
             ASSIGNING => Ok(MoveStep::Finishing(POLL_INTERVAL)),
             _ => {
+                // The state is `ASSIGNED`.
                 let is_swapped = partition.replace_with_future(self.log_manager(), || {
                     !moving.is_cancelled.load(Ordering::Acquire)
                 })?;
@@ -420,7 +425,7 @@ impl ReplicaManager {
         }
     }
 
-    /// The pause that keeps the moves below their rate after `bytes` more were copied.
+    /// The pause that keeps the moves below their rate after `bytes` more were copied. It is an hour at most.
     fn pause_after(&self, bytes: usize) -> Duration {
         let now_ms = self.clock.monotonic_ms() as f64;
         let mut state = self.moves.state.lock();

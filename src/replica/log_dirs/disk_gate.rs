@@ -42,8 +42,8 @@ const STUCK_MS: i64 = 20;
 /// The number of threads of the blocking pool that one directory may hold.
 pub const POOLED_A_DIR_MAX: usize = 16;
 /// A directory runs as many long jobs at once as there are processors, within these bounds.
-const LONG_A_DIR_MIN: usize = 2;
-const LONG_A_DIR_MAX: usize = 8;
+const LONG_JOBS_PER_DIR_MIN: usize = 2;
+const LONG_JOBS_PER_DIR_MAX: usize = 8;
 
 thread_local! {
     static LONG_WORK_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -66,7 +66,8 @@ impl Progress {
         }
     }
 
-    /// Called before work begins. `is_working` looks at all slots, so it is asked only if it matters.
+    /// Called before work begins. If nothing is at work, it records progress, because a pause is no stall.
+    /// `is_working` looks at all slots, so it is asked only if it matters.
     fn is_stuck(&self, now_ms: i64, is_working: impl FnOnce() -> bool) -> bool {
         let age_ms = || now_ms - self.0.load(SeqCst);
         if age_ms() > 0 && !is_working() {
@@ -76,7 +77,7 @@ impl Progress {
     }
 }
 
-/// It holds the number of the directory in which its worker works.
+/// The right of one worker to do file work inline. It holds the number of that work's directory, or `FREE`.
 type Slot = AtomicUsize;
 const FREE: usize = 0;
 
@@ -89,6 +90,7 @@ struct DirGate {
     pooled: Arc<Semaphore>,
     /// Each directory has its own turns, because a job keeps its turn while its disk stalls.
     long_turns: Arc<Semaphore>,
+    /// The one turn for a job that may take any amount of work and memory.
     unlimited_turn: Arc<Semaphore>,
 }
 
@@ -202,7 +204,9 @@ enum SlotAttempt<'a> {
 impl DiskGate {
     /// `workers` is the number of worker threads of the runtime that uses this gate.
     pub fn new(log_dirs: &[PathBuf], workers: usize, clock: Arc<dyn Clock>) -> Self {
-        let long_max = workers.saturating_sub(1).clamp(LONG_A_DIR_MIN, LONG_A_DIR_MAX);
+        let long_max = workers
+            .saturating_sub(1)
+            .clamp(LONG_JOBS_PER_DIR_MIN, LONG_JOBS_PER_DIR_MAX);
         let dir = |(number, path): (usize, &PathBuf)| DirGate {
             path: path.clone(),
             number,

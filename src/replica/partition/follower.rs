@@ -16,13 +16,14 @@ use crate::replica::fetcher::{FollowerPosition, LogChange, LogUpdate};
 
 /// What a follower remembers between two responses.
 pub(super) struct Following {
-    /// The records below this may be committed even if they lie above the high watermark. After a start that
-    /// comes from a checkpoint, which can be seconds old.
+    /// The records below this may be committed even if they lie above the high watermark. After a start, the
+    /// high watermark comes from a checkpoint, which can be seconds old.
     possibly_committed_end: i64,
     /// The leader of this epoch has found that the log is a prefix of its own.
     pub matched_epoch: Option<i32>,
+    /// Whether the log is being copied from its start, in which case gaps hide no deletion.
     pub first_copy: FirstCopy,
-    /// While this exists, it gets the fetched records.
+    /// A log that is fetched anew beside the old one. While it exists, it gets the fetched records.
     pub replacement: Option<Replacement>,
 }
 
@@ -49,7 +50,7 @@ impl Partition {
     /// the partition's, because the leader has checked no other position against its own log.
     pub(crate) fn apply_update(&self, update: &LogUpdate) -> Result<Option<FollowerPosition>, ReplicaError> {
         let (_role, mut following) = (self.role.read(), self.updating.lock());
-        // The check must find a write that hangs.
+        // The periodic check must find a write that hangs.
         self.list_for_check();
         if self.checked_state(Some(update.leader_epoch), false)?.is_leader() || self.stopped.get().is_some() {
             return Ok(None);
@@ -70,6 +71,7 @@ impl Partition {
             };
         }
         self.advance_replacement(&mut following, update, applied)?;
+        // During a move to another log directory, the future log gets the same change.
         self.update_mirror()?;
         Ok(self.position(&self.growing_log(&following)))
     }
@@ -169,6 +171,7 @@ impl Partition {
             return log.truncate_to(offset).map(drop);
         }
         let (high_watermark, end_offset) = (log.high_watermark(), log.log_end_offset());
+        // If any of the records from `first` on may be committed, they are kept in a folder of their own.
         let first = offset.max(log.log_start_offset());
         if first
             < high_watermark

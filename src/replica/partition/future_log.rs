@@ -39,6 +39,7 @@ impl Partition {
                 break records;
             }
         };
+        // Batches of any leader epoch are taken.
         let copied = append_replicated(future, &records, i32::MAX)?;
         follow_offsets(future, current.high_watermark(), current.log_start_offset())?;
         Ok(copied)

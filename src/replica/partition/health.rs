@@ -1,4 +1,5 @@
-//! Gathers the facts by which `handover` decides. Nothing here touches a file or waits for one.
+//! Gathers the facts by which `handover` decides whether a replica that cannot work withdraws from its
+//! partition. Nothing here touches a file or waits for one.
 
 use std::sync::atomic::Ordering;
 
@@ -44,6 +45,7 @@ impl Partition {
             .has_stalled(context.now_ms(), write, context.session_timeout_ms())
     }
 
+    /// Whether this leader or its followers are to blame if none of them fetches.
     pub(crate) fn silent_followers(&self) -> SilentFollowers {
         let (context, log) = (&self.context, self.log.load());
         let silence_ms = self.state().silence_of_needed_followers_ms(

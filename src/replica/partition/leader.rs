@@ -70,11 +70,13 @@ impl Partition {
     ) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> {
         let _role = self.role.read();
         let (log, origin) = (self.log.load(), batch.origin);
+        // With `flush.messages`, the high watermark stays below the batch while it is entered in `unsynced`.
         let unsynced = log
             .syncs_appends()
             .then(|| self.unsynced.add(log.log_end_offset_metadata()));
         let written = self.write_as_leader(&log, batch, (required_acks, expected_epoch), now_ms, check);
         let Some(number) = unsynced else {
+            // This log does not sync its appends, so the batch is done.
             let (info, high_watermark) = (written?, self.raise_high_watermark());
             self.waiters.on_append(new_bytes(origin, &info), high_watermark);
             high_watermark.inspect(|offset| self.report_to_listeners(*offset));
@@ -102,9 +104,11 @@ impl Partition {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
-        // The check must find a write that hangs, and afterwards the followers that lack it.
+        // The periodic check must find a write that hangs, and afterwards the followers that lack it.
         self.list_for_check();
         let origin = batch.origin;
+        // The refusal of an idempotent producer's batch is remembered, so that its next batches, which are in
+        // flight already, do not overtake it.
         let sequenced = BatchHeader::parse(&batch.records)
             .ok()
             .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0)
@@ -344,6 +348,7 @@ impl Partition {
             ..0 => return Err(self.out_of_range(offset)),
             offset => offset,
         };
+        // A log of `__remote_log_metadata` must keep the records that describe remote segments.
         let (needed_from, partition) = (log.needed_from(), self.topic_partition().to_string());
         if offset > needed_from.max(log.log_start_offset()) {
             // The response has no room for a reason.

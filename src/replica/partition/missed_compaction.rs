@@ -38,6 +38,7 @@ pub(super) fn has_thinned_batch(records: &Bytes) -> bool {
         .any(|(header, _)| is_thinned(&header))
 }
 
+/// A batch that spans offsets 0 to 4 has a `last_offset_delta` of 4, and five records unless some are gone.
 fn is_thinned(header: &BatchHeader) -> bool {
     header.magic >= 2 && header.records_count <= header.last_offset_delta
 }

@@ -240,6 +240,8 @@ impl Partition {
             return Ok(());
         }
         if let Some(tiering) = self.context.tiering.get()
+            // The log may lack records that remote storage has. `tiering/leading` compares them, and then
+            // gives the partition its role.
             && self.must_ask_store(registration)
         {
             self.context.fetchers.remove(self.id.key());
@@ -252,6 +254,8 @@ impl Partition {
 
     /// The caller holds `role` exclusively.
     fn take_role(&self, registration: &Arc<PartitionRegistration>) -> Result<(), LogError> {
+        // This is the partition's first role. The directory `LOST` means that the replica had withdrawn
+        // before, so it has to ask to return.
         if self.leader_epoch() < 0
             && registration.directory_of(self.context.node_id) == Some(directory_id::LOST)
         {

@@ -102,6 +102,7 @@ impl Partition {
                     _ => offset,
                 });
             }
+            // Without a time, the search is for the largest one.
             OffsetSpec::MaxTimestamp => search(None)?,
             OffsetSpec::Timestamp(timestamp) => search(Some(timestamp))?,
         };

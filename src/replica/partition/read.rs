@@ -126,6 +126,7 @@ impl Partition {
                 ..offsets_of(log)
             }));
         }
+        // The leader throttle holds back only followers outside the ISR.
         let is_held_back = !is_in_sync
             && self.is_throttled_as_leader.load(Ordering::Relaxed)
             && self
@@ -202,14 +203,15 @@ impl Partition {
         }
         let has_moved = follower.log_end.message_offset != position.message_offset;
         let starts_later = follower.log_start_offset < request.log_start_offset;
-        // A session that has parked the partition must state its position again, because this fetch may be a
-        // late one. And a follower's offsets decide whether consumers are sent to it.
+        // A session that skips the partition as idle must state its position again, because this fetch may be
+        // a late one. And a follower's offsets decide whether consumers are sent to it.
         let changes_answers = follower.is_parked()
             || self.context.config.has_follower_reads
                 && (has_moved || follower.log_start_offset != request.log_start_offset);
         follower.broker_epoch = params.replica_epoch;
         follower.log_start_offset = request.log_start_offset;
         follower.record_fetch(position, leader_end_offset, self.context.now_ms());
+        // A fetch that follows the response of a round proves that the follower still followed then.
         let confirms = follower.confirmed_round < follower.answered_round;
         follower.confirmed_round = follower.answered_round;
         let is_stuck =
@@ -239,8 +241,10 @@ impl Partition {
         Ok(is_stuck)
     }
 
-    /// A DeleteRecords request waits until the followers have the new log start offset, and consumers that
-    /// read from a follower wait until it has the new high watermark. A confirmation needs another fetch.
+    /// Notes what the follower is told, and returns true if that is news which must not wait. A DeleteRecords
+    /// request waits until the followers have the new log start offset, and consumers that read from a
+    /// follower wait until it has the new high watermark. A confirmation of the leadership needs another
+    /// fetch.
     fn must_answer_at_once(&self, replica_id: i32, data: &FetchPartitionData) -> bool {
         let mut state = self.state();
         let round = state.confirmation_round();

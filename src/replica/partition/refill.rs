@@ -35,7 +35,8 @@ impl Refill {
         })
     }
 
-    /// A move to another directory goes first, because the swap would cancel it.
+    /// True if `log` is still the partition's, its topic is no longer tiered, and it has records in remote
+    /// storage alone. A move to another directory goes first, because the swap would cancel it.
     pub fn is_wanted(partition: &Partition, log: &Arc<UnifiedLog>) -> bool {
         Arc::ptr_eq(&partition.log(), log)
             && partition.stopped.get().is_none()
@@ -64,6 +65,7 @@ impl Refill {
         if self.new.log_end_offset() < offset {
             self.new.truncate_fully_and_start_at(offset, None)?;
         }
+        // Batches of any leader epoch are taken.
         append_replicated(&self.new, &records.into(), i32::MAX)?;
         follow_offsets(&self.new, self.old.high_watermark(), self.old.log_start_offset()).map(drop)
     }
@@ -80,6 +82,7 @@ impl Refill {
         new.flush()?;
         let _role = partition.lock_role();
         let is_whole = || !new.has_remote_part() && new.log_start_offset() <= self.old.log_start_offset();
+        // The swap needs a refill that is still wanted, and has every record from the old start to the end.
         if !(Self::is_wanted(partition, &self.old) && partition.complete_copy(new)? && is_whole()) {
             return Ok(false);
         }

@@ -71,6 +71,7 @@ impl Refusal {
 
 /// Compares batches of one producer and epoch. After `i32::MAX`, sequence numbers go on with 0.
 fn comes_before(first: BatchStart, second: BatchStart) -> bool {
+    // The mask counts modulo 2^31. A distance of more than half of that means that `second` is behind.
     let distance = second.sequence.wrapping_sub(first.sequence) & i32::MAX;
     (first.producer_id, first.producer_epoch) == (second.producer_id, second.producer_epoch)
         && (1..=i32::MAX / 2).contains(&distance)

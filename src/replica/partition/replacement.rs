@@ -44,6 +44,8 @@ impl Partition {
             .is_none_or(|following| following.replacement.is_some())
     }
 
+    /// True if the fetched records have a gap that may hide a dropped tombstone. It also keeps `first_copy`
+    /// up to date: gaps are harmless while a log is copied from its start without a long pause.
     pub(super) fn has_missed_compaction(
         &self,
         following: &mut Following,
@@ -81,7 +83,8 @@ impl Partition {
             && has_gap(records, end_offset)
             && (config.is_compacted() || was_compacted())
             && may_hide_deletions(log.size_in_bytes(), age_ms(), config.delete_retention_ms);
-        // The high watermark of a leader that has restarted can lie within its cleaned records.
+        // The first copy ends with an empty response at the high watermark. That offset alone would not do:
+        // the high watermark of a leader that has restarted can lie within its cleaned records.
         if records.is_empty() && end_offset >= *high_watermark {
             *first_copy = FirstCopy::default();
         }

@@ -1,4 +1,5 @@
-//! What a partition does where remote storage is concerned.
+//! What a partition does where remote storage is concerned. A log has a `tier_policy` while its topic is
+//! tiered.
 
 use std::sync::atomic::Ordering;
 use std::task::Waker;
@@ -67,6 +68,7 @@ impl Partition {
             .remote_end(self.id.key(), log)
             .ok_or_else(|| self.offset_not_available())?;
         let start = log.log_start_offset();
+        // `end` is the offset after the last remote record. The other spec is `EarliestPendingUpload`.
         Ok(match (spec, end) {
             (OffsetSpec::LatestTiered, end) => end.unwrap_or(0) - 1,
             (_, Some(end)) => end.max(start),

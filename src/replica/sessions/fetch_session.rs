@@ -241,10 +241,12 @@ struct FetchSession {
     partitions: OrderedPartitions,
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
-    /// It is only kept here, so that its watches end with the session.
+    /// The watches of the parked partitions. They are only kept here, so that they end with the session.
     idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
 }
 
+/// Whether a session is privileged, its size and its id. The lowest key is evicted first, so consumers go
+/// before followers, and small sessions before large ones.
 type EvictableKey = (bool, usize, i32);
 
 impl FetchSession {
@@ -312,6 +314,7 @@ impl FetchSessionShard {
         let id_range = i32::MAX / SHARDS;
         Self {
             slots: slots / SHARDS as usize,
+            // The first shard leaves out 0, which is `INVALID_SESSION_ID`.
             first_id: (number * id_range).max(1),
             id_range: id_range - i32::from(number == 0),
             sessions: OwnKeyMap::default(),
@@ -482,6 +485,7 @@ impl FetchSessionShard {
             if is_quiet(&answer.data) {
                 quiet.push(answer.clone());
             }
+            // A partition that has returned records moves to the end of the order.
             if !answer.data.records.is_empty()
                 && let Some(cached) = active.remove(turn)
             {
@@ -628,6 +632,7 @@ impl FetchSessionShard {
         self.partitions -= session.cached_size;
     }
 
+    /// Marks the session as used, and brings its size and its places in the eviction sets up to date.
     fn touch(&mut self, session_id: i32, now_ms: i64) {
         let Some(session) = self.sessions.get_mut(&session_id) else {
             return;

@@ -249,6 +249,8 @@ impl ReplicaManager {
                     brokers: image.cluster.brokers.clone(),
                 }),
             };
+            // A turn is a partition's place in the session's order. Those are unparked that have had an event
+            // or are named, or all if the same request could now get other answers.
             let mut turns = idle.changed.take();
             if reader.gets_same_answers_as(&parked.reader) {
                 let requested = request.requested.iter().map(|(partition, _)| partition);

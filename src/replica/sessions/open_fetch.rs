@@ -68,7 +68,8 @@ impl<'a> OpenFetch<'a> {
         self.session_id
     }
 
-    /// True if the request also stands for partitions that `open` has not returned.
+    /// True if the request also stands for partitions that `open` has not returned, because the session has
+    /// parked them until they have news.
     pub fn has_parked(&self) -> bool {
         self.session.as_ref().is_some_and(SessionFetch::has_parked)
     }

@@ -18,12 +18,13 @@ use crate::replica::{ClusterLinks, Partition};
 const DEBUGGING_REPLICA_ID: i32 = -2;
 const NO_ANSWER: TierError = TierError::NotYet("another replica does not say where its log begins");
 
-/// It answers only while it has this broker's leader epoch.
+/// A replica on another broker. It answers only while it has this broker's leader epoch.
 pub(super) struct OtherReplica<'a> {
     tiering: &'a Tiering,
     partition: &'a Partition,
     broker_id: i32,
     peer: Peer,
+    /// The replica id in the requests: this broker's own towards the leader.
     asking_id: i32,
     pub(super) leader_epoch: i32,
 }

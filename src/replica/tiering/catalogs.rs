@@ -1,4 +1,7 @@
 //! What this broker has read of each partition of `__remote_log_metadata`.
+//!
+//! The events of one such partition make up a *catalog* of remote segments. To know that a catalog is up to
+//! date, this broker asks the partition's leader for its end, and reads that far.
 
 use std::sync::Arc;
 
@@ -15,7 +18,7 @@ use crate::replica::PartitionKey;
 
 const INFLATED_BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// Orders the questions and answers of this broker. The first is 1.
+/// A counter that stands for time, and orders this broker's questions for a partition's end. The first is 1.
 pub(super) type Moment = u64;
 
 /// How far one partition of the topic has been read.
@@ -76,6 +79,7 @@ pub(super) struct Cursor {
     pub(super) partition: i32,
     pub(super) position: Position,
     pub(super) moment: Moment,
+    /// Somebody waits for a later moment, so the partition's end has to be asked for again.
     pub(super) needs_end: bool,
 }
 
@@ -145,7 +149,8 @@ impl Catalogs {
         segments.any(|segment| segment.state == SegmentState::CopyFinished)
     }
 
-    /// The logs of topics that `is_gone` names, each with its partition of the topic.
+    /// The logs of topics that `is_gone` names, each with its partition of the topic. It also makes the
+    /// catalogs forget those of them that are empty.
     pub(super) fn orphans(&self, is_gone: impl Fn(Uuid) -> bool) -> Vec<(i32, PartitionKey)> {
         let mut orphans = Vec::new();
         for (index, (position, catalog)) in (0..).zip(&mut self.state.lock().partitions) {

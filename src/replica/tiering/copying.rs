@@ -18,6 +18,7 @@ use crate::remote::{RemoteSegment, SegmentState};
 use crate::replica::{Partition, ReplicaManager};
 
 const QUOTA_PAUSE: Duration = Duration::from_millis(20);
+/// The pause after a failed copy doubles, up to this many times `remote.log.manager.task.interval.ms`.
 const PAUSE_INTERVALS_MAX: u32 = 16;
 
 enum CopyOutcome {
@@ -69,7 +70,8 @@ pub(super) async fn run(
         pause = (pause * 2).clamp(interval, interval * PAUSE_INTERVALS_MAX);
         copier.pause_after(&failed, pause).await;
     };
-    // The next copies need not wait for this.
+    // `give_up` may have left objects that no deletion job knows of, so they are deleted here. The job is
+    // dropped first, because the next copies need not wait for this.
     let (tiering, key, segments) = (copier.tiering, job.key.0, [failed]);
     drop(job);
     tiering
@@ -83,6 +85,7 @@ impl Copier {
         partition.leader_epoch() == self.leader_epoch && partition.is_leader() && !partition.is_deleted()
     }
 
+    /// Announces the next segment in `__remote_log_metadata`, uploads it, and writes that it is finished.
     async fn copy_next(&mut self, job: &Job) -> Result<CopyOutcome, TierError> {
         let (tiering, slot) = (self.tiering.clone(), job.take_slot().await);
         let Some(mut segment) = self.open_next().await? else {
@@ -143,10 +146,13 @@ impl Copier {
         Ok(CopyOutcome::Copied)
     }
 
+    /// Opens the segment that is due into `copy`, and describes it. It also tells the log how far it is
+    /// copied.
     async fn open_next(&mut self) -> Result<Option<RemoteSegment>, TierError> {
         let (tiering, id, log) = (&self.tiering, self.partition.id(), self.partition.log());
         let outline = outline_of(&self.manager, &self.partition, &log).await?;
         let policy = log.tier_policy().filter(|_| self.leads());
+        // Only a catalog that was read to its end after the log became tiered counts.
         let remote = outline
             .tiered_since
             .and_then(|since| tiering.catalogs.log_as_of(id.key(), since));

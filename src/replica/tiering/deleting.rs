@@ -12,12 +12,12 @@ use crate::remote::{RemoteSegment, SegmentState};
 use crate::replica::PartitionKey;
 
 /// Their events fit well into one batch.
-const SEGMENTS_A_STEP: usize = 200;
+const SEGMENTS_PER_STEP: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>, is_due: impl Fn() -> bool) {
     let (tiering, key) = (&job.tiering, job.key.0);
-    for segments in garbage.chunks(SEGMENTS_A_STEP) {
+    for segments in garbage.chunks(SEGMENTS_PER_STEP) {
         let _slot = job.take_slot().await;
         if !is_due() {
             return;
@@ -93,7 +93,8 @@ impl Tiering {
 
     /// Returns when this broker's metadata has all that was committed before the call.
     ///
-    /// A deposed controller could answer a question with old metadata, but it cannot commit a write.
+    /// A deposed controller could answer a question with old metadata, but it cannot commit a write. So this
+    /// allocates a block of producer ids, only to wait until the metadata shows it.
     async fn catch_up_with_controller(&self) -> Result<(), TierError> {
         let block = self
             .parts

@@ -1,5 +1,7 @@
 //! A follower whose next records are only in remote storage begins where a remote segment ends, with the
 //! leader epochs and the producers that this segment has kept.
+//!
+//! A *retired* segment is from before tiering was last switched off, and its deletion may be under way.
 
 use std::sync::Arc;
 
@@ -55,6 +57,8 @@ pub(super) async fn run(
     }
 }
 
+/// Finds the offset from which the follower copies, and a segment that knows the state there. With
+/// `skips_tiered` that is the leader's first offset that is not uploaded, and otherwise its local start.
 /// Returns `None` if the leader has nothing in remote storage alone any more.
 async fn beginning(
     tiering: &Tiering,
@@ -88,8 +92,8 @@ async fn beginning(
         &remote,
         holding.filter(|it| it.epoch_at(offset - 1) == Some(epoch)),
     );
-    let (store, mut whole) = (&tiering.parts.store, first_whole(leader, &candidates).await?);
-    while let Some(segment) = whole {
+    let (store, mut matching) = (&tiering.parts.store, first_matching(leader, &candidates).await?);
+    while let Some(segment) = matching {
         let offset = segment.offsets.end;
         match store.state_at_end(&segment).await {
             Ok((epochs, producer_snapshot)) => {
@@ -104,11 +108,12 @@ async fn beginning(
             Err(error) if error.is_loss() => {
                 let later = remote.holding(offset).filter(|later| !remote.is_retired(later));
                 let later = best_first(&remote, later);
-                whole = Some(first_whole(leader, &later).await?.ok_or(error)?);
+                matching = Some(first_matching(leader, &later).await?.ok_or(error)?);
             }
             Err(error) => return Err(error.into()),
         }
     }
+    // No segment ends with a record of the leader, so only the epochs can be taken over.
     let segment = candidates
         .first()
         .ok_or(TierError::NotYet("its catalog lacks the last remote segment"))?;
@@ -138,7 +143,7 @@ fn best_first<'a>(
 }
 
 /// The first segment whose last record is one of the leader's.
-async fn first_whole(
+async fn first_matching(
     leader: &mut OtherReplica<'_>,
     segments: &[Arc<RemoteSegment>],
 ) -> Result<Option<Arc<RemoteSegment>>, TierError> {

@@ -43,6 +43,7 @@ pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<P
     tiering.has_news.notify_one();
 }
 
+/// Returns where the log has to begin anew, or `None` if it goes on at its own end.
 async fn beginning(
     tiering: &Tiering,
     manager: &ReplicaManager,
@@ -50,6 +51,7 @@ async fn beginning(
     is_object_lost: bool,
 ) -> Result<Option<LocalBeginning>, TierError> {
     let (log, name) = (partition.log(), partition.topic_partition());
+    // Tiering has been switched off meanwhile.
     if log.tier_policy().is_none() {
         return Ok(None);
     }

@@ -56,16 +56,16 @@ impl Lags {
         let total = |sizes: &mut dyn Iterator<Item = u64>| {
             sizes.fold([0, 0], |[bytes, count], size| [bytes + size, count + 1])
         };
-        let [a, b] = total(&mut situation.uncopied().map(|segment| segment.size_bytes));
-        let [c, d] = total(&mut garbage.iter().map(|segment| segment.size_bytes));
+        let [copy_bytes, copy_segments] = total(&mut situation.uncopied().map(|segment| segment.size_bytes));
+        let [delete_bytes, delete_segments] = total(&mut garbage.iter().map(|segment| segment.size_bytes));
         let pieces = situation
             .remote
             .pieces(situation.log.log_start_offset..i64::MAX, &situation.log.epochs);
         Self([
-            a,
-            b,
-            c,
-            d,
+            copy_bytes,
+            copy_segments,
+            delete_bytes,
+            delete_segments,
             pieces.map(|piece| piece.size_bytes()).sum(),
             situation.remote.segments().count() as u64,
         ])
@@ -97,7 +97,7 @@ impl TierMeters {
         };
     }
 
-    /// Between two copies, only what waits for its deletion is not known.
+    /// Takes over all gauges but the two of the delete lag, which are not known between two copies.
     pub(super) fn update_copy_lag(&self, key: PartitionKey, Lags([a, b, _, _, e, f]): &Lags) {
         if let Some((_, Lags(lags))) = self.lags.lock().get_mut(&key) {
             *lags = [*a, *b, lags[2], lags[3], *e, *f];

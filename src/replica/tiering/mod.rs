@@ -104,7 +104,7 @@ pub(crate) struct TieringParts {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) store: SegmentStore,
     pub(crate) producer: BrokerProducer,
-    /// An allocation is a write through the controller that each broker may make; see `deleting`.
+    /// `deleting` allocates a block only to learn that this broker's metadata is up to date.
     pub(crate) producer_ids: Arc<dyn ProducerIdAllocator>,
 }
 
@@ -112,6 +112,7 @@ pub(crate) struct TieringParts {
 enum JobKind {
     Copy,
     Delete,
+    /// A follower (`joining`) or a new leader (`leading`) finds where its log begins.
     Join,
     Restore,
 }
@@ -122,7 +123,7 @@ pub(in crate::replica) struct Tiering {
     catalogs: catalogs::Catalogs,
     /// Each partition has at most one job of a kind.
     jobs: Mutex<BTreeSet<(PartitionKey, JobKind)>>,
-    /// The jobs of a kind that may work at a time.
+    /// The jobs of a kind that may work at a time, in the order of `JobKind`.
     slots: [Semaphore; 4],
     copy_quota: Mutex<ReplicationThrottle>,
     fetch_quota: Mutex<ReplicationThrottle>,
@@ -265,7 +266,8 @@ impl Tiering {
     }
 }
 
-/// Kafka's tools take an id whose text begins with a dash for a flag.
+/// Kafka's tools take an id whose text begins with a dash for a flag, and a clear top bit rules that out. The
+/// lower bound keeps clear of the reserved ids.
 fn new_segment_id() -> Uuid {
     Uuid::from_u128(fastrand::u128(1 << 64..1 << 127))
 }

@@ -2,6 +2,8 @@
 //!
 //! A fetch never waits here. It takes what the cache has, and is woken when a download has ended. So its
 //! local partitions are answered without the remote ones.
+//!
+//! Remote segments may overlap. A *piece* is the part of one that belongs to this log, by its leader epochs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,9 +37,9 @@ pub(in crate::replica) enum RemoteFetch {
     Lost,
 }
 
-/// What each search for aborts that waits for a download has found, and where it goes on. The cache may be
-/// too small for all the indexes of one search. The key is the partition, its last epoch and the fetched
-/// offsets.
+/// The searches for aborted transactions that wait for a download: what each has found, and the offset at
+/// which it goes on. The cache may be too small for all the indexes of one search. The key is the partition,
+/// its last epoch and the fetched offsets.
 pub(super) type AbortSearches =
     IndexMap<(PartitionKey, Option<i32>, Range<i64>), (Vec<AbortedTransaction>, i64)>;
 
@@ -124,8 +126,8 @@ impl Tiering {
         Some(last.map(|piece| piece.offsets.end))
     }
 
-    /// Looks for a remote record that comes before `local`, which a search of the disk has just found.
-    /// Returns `None` if the search has failed.
+    /// Looks for a remote record that comes before the one that a search of the disk has just found, whose
+    /// timestamp is `local`. The outer `None` means that the search has failed.
     pub(in crate::replica) async fn search(
         &self,
         (key, log): (PartitionKey, &UnifiedLog),
@@ -228,7 +230,8 @@ impl RemotePart<'_> {
         );
         let begun = searches.lock().shift_remove(&key);
         let (mut found, mut position) = begun.unwrap_or((Vec::new(), offsets.start));
-        // Returns true if no later marker can end a transaction that began within the offsets.
+        // Adds to `found` the transactions whose markers lie in `markers`. Returns true if no later marker
+        // can end a transaction that began within the offsets.
         let mut take = |all: &[AbortedTxn], markers: Range<i64>| {
             let mut within = all.iter().filter(|txn| markers.contains(&txn.last_offset));
             within.any(|txn| {
@@ -239,6 +242,7 @@ impl RemotePart<'_> {
         loop {
             if position >= self.log.local_log_start_offset() {
                 let (first_local, local) = self.log.locally_aborted(offsets.clone())?;
+                // Retention may just have taken that segment from the disk, and then the store is asked.
                 if first_local <= position {
                     take(&local, position..i64::MAX);
                     break;
@@ -279,6 +283,7 @@ impl RemotePart<'_> {
         if count < offsets.end - offsets.start {
             return Err(TierError::NoSegment);
         }
+        // Without a wanted time the search is for the largest timestamp, and begins in the segment with it.
         let wanted = match spec {
             OffsetSpec::Timestamp(timestamp) => Some(timestamp),
             _ => None,

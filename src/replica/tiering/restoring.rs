@@ -38,7 +38,7 @@ pub(super) fn end_of_last_hole(remote: &RemoteLog, log: &UnifiedLog) -> Option<i
     remote.end_of_last_hole(offsets).max(unreadable_end)
 }
 
-/// Asks the leader where its disk begins.
+/// Asks the leader where its disk begins, and tells the log. `hole_end` is from `end_of_last_hole`.
 pub(super) async fn compare_with_leader(
     job: &Job,
     (manager, links): (&ReplicaManager, &ClusterLinks),
@@ -53,12 +53,14 @@ pub(super) async fn compare_with_leader(
     let Ok((local_start, _)) = leader.offset(EARLIEST_LOCAL).await else {
         return;
     };
+    // A hole that reaches into the leader's disk can be filled from there. `None` is below any offset.
     partition.set_lacks_records(log, hole_end > Some(local_start));
     let log = log.clone();
     let note = move || log.set_leader_local_start(local_start, &outline);
     manager.gate.run(&partition.log().parent_dir(), true, note).await;
 }
 
+/// Fills a new log, the `Refill`, with the remote records and then the local ones, and swaps it in.
 pub(super) async fn from_store(
     job: &Job,
     manager: &ReplicaManager,

@@ -1,6 +1,9 @@
 //! Looks at each tiered partition once in an interval, and at once when its role or its policy has changed.
 //!
 //! A round never waits for the store. So retention goes on while copies hang.
+//!
+//! A log has a *policy* while its topic is tiered. When tiering is switched off, the leader writes a
+//! *barrier* into the catalog, which *retires* the segments before it: their deletion may be under way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,11 +121,14 @@ impl Rounds<'_> {
             if policy.is_some() {
                 log.begin_tiering(|| catalogs.refresh(key));
             }
+            // A tiered log needs a catalog that was read to its end after the log became tiered. `None` means
+            // that this has not happened yet. Without `__remote_log_metadata` there are no segments.
             let remote = match log.tiered_since().filter(|_| policy.is_some()) {
                 Some(since) => catalogs.log_as_of(key, since),
                 None if has_catalog => catalogs.log(key),
                 None => Some(no_segments.clone()),
             };
+            // A log stays of interest after tiering was switched off, until no trace of it is left.
             let was_tiered = log.tiered_since().is_some()
                 || log.has_tier_mark()
                 || log.has_remote_part()
@@ -165,6 +171,8 @@ impl Rounds<'_> {
         }
     }
 
+    /// Tells the log how far it is copied, starts to switch tiering off if that is due, restores what the log
+    /// lacks, and then does the leader's work.
     async fn visit(
         &mut self,
         partition: &Arc<Partition>,
@@ -173,7 +181,7 @@ impl Rounds<'_> {
         remote: Option<Arc<RemoteLog>>,
     ) -> Result<(), TierError> {
         let (tiering, key) = (self.tiering, partition.id().key());
-        let epoch = Some(partition.leader_epoch()).filter(|_| partition.is_leader());
+        let led_epoch = Some(partition.leader_epoch()).filter(|_| partition.is_leader());
         let outline = Arc::new(outline_of(self.manager, partition, log).await?);
         let situation = remote.as_ref().map(|remote| Situation {
             log: &outline,
@@ -187,11 +195,12 @@ impl Rounds<'_> {
             None => marked.end_tiering(),
         })
         .await?;
-        if situation.and(policy).and(epoch).is_none() {
+        // Only the leader of a tiered log with a catalog reports lags.
+        if situation.and(policy).and(led_epoch).is_none() {
             tiering.meters.set_lags(partition.id(), None);
         }
         let has_remote_part = log.has_remote_part();
-        if let Some(leader_epoch) = epoch
+        if let Some(leader_epoch) = led_epoch
             && policy.is_none()
             && (has_remote_part || remote.as_ref().is_some_and(|remote| !remote.is_empty()))
             && let Some(job) = tiering.begin_job(key, JobKind::Delete)
@@ -204,7 +213,7 @@ impl Rounds<'_> {
             return Ok(());
         };
         let lost = situation.lost_epochs();
-        if !lost.is_empty() && (epoch.is_some() || policy.is_none()) {
+        if !lost.is_empty() && (led_epoch.is_some() || policy.is_none()) {
             tracing::warn!(
                 "{}: leader epochs are restored from remote storage",
                 partition.topic_partition()
@@ -218,7 +227,7 @@ impl Rounds<'_> {
             .await;
         }
         self.look_for_missing_records((partition, log), &outline, situation, policy.is_some());
-        match epoch.filter(|_| policy.is_some() || has_remote_part) {
+        match led_epoch.filter(|_| policy.is_some() || has_remote_part) {
             Some(leader_epoch) => {
                 self.lead((partition, log.clone()), situation, policy, leader_epoch)
                     .await
@@ -227,6 +236,9 @@ impl Rounds<'_> {
         }
     }
 
+    /// A hole is a stretch below the local log start that the store lacks. The leader is asked where its disk
+    /// begins if there is one, or if only retired segments hold the next records. A log that is no longer
+    /// tiered gets its remote records back if the store has all of them.
     fn look_for_missing_records(
         &mut self,
         (partition, log): (&Arc<Partition>, &Arc<UnifiedLog>),
@@ -285,6 +297,7 @@ impl Rounds<'_> {
                 ms: config.retention_ms,
                 bytes: config.retention_bytes,
             },
+            // -1 means no limit.
             false => Retention { ms: -1, bytes: -1 },
         };
         // After tiering was switched off, a segment may have been deleted although another disk has its
@@ -323,6 +336,7 @@ impl Rounds<'_> {
         Ok(())
     }
 
+    /// Notes the unfinished copies, and returns those that have been so for `INTERVALS_OF_PATIENCE`.
     fn overdue_copies(&mut self, key: PartitionKey, remote: &RemoteLog) -> Vec<Uuid> {
         let (before, now) = (self.unfinished.remove(&key).unwrap_or_default(), Instant::now());
         let copies = remote

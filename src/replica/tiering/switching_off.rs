@@ -24,6 +24,7 @@ use crate::remote::events::Event;
 use crate::remote::{RemoteSegment, SegmentState};
 use crate::replica::{ClusterLinks, Partition, ReplicaManager};
 
+/// A replica that answers with one of these is asked again in a later round.
 const IN_TRANSITION: [ErrorCode; 4] = [
     ErrorCode::OffsetNotAvailable,
     ErrorCode::FencedLeaderEpoch,
@@ -31,10 +32,11 @@ const IN_TRANSITION: [ErrorCode; 4] = [
     ErrorCode::NotLeaderOrFollower,
 ];
 
-/// What one replica has locally.
+/// The records that one replica has on its disk.
 struct Disk {
     offsets: Range<i64>,
-    /// Its own retention may have taken its log start beyond the leader's. Then it wants nothing back.
+    /// It still has to get records back from the store. Its own retention may have taken its log start beyond
+    /// the leader's, and then it wants nothing back.
     wants_earlier: bool,
 }
 
@@ -94,6 +96,7 @@ pub(super) async fn run(
 }
 
 impl Leader<'_> {
+    /// True while this broker leads in the same epoch, and neither the topic nor the log counts as tiered.
     fn is_due(&self) -> bool {
         let (partition, log) = (self.partition, self.partition.log());
         let leads = partition.leader_epoch() == self.leader_epoch && partition.is_leader();
@@ -108,6 +111,7 @@ impl Leader<'_> {
             let given_up_until = remote.given_up_until.min(log.local_log_start_offset());
             self.raise_start(given_up_until).await?;
         }
+        // Steps 1 and 2. After the barrier they matter only for a hole: remote records that the store lacks.
         let hole_end = restoring::end_of_last_hole(&remote, &log);
         if hole_end.is_some() || !remote.is_all_retired() {
             let Some(disks) = self.ask_all().await? else {
@@ -127,6 +131,7 @@ impl Leader<'_> {
                 remote = self.tiering.catalogs.log(key).unwrap_or_default();
             }
         }
+        // Step 4.
         let retired = Vec::from_iter(
             remote
                 .segments()

@@ -75,6 +75,7 @@ pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
                 readers.spawn(read_from(tiering.clone(), links.clone(), leader));
             }
         }
+        // The configs of all topics are searched only once for each metadata offset.
         if topic.is_none() && looked_at.replace(image.offset()) != Some(image.offset()) {
             let mut topics = image
                 .configs
@@ -185,6 +186,7 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
             Ok(()) => failures = 0,
             Err(error) => {
                 failures = failures.saturating_add(1);
+                // A few failures are normal while a leader changes.
                 if failures.is_multiple_of(20) {
                     warn("read its topic", &error);
                 }
@@ -197,15 +199,20 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
 struct Reader<'a>(&'a Tiering, &'a mut Peer);
 
 impl Reader<'_> {
-    /// `led` has the partitions with their leader epochs. The error is that of one of them.
+    /// One step for the partitions in `led`, which come with their leader epochs: it asks for the ends that
+    /// are wanted, or else fetches. The error is that of one of the partitions.
     async fn read(&mut self, led: Vec<(Cursor, i32)>) -> Result<(), TierError> {
-        let new = Vec::from_iter(led.iter().copied().filter(|(cursor, _)| cursor.needs_end));
+        let needing_end = Vec::from_iter(led.iter().copied().filter(|(cursor, _)| cursor.needs_end));
+        // A partition is fetched only once its end has been asked for.
         let known = Vec::from_iter(led.into_iter().filter(|(cursor, _)| cursor.position.end.0 > 0));
         // A new leader's high watermark may be too low, and then it refuses this question (KIP-207).
         let ends = self
-            .offsets(&new, LATEST, |position, moment, end| position.end = (moment, end))
+            .offsets(&needing_end, LATEST, |position, moment, end| {
+                position.end = (moment, end)
+            })
             .await;
-        if known.is_empty() || (!new.is_empty() && ends.is_ok()) {
+        // A new end has outdated the cursors, so the fetch waits for the next step.
+        if known.is_empty() || (!needing_end.is_empty() && ends.is_ok()) {
             return ends;
         }
         let wanted = known.iter().map(|(cursor, leader_epoch)| {
@@ -232,6 +239,7 @@ impl Reader<'_> {
             ]);
         let timeout = self.0.request_timeout() + FETCH_WAIT;
         let response = self.1.send(timeout, |_| request).await?;
+        // Out of range above offset 0, a partition is read again. At 0 it goes on at its log start.
         let (mut outcome, mut out_of_range) = (ends, Vec::new());
         for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             let Some(asked) = known
@@ -297,6 +305,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Sends ListOffsets. `note` enters each answer in its position, with the moment of the question.
     async fn offsets(
         &mut self,
         asked: &[(Cursor, i32)],

@@ -23,13 +23,15 @@ struct WatchedRead {
 }
 
 impl WatchedRead {
-    /// True if this read can stand for another.
+    /// True if the partition need not be read again: it has had no event, and the read either found nothing
+    /// or its size is all that this pass needs.
     fn is_enough_for(&self, kind: PassKind) -> bool {
         (self.read.is_at_end || kind == PassKind::Estimate && self.released_bytes > 0)
             && self.partition.waiters.events() == self.events
     }
 
-    /// Returns `None` if the partition has had an event since the read.
+    /// Drops the records but keeps their size, and registers the waiter. Returns `None` if the partition has
+    /// had an event since the read.
     fn watch(&mut self, waiter: &Arc<Waiter>, params: &FetchParams) -> Option<WatchGuard> {
         // A sleeping fetch must not keep files open.
         self.released_bytes += self.read.data.records_size();
@@ -67,6 +69,7 @@ enum PassKind {
     First,
     /// Only finds out whether to go on waiting, so it does not read records again that it has counted.
     Estimate,
+    /// Reads the records that an estimate has only counted.
     Again,
 }
 
@@ -74,6 +77,7 @@ enum PassKind {
 #[derive(Default)]
 struct FetchPass {
     bytes: usize,
+    /// A partition has an error or other news that must not wait for `min_bytes`.
     is_urgent: bool,
     /// Some records were only counted, so this pass cannot be the last.
     lacks_records: bool,
@@ -144,6 +148,8 @@ impl ReplicaManager {
                 .filter_map(|fetched| fetched.read.as_mut()?.as_mut().ok())
                 .map(|watched| watched.watch(&waiter, params))
                 .collect();
+            // A missing watch means an event since the read, so the fetch reads again without sleeping.
+            // Otherwise `_guards` keeps the watches registered during the sleep.
             may_wait = match (watches, session.map(|session| session.watch(&waiter))) {
                 (None, _) | (_, Some(None)) => Instant::now() < deadline,
                 _guards => waiter.wait_until(deadline).await,

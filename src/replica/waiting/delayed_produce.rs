@@ -378,7 +378,8 @@ impl ReplicaManager {
         }
     }
 
-    /// It adds what it has done on this thread to `work`.
+    /// Validates and appends one batch, and adds what it has done on this thread to `work`. If a brief effort
+    /// is not enough for the validation, both run on the blocking pool.
     async fn append_to_local_log(
         &self,
         id: &TopicIdPartition,
@@ -474,6 +475,7 @@ impl ReplicaManager {
             let start = |due| turn.start(move || partition.sync(due));
             return Some(written.map(|(info, due)| (info, due.map(start))));
         }
+        // Otherwise one job on the pool writes and syncs, and reports the offsets in between.
         let (sender, has_offsets) = oneshot::channel();
         let job = turn.start(move || {
             let mut due = None;

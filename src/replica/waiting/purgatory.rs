@@ -159,7 +159,8 @@ pub struct WaitList {
     watches: Mutex<WatchSlots>,
 }
 
-/// A download from remote storage has ended.
+/// A download from remote storage has ended. The lowest watermark wakes the consumers, and completes no
+/// produce.
 impl Wake for WaitList {
     fn wake(self: Arc<Self>) {
         self.on_high_watermark(i64::MIN);
@@ -172,6 +173,8 @@ impl WaitList {
         self.watches.lock().events
     }
 
+    /// Counts an event, passes it to each fetch, and ends the watches whose watermark `is_reached`. A
+    /// follower's fetch is known by `FetchIsolation::LogEnd`.
     fn dispatch(
         &self,
         notify_fetch: impl Fn(&Waiter, FetchIsolation),
