@@ -36,15 +36,8 @@ pub(super) fn check(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk
 /// Names a replica that may still have to get records back from the store, after tiering was switched off.
 /// Its folder then has the tier mark, a file that says that the log may begin below its first segment.
 fn unfinished_switch(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk) -> Option<String> {
-    // The value is false by now, so only the presence of the key is tested.
-    let was_tiered = |name: &str| {
-        image
-            .configs
-            .topic_overrides(name)
-            .contains_key(tiering::TOPIC_ENABLE)
-    };
-    let topics = image.topics.iter().filter(|topic| was_tiered(&topic.name));
-    let folders = topics.flat_map(|topic| {
+    // The configs do not tell which topics were tiered, because the switch may have deleted the key.
+    let folders = image.topics.iter().flat_map(|topic| {
         let own = topic
             .partitions
             .iter()

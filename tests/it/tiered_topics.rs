@@ -53,7 +53,8 @@ fn broker_ends_when_it_gets_a_tiered_replica_and_does_not_start_with_one() {
 #[test]
 fn broker_does_not_start_while_a_replica_may_need_records_from_the_store() {
     let mut cluster = Cluster::with_own_controller(1, &[]);
-    cluster.create_topic("archive", &[&[1]], &[("remote.storage.enable", "false")]);
+    // After `--delete-config remote.storage.enable`, only the file says that the topic was tiered.
+    cluster.create_topic("archive", &[&[1]], &[]);
     cluster.produce("archive", 0, "its folder exists");
     cluster.node(1).terminate();
     std::fs::write(cluster.node(1).data().join("archive-0/.kavka_tiered"), "").unwrap();
