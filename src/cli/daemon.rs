@@ -85,13 +85,15 @@ pub(super) fn without_launcher_flags(arguments: Vec<OsString>) -> (Option<OsStri
     (is_daemon.then_some(name), words.collect())
 }
 
+/// Starts the daemon and returns. Its manner is `Stock` if `program` has the name of a script of Kafka.
 pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     let mut command = Command::new(env::current_exe()?);
     match daemon.manner {
         Manner::Stock => command.arg0("kafka-run-class.sh"),
         Manner::Kavka => command.arg0(program).arg("run-class"),
     };
-    // Kafka's script reports no failure, so only a person hears of one.
+    // Kafka's script succeeds even with an invalid configuration. So only under kavka's own name is that
+    // checked before the node goes into the background.
     if daemon.manner == Manner::Kavka && daemon.class == NODE_CLASS {
         start::check(&daemon.arguments)?;
     }
@@ -134,7 +136,8 @@ fn log_folder(program: &Path) -> PathBuf {
     home.filter(is_kafkas).unwrap_or_default().join("logs")
 }
 
-/// Scripts wait for a line in this file, so it begins empty. It is the only log, so the last one is kept.
+/// Scripts wait for a line in this file, so it begins empty. The node has no other log, so the file of the
+/// previous run is kept as `NAME.out.1`.
 fn create_log(path: &Path) -> std::io::Result<File> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
     if fs::symlink_metadata(path).is_ok_and(|found| found.is_file()) {

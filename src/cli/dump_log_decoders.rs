@@ -137,6 +137,7 @@ fn cluster_metadata(record: &Record) -> String {
     decoded().unwrap_or_else(|error| format!("Error at {}, skipping. {error}", record.offset))
 }
 
+/// `module` selects the schemas of one coordinator, and `topic` is what an error message calls its topic.
 fn coordinator(record: &Record, module: &str, topic: &str) -> DecodedRecord {
     let Some(key) = record.key.as_deref() else {
         let key = format!(

@@ -1,5 +1,8 @@
 //! Decides what a program's name and its arguments ask for. It starts nothing, so `server-stop` also uses it
 //! to tell a node from a tool.
+//!
+//! `Manner::Stock` means that the program was called by the name of one of Kafka's scripts, and behaves like
+//! that script. `Manner::Kavka` means that it was called as `kavka COMMAND`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -15,6 +18,7 @@ pub(super) const NODE_CLASS: &str = "kafka.Kafka";
 
 pub(super) enum Invocation {
     Node(Vec<OsString>),
+    /// A command that works on this machine, such as `format`. A tool asks a cluster instead.
     Basic(&'static BasicCommand, Vec<OsString>),
     Tool(&'static Tool, Manner, Vec<OsString>),
     Daemon(Daemon),
@@ -60,6 +64,7 @@ impl Process<'_> {
         }
     }
 
+    /// The first word is a command, or else the whole line is meant for a node: `kavka server.properties`.
     fn as_kavka(&self, arguments: Vec<OsString>) -> Invocation {
         let word = |index: usize| arguments.get(index).and_then(|word| word.to_str());
         let first = word(0).unwrap_or_default();
@@ -68,7 +73,7 @@ impl Process<'_> {
             return help_for(word(1).unwrap_or_default());
         }
         match commands::named(first) {
-            // No file can take the place of a basic command.
+            // A basic command wins over a file of its name. Any other command yields to a node's file.
             Some(Entry::Basic(_)) if wants_help(&arguments) => return help_for(first),
             Some(Entry::Basic(command)) => return Invocation::Basic(command, rest),
             Some(_) if !self.names_node_file(&arguments) => return self.command(first, Manner::Kavka, rest),
@@ -89,7 +94,8 @@ impl Process<'_> {
         }
     }
 
-    /// True for `kavka cluster` if `cluster` is a node's properties file. That is older than the tool.
+    /// True for `kavka cluster` if `cluster` is a node's properties file. That line started a node before
+    /// there was a tool of this name, and must go on doing so.
     fn names_node_file(&self, arguments: &[OsString]) -> bool {
         let Ok(parsed) = start::parse_arguments(arguments) else {
             return false;
@@ -137,6 +143,7 @@ impl Process<'_> {
     }
 }
 
+/// What `kafka-run-class.sh` does with this main class: it runs a tool or a node.
 fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invocation {
     if class != NODE_CLASS {
         return match commands::tool_with_class(class) {
@@ -158,7 +165,8 @@ fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invo
         _ if arguments.iter().any(|word| word == "--version") => {
             Invocation::Print(format!("{KAFKA_VERSION}\n"), 0)
         }
-        // A script whose variable is empty must not get a new cluster in the working directory.
+        // In `kafka-server-start.sh $FILE`, an empty variable must not start a new cluster in the working
+        // directory.
         Manner::Stock if lacks_file || wants_help(&arguments) => {
             Invocation::Refusal(help::text("server-start"))
         }

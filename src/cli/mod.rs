@@ -75,6 +75,7 @@ impl CliError {
 
 /// Like [`run`], but a `program` such as `/usr/bin/kafka-topics.sh` runs the stock tool of that name.
 pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    // If Java's property names another `krb5.conf`, this replaces the process by one that uses that file.
     crate::security::sasl::gssapi::restart_with_java_krb5_conf();
     let process = Process {
         program,
@@ -93,6 +94,7 @@ pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> Exit
         },
     };
     let exit_code = ExitCode::from(u8::from(result.is_err()));
+    // This writes the queued log lines, and then the error.
     log_output::finish(result.err().map(|error| error.0));
     exit_code
 }

@@ -39,7 +39,7 @@ const BOUNDED_DEFAULTS: &[&str] = &[
     "streams.num.standby.replicas",
 ];
 
-/// The built-in assignors. A name with a dot is a Java class, which kavka cannot load and does without.
+/// The built-in assignors. A name with a dot is a Java class. kavka cannot load one, but does not refuse it.
 const ASSIGNORS: &[(&str, &[&str])] = &[
     ("group.consumer.assignors", &["range", "uniform"]),
     ("group.share.assignors", &["simple"]),

@@ -139,7 +139,7 @@ impl Fixture {
         self.state.commit(self.state.latest_offset());
     }
 
-    /// Decides, writes, commits; the records and the response.
+    /// Decides, writes and commits. Returns the records and the response.
     pub fn run<T>(
         &mut self,
         decide: impl FnOnce(
@@ -169,7 +169,7 @@ impl Fixture {
         Ok((outcome.records, outcome.response))
     }
 
-    /// The epoch.
+    /// Returns the broker epoch.
     pub fn register(&mut self, request: &BrokerRegistrationRequest) -> Result<i64, ApiError> {
         self.register_with_records(request).map(|(_, epoch)| epoch)
     }
@@ -353,8 +353,10 @@ impl Fixture {
     }
 }
 
-/// The registration of a broker that knows the comparison of logs. [`registration`] is Apache Kafka's.
+/// The registration of a kavka broker, whose incarnation id is signed to say that it reports its logs for
+/// leaderless partitions. [`registration`] is Apache Kafka's. `start` tells its processes apart.
 pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
+    // Signing clears the lowest bit.
     let incarnation = crate::metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));
     registration(broker_id, incarnation.as_u128())
 }

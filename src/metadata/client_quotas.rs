@@ -1,4 +1,7 @@
 //! The quotas of users, client ids and addresses. Pure.
+//!
+//! An *entity* says whom a quota is for. It maps each of its types (`user`, `client-id`, `ip`) to a name, or
+//! to `None` for that type's default.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -45,7 +48,8 @@ impl ClientQuotasImage {
             .filter_map(move |(entity, values)| Some((entity, limit_in(Some(values), key)?)))
     }
 
-    /// The entities of addresses that have a `connection_creation_rate`. No other entity is visited.
+    /// The entities of addresses that have a `connection_creation_rate`. They lie next to each other in the
+    /// map, beginning with the default, so no other entity is visited.
     pub(crate) fn connection_rates(&self) -> impl Iterator<Item = (&ClientQuotaEntity, f64)> {
         let from_first = self
             .by_entity

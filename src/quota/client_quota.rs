@@ -1,4 +1,7 @@
 //! One type of quota for all clients (Kafka's `ClientQuotaManager`). Pure.
+//!
+//! One limit may cover several clients, such as all those of a user. They then share one *sensor*, which
+//! measures their use. A user or a client id that the limit does not name is empty in the sensor's names.
 
 use std::hash::{BuildHasher, BuildHasherDefault, RandomState};
 use std::sync::Arc;
@@ -44,6 +47,7 @@ struct ClientSensor {
     names: Option<Arc<(String, String)>>,
     limit: f64,
     rate: SampledRate,
+    /// Only the quota on controller mutations uses it.
     bucket: TokenBucket,
     throttle_times: SampledRate,
 }
@@ -101,8 +105,11 @@ impl ClientQuota {
         })
     }
 
-    /// Returns the throttle time, as an error if the mutation is refused. Only a strict one is refused, and
-    /// only if the bucket was in debt before.
+    /// Charges a request that creates or deletes this many partitions (KIP-599). Returns the throttle time,
+    /// as an error if the request is refused.
+    ///
+    /// Newer versions of these requests are *strict*: they are refused if the bucket was in debt before, and
+    /// else are not throttled. Older versions are never refused, only throttled.
     pub(super) fn record_mutation(
         &mut self,
         now_ms: i64,

@@ -1,10 +1,14 @@
 //! The remote segments of each partition, and which of them belong to a log's history. Pure.
 //!
+//! A segment is *announced* by the event that starts its copy. A log's *history* is its list of leader
+//! epochs. After an unclean election, a segment may belong to a dead history, wholly or from some offset on.
+//!
 //! Segments overlap, because replicas roll at different offsets and a former leader may finish a copy late.
 //! So a log's remote part is a row of *pieces*, in which each offset occurs once.
 //!
-//! A *barrier* says that tiering was switched off. It *retires* the segments that were announced before it.
-//! They can still be read, but their deletion may be under way, so they stand for no local segment any more.
+//! A *barrier* is a special announcement, which says that tiering was switched off. It *retires* the segments
+//! that were announced before it. They can still be read, but their deletion may be under way, so they stand
+//! for no local segment any more.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -54,7 +58,7 @@ impl Catalog {
         self.0.iter()
     }
 
-    /// Forgets the partitions that have no segments and that `is_gone` names.
+    /// Forgets the partitions that have no segments left and whose topic `is_gone`.
     pub(crate) fn forget(&mut self, is_gone: impl Fn(Uuid) -> bool) {
         self.0
             .retain(|(topic_id, _), log| !log.is_empty() || !is_gone(*topic_id));
@@ -88,9 +92,9 @@ pub(crate) struct RemoteLog {
     /// By their first offsets.
     segments: BTreeMap<(i64, Uuid), Arc<RemoteSegment>>,
     places: BTreeMap<Uuid, Place>,
-    /// No segment has more offsets, which bounds the search for those that hold one.
+    /// The most offsets that one segment has had. It bounds how far back `holding` has to search.
     offsets_max: i64,
-    /// A leader has begun to delete a finished segment that ends here.
+    /// The highest end of a finished segment that a leader has begun to delete.
     pub(crate) deleted_until: i64,
     /// The offset of the last barrier in the topic.
     barrier_at: i64,
@@ -203,7 +207,8 @@ impl RemoteLog {
         segments.filter(move |it| it.state == SegmentState::CopyFinished && it.offsets.contains(&offset))
     }
 
-    /// The piece that begins at `offset` and reaches farthest, for a log with these epochs.
+    /// The piece that begins at `offset` and reaches farthest, for a log with these epochs. It ends where the
+    /// epochs of its segment no longer agree with those of the log.
     pub(crate) fn piece_at(&self, offset: i64, epochs: &[EpochEntry]) -> Option<Piece> {
         let reaches = self
             .holding(offset)
@@ -239,7 +244,7 @@ impl RemoteLog {
                 }
                 // A segment that was copied after DeleteRecords has its first epoch above its first offset.
                 // So the search goes on at such an epoch or at the next segment, whichever comes first.
-                let late = self
+                let first_epoch_starts = self
                     .holding(offset)
                     .filter_map(|it| Some(it.epochs.first()?.start_offset));
                 let next = self
@@ -247,7 +252,10 @@ impl RemoteLog {
                     .range((offset + 1, Uuid::nil())..)
                     .next()
                     .map(|((start, _), _)| *start);
-                offset = late.filter(|start| *start > offset).chain(next).min()?;
+                offset = first_epoch_starts
+                    .filter(|start| *start > offset)
+                    .chain(next)
+                    .min()?;
             }
             None
         })

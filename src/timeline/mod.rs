@@ -1,20 +1,22 @@
 //! The coordinators' one way to undo uncommitted changes. Pure.
 //!
-//! A shard applies a record before it is appended. The change is noted in an [`UndoLog`] under the record's
-//! offset, so that it can be reverted if the append fails; the note is dropped once the record is committed.
-//! A [`TimelineMap`] does this for a map, and can also be read as it was at the committed offset.
+//! A shard, which is a coordinator's state for one partition, applies a record before it is appended. The
+//! change is noted in an [`UndoLog`] under the record's offset, so that it can be reverted if the append
+//! fails; the note is dropped once the record is committed. A [`TimelineMap`] does this for a map, and can
+//! also be read as it was at the committed offset.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
 
-/// An undo log keeps room for this many entries, so that ordinary turns do not allocate.
+/// An undo log keeps room for this many entries, so that ordinary writes do not allocate.
 const UNDO_CAPACITY_KEPT: usize = 256;
 
 /// Says how to undo each uncommitted change, in the order of the offsets.
 #[derive(Debug, Clone)]
 pub struct UndoLog<U> {
     entries: VecDeque<(i64, U)>,
+    /// The records below this offset are committed.
     committed: i64,
 }
 

@@ -73,6 +73,8 @@ fn validate(components: &[ComponentData]) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The entity must have each component of the filter, and with `strict` no other. A default has the name
+/// `None` on both sides.
 fn is_match(request: &DescribeClientQuotasRequest, entity: &ClientQuotaEntity) -> bool {
     let has = |component: &ComponentData| {
         entity.get(component.entity_type.as_str()).is_some_and(|name| {

@@ -63,6 +63,7 @@ pub async fn handle(
                 entry.documentation = documentation::of(&entry.name).map(StrBytes::from_static_str);
             }
         }
+        // A request that names the same resources too often fails, because its response would be huge.
         if !is_first {
             repeats.add(described.configs.len().max(1))?;
         }

@@ -110,6 +110,7 @@ commit_topic!(TxnOffsetCommitRequestTopic => TxnOffsetCommitResponseTopic, TxnOf
 
 /// Collects the topics of the response.
 pub(in crate::api) struct CommitResults<T> {
+    /// True if this version of the request names its topics by id, and not by name.
     by_id: bool,
     pub topics: Vec<T>,
     /// The index of each topic in `topics`, by id or by name.
@@ -186,8 +187,8 @@ impl<T: ResponseTopic> CommitResults<T> {
         topic.has_partitions().then_some(topic)
     }
 
-    /// Adds the coordinator's results, or its error for all of `asked`. As in Kafka, a topic that the request
-    /// repeats is merged only if some partition was unknown.
+    /// Adds the coordinator's results, or its error for all of `asked`. As in Kafka, the entries of a topic
+    /// that the request repeats are merged only if `take_valid` has recorded some error.
     pub fn finish<A: CommitTopic<Response = T>>(
         &mut self,
         asked: &[A],

@@ -16,6 +16,8 @@ pub async fn handle(
     if !coordinator.serves_consumer_protocol() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    // `describe` checks the ACLs. It also refuses a group if the client may not describe one of its
+    // `assigned_topics`.
     let ask = |group_ids| coordinator.describe_consumer_groups(group_ids);
     let groups = describe(
         context,

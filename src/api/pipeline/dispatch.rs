@@ -1,4 +1,5 @@
-//! Makes the three functions of a row of the table from its handler, whose signature gives the message types.
+//! Makes the three functions that the router table holds for an API. They come from its handler, whose
+//! signature gives the message types.
 //!
 //! They are `answer`, `decode_for` and `refuse_for`. The last two take the handler only to infer the types.
 
@@ -32,6 +33,7 @@ where
     }
     Box::pin(async move {
         let head = ResponseHead::of(context);
+        // The versions differ only for an ApiVersions request that is too new, which still gets an answer.
         let is_unsupported_api_versions = context.requested_version != context.api_version;
         let request: Request = if is_unsupported_api_versions {
             // The body has an unknown version, so it is not read.
@@ -46,6 +48,7 @@ where
         match reply {
             Ok(Reply::Value(response)) => Ok(Answer::Ready(head.encode(&response)?)),
             Ok(Reply::Encoded(parts)) => Ok(Answer::Ready(head.frame(parts)?)),
+            // The connection's next request may start while this response waits, as after a produce.
             Ok(Reply::TwoStage(later)) => {
                 Ok(Answer::Later(Box::pin(async move { head.encode(&later.await) })))
             }

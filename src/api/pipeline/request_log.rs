@@ -11,7 +11,8 @@ pub(in crate::api) fn is_on() -> bool {
     tracing::enabled!(tracing::Level::DEBUG)
 }
 
-/// Writes the line when the response is ready. Its beginning and its names are those of Kafka's.
+/// Wraps `handling`, and writes the line when the response is ready. The line begins like Kafka's and uses
+/// its field names. Names that a client chooses are cut to 300 characters.
 pub(in crate::api) fn logged<'a>(
     context: &'a RequestContext,
     body: &[u8],

@@ -40,6 +40,7 @@ pub async fn handle(
                 Some(error) => refused(*partition, error),
                 None => describe(context, &topic.name, *partition).await,
             };
+            // A request that names the same partitions too often fails, because its response would be huge.
             if !seen.insert((&topic.name, *partition)) {
                 repeats.add(described.active_producers.len())?;
             }

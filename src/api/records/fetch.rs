@@ -48,6 +48,7 @@ pub async fn handle(
     context: &RequestContext,
     request: FetchRequest,
 ) -> Result<Reply<FetchResponse>, ApiError> {
+    // The request metrics and the quotas look at this mark of the connection.
     let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
     context
         .connection
@@ -70,6 +71,7 @@ pub async fn handle(
         address: context.client_address,
         now_ms: context.now_ms,
     };
+    // This finds or creates the fetch session, and returns the partitions that have to be read.
     let opened = OpenFetch::open(&broker.replica_manager, session_request, &params, &image);
     drop(request);
     let (fetch, partitions) = match opened {
@@ -86,6 +88,7 @@ pub async fn handle(
     let mut answers = fetch.read(known).await;
     // Unknown partitions come last in the response, as in Kafka.
     answers.extend(unknown);
+    // The closure encodes the response as it would be, only so that its size can be charged to the quota.
     let is_throttled =
         context.throttle_fetch(|| encode(context, fetch.session_id(), false, &fetch.preview(&answers)));
     // Only now is the session updated, because a throttled response is empty and must not count as sent.
@@ -151,6 +154,7 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
         isolation,
         // From version 11 on a consumer can read from a follower. The debugging consumer always can.
         allow_follower: version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
+        // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
         may_be_withheld: replica_id < 0 && !context.broker.quotas.is_empty(),
         rack: (!request.rack_id.is_empty()).then(|| Arc::from(&*request.rack_id)),
     }
@@ -254,7 +258,7 @@ enum FetchAccess<'a> {
 }
 
 impl<'a> FetchAccess<'a> {
-    /// The session remembers the ACLs of `image`, so newer ones must not decide.
+    /// The session notes that its partitions were authorized under `image`, so newer ACLs must not decide.
     fn of(context: &'a RequestContext, image: &'a MetadataImage, params: &FetchParams) -> Self {
         if !params.is_from_follower() {
             Self::Consumer(context, image)

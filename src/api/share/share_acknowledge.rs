@@ -1,4 +1,4 @@
-//! ShareAcknowledge (key 79), versions 1-2.
+//! ShareAcknowledge (key 79), versions 1-2: a member of a share group accepts, releases or rejects records.
 //!
 //! Version 2 can renew locks (KIP-1222), and tells how long a lock lasts.
 
@@ -18,6 +18,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Result<Reply<ShareAcknowledgeResponse>, ApiError> {
+    // This authorizes the request, and returns the group id and the member id.
     let member = check_member(context, &request.group_id, &request.member_id)?;
     if request.share_session_epoch == INITIAL_EPOCH {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
@@ -39,6 +40,8 @@ pub(crate) async fn handle(
             requested.insert((topic.topic_id, partition.partition_index), batches.collect());
         }
     }
+    // The acknowledgements are applied before a last request closes the session. Their outcomes come later,
+    // because they may have to wait for a write.
     let pending =
         PendingAcknowledgements::apply(context, (&session, &settings), requested, request.is_renew_ack);
     if request.share_session_epoch == FINAL_EPOCH {

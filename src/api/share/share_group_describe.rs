@@ -13,6 +13,8 @@ pub async fn handle(
 ) -> Result<Reply<ShareGroupDescribeResponse>, ApiError> {
     check_share_version(context)?;
     let coordinator = &context.broker.group_coordinator;
+    // `describe` checks the ACLs. It also refuses a group if the client may not describe one of its
+    // `assigned_topics`.
     let ask = |group_ids| coordinator.describe_share_groups(group_ids);
     let groups = describe(
         context,

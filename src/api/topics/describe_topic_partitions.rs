@@ -29,6 +29,7 @@ pub async fn handle(
         image: &image,
         listener: context.listener_name(),
     };
+    // A request for all topics leaves out those that are denied, and their denial is not logged.
     let is_all = request.topics.is_empty();
     let (topics, denied): (BTreeSet<_>, BTreeSet<_>) =
         wanted_topics(view, &request)?

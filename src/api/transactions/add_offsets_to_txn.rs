@@ -39,6 +39,7 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
+        // A broker that has lost the controller turns "retry here" into COORDINATOR_NOT_AVAILABLE.
         Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }

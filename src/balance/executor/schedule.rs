@@ -1,4 +1,7 @@
 //! Decides which moves start now, which are waited for, and which can be reverted. Pure.
+//!
+//! The layout is the cluster as it was last seen. A change is all that the plan does to one partition, and
+//! the journal lists the moves that this tool has started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +12,8 @@ use crate::balance::planner::{Change, Place};
 use crate::common::TopicPartition;
 use crate::stable_sort::CollectByInsert;
 
-/// A move of less is over before the next look at the cluster, so several count as one. A small move has the
-/// weight 1, and any other the weight `SMALL_MOVES_IN_ONE`.
+/// A move of fewer bytes is over before the next look at the cluster, so several count as one. Such a move
+/// has the weight 1, and any other the weight `SMALL_MOVES_IN_ONE`.
 const SMALL_BYTES: u64 = 1 << 20;
 const SMALL_MOVES_IN_ONE: usize = 16;
 
@@ -30,10 +33,14 @@ struct Usage {
     arrivals: BTreeMap<(i32, usize), u64>,
 }
 
+/// How to undo our running moves.
 #[derive(Debug, Default)]
 pub(super) struct Reverts {
+    /// These are to be cancelled.
     pub(super) reassignments: Vec<TopicPartition>,
+    /// By broker, the present directory of each replica that is being copied to another one.
     pub(super) log_dirs: BTreeMap<i32, BTreeMap<TopicPartition, String>>,
+    /// These must go on, each for the given reason.
     pub(super) unsafe_ones: Refusals,
 }
 
@@ -62,6 +69,7 @@ impl<'a> Schedule<'a> {
             };
             let targets = || change.moves.iter().map(|it| &it.to);
             let is_copied = change.moves.iter().any(|it| it.from.broker != it.to.broker);
+            // A new replica on another broker fetches from the leader, so the move weighs on that, too.
             let source = partition.leader.filter(|_| is_copied);
             let brokers: BTreeSet<i32> = targets().map(|to| to.broker).chain(source).collect_by_insert();
             let weight = weight(partition);
@@ -124,6 +132,7 @@ impl Usage {
         for partition in layout.partitions.iter().filter(|it| it.is_moving()) {
             let mut brokers = BTreeSet::from_iter(partition.leader.filter(|_| partition.is_reassigning()));
             for replica in &partition.replicas {
+                // Bytes arrive for a replica that is being added, or for a `future` copy on another disk.
                 let is_new = partition.adding.contains(&replica.broker);
                 let copy = is_new.then_some((replica.disk.unwrap_or(0), replica.bytes));
                 if let Some((disk, bytes)) = replica.future.or(copy) {
@@ -147,7 +156,8 @@ impl Usage {
         *sum = sum.saturating_add(bytes);
     }
 
-    /// The plan counts on the replicas that leave a disk, but they may not have left yet.
+    /// True if the disk stays within `BRIM_PERCENT` of its size with all that is to arrive. The plan counts
+    /// on the replicas that leave a disk, but they may not have left yet.
     fn has_room(&self, layout: &Layout, to: &Place, bytes: u64) -> bool {
         let position = disk_at(layout, to);
         let arriving = self
@@ -162,7 +172,8 @@ impl Usage {
     }
 }
 
-/// Our own moves, and those of others that keep something on what is drained and can make progress.
+/// The running moves to wait for: ours, and those of others that can make progress and still have a replica
+/// on the brokers or disks that are being drained.
 pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) -> Vec<&'a PartitionLayout> {
     let is_awaited = |it: &&PartitionLayout| {
         let can_end = it.leader.is_some() && it.adding.iter().all(|id| layout.is_live(*id));

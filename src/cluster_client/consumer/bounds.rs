@@ -33,7 +33,8 @@ impl Cluster {
     /// For each partition, the offset from which a consumer sees its last `count` records before `ends`.
     ///
     /// Markers, aborted records and compaction take offsets too, so the records must be counted. Each round
-    /// reads a window before the last one, twice as long. `patience` limits each wait for a broker, not all.
+    /// reads the window of offsets before the previous one, and twice as long. `patience` limits each wait
+    /// for a broker, not their sum.
     pub(crate) async fn tail_starts(
         &self,
         ends: &Offsets,
@@ -73,6 +74,7 @@ impl Cluster {
         }
     }
 
+    /// Reads the windows with a consumer of its own, and notes the offsets of their last records.
     async fn scan(
         &self,
         windows: &mut BTreeMap<TopicPartition, Window>,
@@ -98,6 +100,7 @@ impl Cluster {
             (None, OffsetReset::Earliest, false);
         let consumer = Consumer::new(self.clone(), settings, plan);
         let counting = async {
+            // `ready` returns false at the end of all windows. `Take` only moves on to the next record.
             while within(patience, consumer.ready()).await? {
                 consumer.read(|record| {
                     if let Some(window) = windows.get_mut(record.partition) {
@@ -108,6 +111,7 @@ impl Cluster {
             }
             Ok(())
         };
+        // The consumer fetches for as long as the counting lasts, whose result is the first of the pair.
         consumer.drive(counting).await.0
     }
 

@@ -5,7 +5,11 @@
 //! consumed <= read, but not confirmed <= fetched, and waiting in the queue <= next
 //! ```
 //!
-//! Only `consumed` is ever committed.
+//! The application reads records from the queue, and *confirms* them once they have reached their
+//! destination, such as stdout. Only then are they consumed, and only `consumed` is ever committed.
+//!
+//! The *plan* says what to read: a subscription, and perhaps start offsets and *ends*, the offsets at which
+//! reading stops. A *denial* is a Metadata response that lacks a topic or a partition.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +28,8 @@ use crate::stable_sort::CollectByInsert;
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.
 const DENIALS_OF_A_DELETED_TOPIC: u32 = 10;
 
-/// Where the next fetch of a partition begins. The first two must be looked up before it can be sent.
+/// Where the next fetch of a partition begins. The offsets of the first two must be asked for before it can
+/// be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     Committed,
@@ -45,9 +50,10 @@ pub(super) struct Followed {
     pub(super) consumed: Option<Position>,
     /// Reading stops before this offset. It is `i64::MAX` if the plan has no ends.
     pub(super) end: i64,
-    /// The log may have become shorter than `end`.
+    /// The log may have become shorter than `end`, so its end must be asked for again.
     pub(super) is_end_in_doubt: bool,
-    /// The position may lie in a part of the log that was truncated, so it is fetched even at the end.
+    /// No leader has checked the position yet. It may lie in a part of the log that was truncated, so it is
+    /// fetched even at the end.
     pub(super) is_unchecked: bool,
     /// How often in a row the leader has not known the leader epoch of the position.
     pub(super) unknown_epoch_count: u32,
@@ -83,6 +89,7 @@ pub(super) struct Progress {
     pub(super) queued_bytes: usize,
     /// Counts the fetches of a partition that brought records, as a clock for `last_served`.
     pub(super) served_count: u64,
+    /// The positions up to which the application has read since it last confirmed.
     pub(super) unconfirmed: BTreeMap<TopicPartition, Position>,
     pub(super) membership: Membership,
     pub(super) failure: Option<ClusterError>,
@@ -160,6 +167,7 @@ impl Progress {
         self.expect_ends()
     }
 
+    /// Only a consumer of a pattern without a group decides by itself to stop reading a deleted topic.
     fn drop_deleted_topics(&mut self) {
         let deleted = self
             .partitions
@@ -205,6 +213,7 @@ impl Progress {
         self.find_leaders();
     }
 
+    /// Adds the partitions that are not read yet. They begin at `default`, unless the plan has a start.
     fn follow(&mut self, partitions: impl IntoIterator<Item = TopicPartition>, default: Next) {
         for partition in partitions {
             let next = match self.plan.starts.remove(&partition) {
@@ -232,6 +241,7 @@ impl Progress {
         }
     }
 
+    /// Takes the leaders from `topics`. A topic that has a new id is read again from its beginning.
     fn find_leaders(&mut self) {
         let mut created_again = BTreeSet::new();
         for (partition, followed) in &mut self.partitions {
@@ -259,7 +269,8 @@ impl Progress {
             followed.consumed = Some(position);
             return Ok(());
         }
-        // Records from before the jump may still wait, so the new position is consumed after them.
+        // Records from before the jump may still wait, so the new position is consumed after them: it joins
+        // the queue as a fetch without records.
         let mut nothing = Fetched::new(partition.clone(), position.offset..i64::MAX, Bytes::new(), false)?;
         nothing.position = position;
         self.enqueue(nothing);
@@ -274,12 +285,13 @@ impl Progress {
         }
     }
 
+    /// Shows the queued records to `visit`, until it leaves one unread or the queue is empty.
     pub(super) fn read(&mut self, mut visit: impl FnMut(&ConsumerRecord<'_>) -> Verdict) {
         while let Some(fetched) = self.queue.front_mut() {
-            let result = fetched.read(&mut visit);
+            let is_exhausted = fetched.read(&mut visit);
             self.unconfirmed
                 .insert(fetched.partition.clone(), fetched.position);
-            match result {
+            match is_exhausted {
                 Ok(true) => {
                     self.queued_bytes -= fetched.size;
                     self.queue.pop_front();
@@ -294,6 +306,7 @@ impl Progress {
         }
     }
 
+    /// All that has been read counts as consumed from now on.
     pub(super) fn confirm(&mut self) {
         for (partition, position) in std::mem::take(&mut self.unconfirmed) {
             if let Some(followed) = self.partitions.get_mut(&partition) {

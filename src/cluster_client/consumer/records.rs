@@ -37,8 +37,10 @@ pub(crate) struct ConsumerRecord<'a> {
     pub(crate) fields: RawRecord<'a>,
 }
 
+/// What the application says about a record that it is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
+    /// The record counts as read, and the next one is shown.
     Take,
     /// The record cannot be used. A share group learns this, and any other consumer just moves on.
     Reject,
@@ -80,6 +82,7 @@ pub(super) struct Fetched {
     /// What is wrong with the bytes after the last whole batch, if there are any.
     defect: Option<RecordError>,
     pub(super) size: usize,
+    /// The wanted offsets end before this one.
     end: i64,
     checks_crcs: bool,
     /// The most that one batch may inflate to.
@@ -87,6 +90,7 @@ pub(super) struct Fetched {
     /// What the batches that were opened have inflated to. One that failed counts with the limit.
     pub(super) inflated_bytes: usize,
     batches: Bytes,
+    /// The batch in which `visit` has left a record. `batches` holds those after it.
     open: Option<OpenBatch>,
     /// The first offset and the producer id of each aborted transaction ahead, the next one last.
     aborted: Vec<(i64, i64)>,
@@ -159,7 +163,8 @@ impl Fetched {
             .sort_unstable_by_key(|transaction| Reverse(*transaction));
     }
 
-    /// Returns true if everything has been read, and false if `visit` has left a record.
+    /// The way in which a consumer reads. Returns true if everything has been read, and false if `visit` has
+    /// left a record.
     pub(super) fn read(
         &mut self,
         visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
@@ -168,8 +173,8 @@ impl Fetched {
         result.map_err(|error| damaged(&self.partition, self.position.offset, &error))
     }
 
-    /// Shows all wanted records of the next batch to `visit`, and returns the offsets that the batch spans.
-    /// The reading can go on behind a batch that has failed.
+    /// The way in which the console reads. Shows all wanted records of the next batch to `visit`, and returns
+    /// the offsets that the batch spans. The reading can go on behind a batch that has failed.
     pub(super) fn read_next_batch(
         &mut self,
         visit: &mut impl FnMut(&ConsumerRecord<'_>),
@@ -213,6 +218,7 @@ impl Fetched {
         Ok(true)
     }
 
+    /// Returns true if the batch was read to its end, and false if `visit` has left a record.
     fn read_batch(
         &mut self,
         batch: &mut OpenBatch,

@@ -27,7 +27,7 @@ impl ControllerState {
             if is_tiered(overrides) {
                 return Some(format!("{name} is tiered, because remote segments cannot be read without it"));
             }
-            // Only brokers know when the segments are gone.
+            // Tiering was switched off. Only brokers know when its segments are gone.
             let is_true = |text: &String| text.trim().eq_ignore_ascii_case("true");
             overrides.get(DELETE_ON_DISABLE).is_some_and(is_true).then(|| {
                 format!(
@@ -44,20 +44,21 @@ impl ControllerState {
         })
     }
 
+    /// Fails if the topic must not be deleted.
     pub(super) fn check_topic_can_be_spared(&self, topic: &str) -> Result<(), ApiError> {
         self.refuse_harm(topic, ErrorCode::PolicyViolation, "be deleted")
     }
 
-    /// Refuses a change from the overrides `existing` to `all` by which the topic would lose records. If
+    /// Refuses a change from the overrides `existing` to `altered` by which the topic would lose records. If
     /// either set is invalid, nothing is checked.
     pub(in crate::controller) fn check_configs_keep_metadata(
         &self,
         topic: &str,
         existing: &BTreeMap<String, String>,
-        all: &BTreeMap<String, String>,
+        altered: &BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
         let in_force = |overrides| LogConfig::from_overrides(self.effective_config(), overrides);
-        let (Ok(before), Ok(after)) = (in_force(existing), in_force(all)) else {
+        let (Ok(before), Ok(after)) = (in_force(existing), in_force(altered)) else {
             return Ok(());
         };
         // A negative retention has no limit.

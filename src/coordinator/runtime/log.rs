@@ -45,12 +45,14 @@ pub trait PartitionLog: Send + Sync + 'static {
     ) -> Result<(), ReplicaError> {
         Ok(())
     }
-    /// The disk gate and the partition's log directory, or `None` for a log that cannot stall.
+    /// The partition's log directory, and the gate that moves file work off the worker threads while that
+    /// directory stalls. It is `None` for a log that cannot stall.
     fn gate(&self, _topic_partition: &TopicPartition) -> Option<(&DiskGate, Arc<Path>)> {
         None
     }
     /// `max.message.bytes` of the topic.
     fn max_message_bytes(&self, topic_partition: &TopicPartition) -> usize;
+    /// Returns false if the partition is offline or not hosted here.
     fn add_listener(&self, topic_partition: &TopicPartition, listener: Arc<dyn PartitionListener>) -> bool;
     fn remove_listener(&self, topic_partition: &TopicPartition, listener: &Arc<dyn PartitionListener>);
 }
@@ -96,6 +98,7 @@ impl PartitionLog for ReplicaLog {
     fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError> {
         let partition = self.replica_manager.get_partition(topic_partition)?;
         let leader_epoch = partition.leader_epoch();
+        // The offsets are asked for only because that fails on a follower.
         partition.leader_offsets().map(|_| leader_epoch)
     }
 

@@ -27,7 +27,8 @@ impl fmt::Display for SharePartitionKey {
     }
 }
 
-/// What a partition's leader reads to build its window.
+/// What a partition's leader reads to build its window of records in flight. Each batch is a range of offsets
+/// with its delivery state and its delivery count.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StoredState {
     pub(crate) state_epoch: i32,

@@ -4,9 +4,9 @@
 //! transaction can begin at the new coordinator while its producer still knows the former one, which would
 //! answer EndTxn with the fatal INVALID_TXN_STATE.
 //!
-//! A kavka coordinator gives no such answer before its followers have confirmed it, whether it is fenced or
-//! not. Apache Kafka does, and it fetches from its successor before it resigns. So the successor asks the
-//! former coordinator, and waits until that says NOT_COORDINATOR.
+//! A kavka coordinator gives such an answer only after its followers have shown that it still leads, whether
+//! it is fenced or not. Apache Kafka has no such check, and it fetches from its successor before it resigns.
+//! So the successor asks the former coordinator, and waits until that says NOT_COORDINATOR.
 
 use std::collections::HashMap;
 
@@ -55,6 +55,7 @@ impl Succession {
         }
     }
 
+    /// The former coordinator that must still be asked before a transaction begins in this partition.
     pub(super) fn pending(&self, partition: i32, now_ms: i64) -> Option<Predecessor> {
         let predecessor = self.predecessors.get(&partition).copied();
         predecessor.filter(|predecessor| now_ms < predecessor.wait_until_ms)

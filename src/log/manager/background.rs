@@ -2,7 +2,8 @@
 //! the removal of files.
 //!
 //! Each log directory has its own thread, so a stalled disk delays no other. The thread sleeps until a task
-//! is due or a log has queued work in `dirs/deferred.rs`. The `run_*` methods do one task at once, for tests.
+//! is due or a log has queued work in `dirs/deferred.rs`: a rolled segment to flush, an index to rebuild or
+//! files to remove. The public `run_*` methods do one task at once, for tests.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -170,6 +171,7 @@ impl LogManager {
         Ok(())
     }
 
+    /// Does the queued work and the tasks that are due. Returns the wall time of the next removal of files.
     fn run_due(&self, dir: &ManagedDir, schedule: &mut TaskSchedule) -> Option<i64> {
         let now_ms = self.context.clock.now_ms();
         maintain_logs(&dir.dir);
@@ -182,7 +184,7 @@ impl LogManager {
                     .logs_in(&dir.dir)
                     .for_each(|log| log.remove_expired_producers(now_ms)),
                 LogTask::Flush => self.logs_in(&dir.dir).for_each(|log| flush_if_due(&log, now_ms)),
-                // The directory has logged that it is full or offline.
+                // An error is dropped, because the directory has already logged that it is full or offline.
                 LogTask::Checkpoint(name) => _ = self.checkpoint_dir(dir, name),
             }
         }

@@ -78,6 +78,7 @@ struct SegmentState {
     first_batch_timestamp: Option<i64>,
     max_timestamp: Option<TimestampOffset>,
     size_at_idle_check: Option<u64>,
+    /// The stretches in which batches were found to be corrupt or missing.
     damage: Vec<DamagedRange>,
 }
 
@@ -92,7 +93,8 @@ pub(crate) struct LogSegment {
     index_interval_bytes: usize,
     roll_jitter_ms: i64,
     state: Mutex<SegmentState>,
-    /// When the scrub last read the segment, on the monotonic clock; `i64::MIN` if it has not.
+    /// When the scrub, the background search for damage, last read the segment, on the monotonic clock;
+    /// `i64::MIN` if it has not.
     pub scrubbed_ms: AtomicI64,
 }
 
@@ -128,6 +130,7 @@ impl LogSegment {
         segment.handles().for_each(|handle| handle.set_suffix(suffix));
         segment.mark_indexes_unsynced();
         let create_files = || {
+            // The transaction index is not created here, so an old file of its name has to go.
             if !suffix.is_empty() {
                 segment.txn_index.handle().remove()?;
             }
@@ -286,6 +289,7 @@ impl LogSegment {
                 return Ok(true);
             }
         }
+        // This is `None` while the indexes are unusable, which is no reason to roll.
         let is_full = self.with_indexes(|| Ok(self.offset_index.is_full()? || self.time_index.is_full()?))?;
         Ok(is_full == Some(true))
     }
@@ -309,8 +313,8 @@ impl LogSegment {
     /// Returns the first offset and the position from which a truncation to `offset` removes everything.
     /// It changes nothing, so damage that it meets cannot leave a truncation half done.
     pub fn find_cut(&self, offset: i64) -> Result<(i64, u64), ScanError> {
-        // A reported gap has no bytes, so no search meets it. It goes as a whole too, or its rest would stay
-        // without a report.
+        // A gap is a damaged range whose records were lost without a trace. It has no bytes, so no search
+        // meets it. Like other damage it is cut off as a whole, or its rest would no longer be known as lost.
         let is_cut_gap = |range: &DamagedRange| range.bytes.is_empty() && range.offsets.contains(&offset);
         let gap = self.damaged_ranges().into_iter().find(is_cut_gap);
         let offset = gap.map_or(offset, |gap| gap.offsets.start);
@@ -319,7 +323,8 @@ impl LogSegment {
             Err(ScanError::Damaged(range)) => (range.offsets.start, range.bytes.start),
             Err(error) => return Err(error),
         };
-        // Cutting within the segment needs its transaction index. If that is damaged, this fails in time.
+        // A cut that keeps some batches needs the transaction index. It is read now, so that damage to it
+        // shows before anything is changed.
         if cut.1 > 0 {
             self.txn_index.all()?;
         }
@@ -345,6 +350,7 @@ impl LogSegment {
         self.set_size(position)?;
         self.scrubbed_ms.store(i64::MIN, Ordering::Relaxed);
         {
+            // Only damage below the cut stays. The second term drops an empty range at the cut itself.
             let mut state = self.state.lock();
             state
                 .damage
@@ -402,8 +408,9 @@ impl LogSegment {
         self.handles().try_for_each(|handle| handle.change_suffix(suffix))
     }
 
-    /// A long truncation renames segments that are still listed. The deletion of an older segment with the
-    /// same name may then take their files.
+    /// True if the `.log` file already has the suffix `.deleted`. A long truncation renames segments that the
+    /// log still lists, and the deletion of an older segment with the same name may then take their files. So
+    /// a missing file of such a segment is no damage.
     pub(crate) fn is_named_as_deleted(&self) -> bool {
         self.path().to_string_lossy().ends_with(DELETED_SUFFIX)
     }

@@ -16,6 +16,7 @@ const NEW_EPOCH_FILE: &str = "leader-epoch-checkpoint.tmp";
 impl UnifiedLog {
     pub fn close(&self) -> Result<(), LogError> {
         self.finish_writing()?;
+        // Nobody has synced the file system, so the log syncs its own files.
         self.finish_closing(false)
     }
 
@@ -26,7 +27,8 @@ impl UnifiedLog {
         self.is_closed.store(true, Ordering::Release);
         let (files, active, segments) = (&self.files, self.active_segment(), self.segments());
         files.take_snapshot(&mut writer.producer_state)?;
-        // Epochs without batches are not worth a write, because a start drops them.
+        // `differs_from` is the offset from which the epoch file is behind the epochs in memory. Epochs
+        // without batches are not worth a write, because a start drops them.
         let differs_from = writer.epoch_file.differs_from.take();
         writer.epoch_file.is_stale |= differs_from.is_some_and(|from| from < self.log_end_offset());
         if writer.epoch_file.is_stale {
@@ -42,7 +44,9 @@ impl UnifiedLog {
             .seal_if_used()
             .map_err(files.write_failed("closing", &active))?;
         for segment in segments.iter() {
-            // A start cannot tell a removed transaction index from one that was never needed.
+            // A start cannot tell a removed transaction index from one that was never needed. So after damage
+            // to that one, the offset index is removed below too, which makes the next start rebuild them
+            // all.
             if segment.txn_index.was_found_damaged() {
                 segment.mark_indexes_unusable();
             }
@@ -50,6 +54,7 @@ impl UnifiedLog {
                 .write_pending_entries()
                 .map_err(files.write_failed("closing", segment))?;
         }
+        // A sync is needed for the epoch file, `partition.metadata`, records, file names or indexes.
         Ok(writer.epoch_file.is_stale
             || writer.epoch_file.is_unsynced
             || writer.is_topic_id_unsynced
@@ -58,8 +63,8 @@ impl UnifiedLog {
             || segments.iter().any(|segment| segment.has_unsynced_indexes()))
     }
 
-    /// Syncs and closes the files. With `is_synced`, the caller has synced the file system, and syncs it
-    /// again afterwards for the rename that happens here.
+    /// Gives the new epoch file its final name, and syncs and closes the files. With `is_synced`, the caller
+    /// has synced the file system instead, and syncs it again afterwards for that rename.
     pub(crate) fn finish_closing(&self, is_synced: bool) -> Result<(), LogError> {
         let _removal = self.removal.lock();
         let mut writer = self.writer.lock();

@@ -38,13 +38,15 @@ impl UnifiedLog {
                 .flush_indexes()
                 .map_err(files.write_failed("flushing", &active))?;
         }
-        // If a power loss took the first segment and spared the second, the log would seem to start there.
+        // If a power loss took the first segment and left the second, the log would seem to start there.
         if self.number_of_segments() == 1 && self.recovery_point() <= active.base_offset() {
             files.sync_folder()?;
         }
+        // The gap mark is the offset above which a start takes a gap between segments for a loss.
         self.mark_before_roll(&active, base_offset)?;
         let segment = files.create_segment(base_offset, &self.config())?;
-        // A snapshot at a segment's base offset lets a recovery begin there.
+        // A producer snapshot at a segment's base offset lets a recovery begin there. A snapshot is taken at
+        // the end offset of the producer state, so that is moved there for the moment.
         writer.producer_state.update_map_end_offset(base_offset);
         let taken = files.take_snapshot(&mut writer.producer_state);
         writer.producer_state.update_map_end_offset(log_end_offset);
@@ -66,6 +68,7 @@ impl UnifiedLog {
         if self.high_watermark() >= log_end_offset {
             self.set_high_watermark(writer, self.log_end_offset_metadata());
         }
+        // The directory's background thread flushes the old segment.
         self.log_dir().deferred.maintain_soon(&self.weak);
         Ok(())
     }

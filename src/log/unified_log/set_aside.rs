@@ -22,10 +22,11 @@ impl UnifiedLog {
     /// Like `truncate_to`, and returns the folder with the removed records. Nobody may append meanwhile. On a
     /// full disk the log stays as it is.
     pub(crate) fn truncate_and_set_aside(&self, offset: i64) -> Result<PathBuf, LogError> {
-        // A flush would take a segment that has moved for a fault of the disk.
+        // A concurrent flush would miss the file of a segment that has moved, and blame the disk.
         let _locks = (self.flushing.lock(), self.removal.lock());
         self.log_dir().check_space(&*self.files.context.clock)?;
         let segments = self.segments();
+        // The tail is the part that is cut off the segment with `offset`. There is none if its file is lost.
         let mut tail = None;
         if let Some(segment) = floor_segment(&segments, offset).map(|index| &*segments[index])
             && self.unless_lost(segment, segment.file())?.is_some()
@@ -46,6 +47,7 @@ impl UnifiedLog {
                 .log_dir()
                 .write_failed(&folder, "setting records aside in", error));
         }
+        // Given a folder, the truncation calls `move_aside` for each segment that it removes as a whole.
         self.truncate(offset, Some(&folder))?;
         Ok(folder)
     }

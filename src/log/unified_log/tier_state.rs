@@ -3,6 +3,10 @@
 //! The mark is an empty file in the partition's folder. It says that the log may begin below its first
 //! segment. The topic's config cannot say so, because the log keeps its remote part for a while after
 //! tiering is switched off.
+//!
+//! The *catalog* is the list of remote segments, as read from `__remote_log_metadata`. An *outline* is a copy
+//! of the log's offsets and segments at one time, from which `replica/tiering/` decides without a lock. The
+//! lock `removal` keeps segments from leaving the log.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -19,8 +23,8 @@ const NOT_TIERED: u64 = 0;
 pub(super) struct TierState {
     /// Remote storage has all local records below this offset.
     pub(super) end: AtomicI64,
-    /// The moment from which the log is tiered, or `NOT_TIERED`. A moment is a number that `replica/tiering/`
-    /// counts up, and by which it tells whether the catalog has been read since.
+    /// The moment from which the log is tiered, or `NOT_TIERED`. A moment is no time but a number that
+    /// `replica/tiering/` counts up. It decides about this log only when it has read the catalog up to then.
     since: AtomicU64,
     /// Where the leader's local segments begin, or 0 if it was not asked.
     pub(super) leader_local_start: AtomicI64,
@@ -57,7 +61,8 @@ impl UnifiedLog {
         self.tiers.has_mark.load(Ordering::Acquire)
     }
 
-    /// The caller holds `removal`. A full disk must not stop the local retention, which alone can relieve it.
+    /// The caller holds `removal`. On a full disk it succeeds without a mark, because it must not stop the
+    /// local retention, which alone can free space.
     pub(super) fn write_tier_mark(&self) -> Result<(), LogError> {
         let path = self.files.path(TIER_MARK);
         if !self.has_tier_mark() && unless_disk_full(self.files.replace(&path, &[]))? {
@@ -72,17 +77,19 @@ impl UnifiedLog {
         Some(self.tiers.since.load(Ordering::SeqCst)).filter(|since| *since != NOT_TIERED)
     }
 
-    /// The log counts as tiered before `now` is called. So its moment is later than each answer in which it
-    /// has told a leader that it is not tiered.
+    /// `now` draws a new moment. The log counts as tiered before that is called. So its moment is later than
+    /// each answer in which this replica has told a leader that it is not tiered.
     pub(crate) fn begin_tiering(&self, now: impl FnOnce() -> u64) {
         if self.tiered_since().is_none() {
-            // No catalog has been read up to this moment, so nothing is decided before the real one is known.
+            // No catalog is ever read up to `u64::MAX`, so nothing is decided before the real moment is
+            // known.
             self.tiers.since.store(u64::MAX, Ordering::SeqCst);
             self.tiers.since.store(now(), Ordering::SeqCst);
         }
     }
 
-    /// Waits for a local retention that is under way.
+    /// Stops local retention from relying on remote storage, and first waits for one that is under way. The
+    /// mark stays for as long as the log begins in remote storage.
     pub(crate) fn end_tiering(&self) -> Result<(), LogError> {
         let _removal = self.removal.lock();
         // This only checks that the log is open and its directory online.
@@ -121,7 +128,8 @@ impl UnifiedLog {
         Ok(())
     }
 
-    /// The leader's disk has begun at this offset at some time after `outline` was taken.
+    /// Notes where the leader has said that its local segments begin. It does nothing unless the log has been
+    /// tiered without a break since `outline` was taken, which was before the leader was asked.
     pub(crate) fn set_leader_local_start(&self, offset: i64, outline: &LogOutline) {
         let _removal = self.removal.lock();
         if outline.tiered_since.is_some() && self.tiered_since() == outline.tiered_since {
@@ -134,7 +142,7 @@ impl UnifiedLog {
         self.tiers.lacks_records.load(Ordering::Acquire)
     }
 
-    /// Returns true if that is news.
+    /// Returns true if the value has changed.
     pub(crate) fn set_lacks_records(&self, lacks: bool) -> bool {
         self.tiers.lacks_records.swap(lacks, Ordering::AcqRel) != lacks
     }

@@ -76,7 +76,8 @@ pub struct BrokerLifecycleManager {
     is_shutdown_granted: Arc<AtomicBool>,
 }
 
-// The released type has these traits. The locked list is only ever replaced whole, so a panic cannot tear it.
+// A release has promised these traits for this type. The locked list is only ever replaced whole, so a panic
+// cannot tear it.
 impl std::panic::UnwindSafe for BrokerLifecycleManager {}
 impl std::panic::RefUnwindSafe for BrokerLifecycleManager {}
 
@@ -149,8 +150,8 @@ impl BrokerLifecycleManager {
         self.wait_for(BrokerState::Running).await
     }
 
-    /// Replaces the registration of this broker, which must still be fenced, and waits like
-    /// [`Self::caught_up`].
+    /// Registers again without the claim of a clean shutdown, because records have turned out to be missing.
+    /// The broker must still be fenced. It then waits like [`Self::caught_up`].
     pub(crate) async fn register_as_unclean(&self) -> bool {
         let (mut status, old_epoch) = (self.status(), self.broker_epoch());
         let _ = self.orders.send(Order::RegisterAsUnclean).await;
@@ -161,7 +162,8 @@ impl BrokerLifecycleManager {
         is_registered && self.caught_up().await
     }
 
-    /// From now on, heartbeats carry the reports of this board.
+    /// From now on, heartbeats carry the reports of this board. Each describes the log of a partition without
+    /// a leader, so that the controller can choose one.
     pub(crate) async fn report_logs(&self, board: Arc<LogReportBoard>) {
         let _ = self.orders.send(Order::ReportLogs(board)).await;
     }
@@ -253,6 +255,7 @@ impl Task {
                     continue;
                 }
                 Action::Heartbeat(mut request) => {
+                    // The reports on leaderless logs go in pages, one in each heartbeat, without a pause.
                     if let Some(page) = self.log_reports.next_page() {
                         request.unknown_tagged_fields.insert(LOG_REPORTS_TAG, page.field);
                         if page.has_more {

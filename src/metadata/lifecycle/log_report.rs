@@ -1,4 +1,5 @@
-//! What a broker tells the controller about the log of a partition that has no leader. Pure.
+//! What a broker tells the controller about the log of a partition that has no leader. The controller
+//! compares the reports of the replicas in order to choose one. Pure.
 //!
 //! Reports travel in a tagged field of BrokerHeartbeat, which Apache Kafka ignores. The field holds one
 //! report after the other, with the members of [`LogReport`] in their order, big-endian.
@@ -6,10 +7,11 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-/// A comparison looks only at the epochs since the end of the last leader's log.
+/// This many are enough, because the controller looks only at the epochs since the end of the last leader's
+/// log.
 pub(crate) const REPORTED_EPOCHS_MAX: usize = 100;
-/// A log with damaged or missing batches reports this start, with which it loses a tie. A field of its own
-/// would break the controllers of an earlier release.
+/// A log with damaged or missing batches reports this as its start offset, and so loses against a log that is
+/// otherwise as good. A field of its own would break the controllers of an earlier release.
 pub(crate) const START_OF_A_DAMAGED_LOG: i64 = -1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,8 +45,8 @@ impl From<bytes::TryGetError> for TruncatedReport {
 }
 
 impl LogReport {
-    /// Takes the last of a log's epochs. An epoch that began at the log's end has no records, and must not
-    /// make this log look newer than one that has.
+    /// Takes the last few of a log's epochs. An epoch that began at the log's end has no records, and must
+    /// not make this log look newer than one that has.
     pub fn with_epochs(mut self, mut epochs: Vec<(i32, i64)>) -> Self {
         // A log whose records were all deleted keeps such an epoch, because it has no other to name.
         let is_emptied = self.is_empty() && self.log_end_offset > 0;

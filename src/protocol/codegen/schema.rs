@@ -1,4 +1,8 @@
-//! Parses the schema files, whose first lines describe their format. A mistake in a schema stops the build.
+//! Parses the schema files. A mistake in a schema stops the build.
+//!
+//! A message begins with a line such as `ProduceRequest request key=0 versions=3-13 flexible=9+`. Each field
+//! is an indented line with a name, a type, versions and options: `Records records 0+ nullable=0+`. The
+//! fields of a struct are indented below the field of that type, or below a line `struct NAME`.
 
 /// Inclusive range of versions; empty when `min > max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

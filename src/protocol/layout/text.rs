@@ -11,7 +11,8 @@ use crate::protocol::java_text;
 const TEXT_BYTES_MAX: usize = 8 * 1024;
 const STRING_BYTES_MAX: usize = 512;
 
-/// Tagged fields are left out. The text ends with `...` if it is cut, or if the body is malformed.
+/// Walks along the body by the request's layout, which lists its fields with their types and versions. Tagged
+/// fields are left out. The text ends with `...` if it is cut, or if the body is malformed.
 pub(crate) fn request_text(api_key: i16, version: i16, body: &[u8]) -> String {
     let mut text = String::new();
     let shown = request(api_key).and_then(|layout| {
@@ -32,7 +33,7 @@ impl LayoutWalk<'_> {
             let comma = if index > 0 { "," } else { "" };
             write!(text, "{comma}\"{}{rest}\":", first.to_lowercase()).ok()?;
             let nullable = within(field.nullable, version);
-            // This is the value of a config.
+            // This is the value of a config, so it is skipped.
             if field.name == "Value" && matches!(field.kind, Kind::String) {
                 self.value(field.kind, nullable).ok()?;
                 text.push_str("\"[hidden]\"");
@@ -64,7 +65,7 @@ impl LayoutWalk<'_> {
                     base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, self.bytes::<16>()?);
                 format!("\"{id}\"")
             }
-            // The guard consumes the byte before a nullable struct.
+            // A nullable struct has a byte before it, which is negative for null. The condition consumes it.
             Kind::Struct(_) if nullable && i8::from_be_bytes(self.bytes()?) < 0 => "null".to_owned(),
             Kind::Struct(fields) => return self.show_fields(fields, text),
             Kind::String | Kind::Bytes | Kind::Records | Kind::Array(_) => {

@@ -141,8 +141,10 @@ pub struct RaftNode {
     pub(super) lost_rounds: u32,
     /// The highest known in any epoch since the start.
     pub(in crate::raft) high_watermark: Option<i64>,
+    /// The fetches that wait at the leader for news.
     pub(super) parked: Vec<ParkedFetch>,
     pub(in crate::raft) voter_change: Option<VoterChange>,
+    /// The requests that are in flight, and the pauses before the next ones.
     pub(in crate::raft) outbox: Outbox,
     pub(super) shutting_down: bool,
     outputs: Vec<Output>,
@@ -276,18 +278,20 @@ impl RaftNode {
     }
 
     fn on_answer(&mut self, id: RequestId, result: SendResult, log: &dyn LogView) {
-        // A lane is the purpose and the receiver of a request.
+        // A lane is the pair of a request's purpose and its receiver. Each has one request at a time.
         let Some(lane) = self.outbox.complete(id) else {
             return;
         };
         let leader = result.as_ref().ok().and_then(RaftResponse::error_and_leader);
-        // News of a leader or an epoch changes the role, and the answer belongs to the old one.
+        // `adopt_leader` is true if the answer names a new leader or epoch. That changes the role, and the
+        // answer belongs to the old one.
         if leader.is_some_and(|(_, leader)| self.adopt_leader(leader.clone(), log)) {
             return;
         }
         let succeeded =
             leader.is_some_and(|(error, leader)| error == ErrorCode::None && leader.epoch == self.epoch);
         let now_ms = self.now.monotonic_ms;
+        // A search for the leader that gets here has found no new one, so it pauses like a failure.
         if !succeeded || lane.0 == RequestPurpose::FindLeader {
             self.outbox.back_off(&lane, now_ms, self.config.retry_backoff_ms);
         }

@@ -26,8 +26,11 @@ pub(in crate::raft) struct VoterChange {
 
 #[derive(Debug, PartialEq, Eq)]
 enum VoterChangeStage {
+    /// The new voter is asked which levels of kraft.version it supports. Only an addition has this stage.
     CheckingVersions(AddVoter),
+    /// The new voter set waits to be appended.
     Writing,
+    /// It is in the log, but not yet below the high watermark.
     Committing,
 }
 
@@ -255,6 +258,7 @@ impl RaftNode {
         if let (0, QuorumRole::Leader(state)) = (version, &mut self.role) {
             state.reported_voters = Arc::new(state.reported_voters.with_updated(voter));
         } else if !voters.has_entry(&voter) {
+            // The voter is answered at once, so this change has no waiting request and no deadline.
             self.write_voters(voters.with_updated(voter), None, i64::MAX);
         }
         Ok(())
@@ -328,6 +332,7 @@ impl RaftNode {
         }
     }
 
+    /// What this follower has to ask of the leader: to update its entry, or with auto join to add it.
     fn own_voter_change(&self) -> Option<RaftRequest> {
         let QuorumRole::Follower(state) = &self.role else {
             return None;
@@ -373,6 +378,7 @@ impl RaftNode {
             self.now.monotonic_ms + (self.config.fetch_timeout_ms / 4).max(1),
         );
         if let QuorumRole::Follower(state) = &mut self.role {
+            // A leader that does not support the request need not be told again either.
             state.has_updated_leader |= matches!(
                 result.as_ref().map(RaftResponse::error),
                 Ok(ErrorCode::None | ErrorCode::UnsupportedVersion) | Err(SendFailure::UnsupportedVersion)

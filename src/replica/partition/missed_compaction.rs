@@ -1,13 +1,13 @@
 //! Decides whether a follower may have missed a tombstone or a transaction marker. Pure.
 //!
 //! The cleaner drops both after `delete.retention.ms`. A replica that was away for that long would keep the
-//! deleted value for ever, or never see its transaction end. No leader says what it has dropped, so the sign
-//! is a gap in the fetched offsets. The cleaner stays below the high watermark, so a member of the ISR or an
-//! eligible leader replica never sees one.
+//! deleted value for ever, or never see its transaction end, so it must fetch its whole log anew. No leader
+//! says what it has dropped, so the sign is a gap in the fetched offsets. The cleaner stays below the high
+//! watermark, so a member of the ISR or an eligible leader replica never sees one.
 //!
-//! A gap is harmless while a log is copied from its start: a value that was copied had not been cleaned, and
-//! its tombstone stays for `delete.retention.ms` more. That holds only for one leader, because each replica
-//! cleans by itself.
+//! A gap is harmless during a *first copy*, in which a log is fetched from its start: a value that was copied
+//! had not been cleaned, and its tombstone stays for `delete.retention.ms` more. That holds only without a
+//! long pause, and only for one leader, because each replica cleans by itself.
 
 use bytes::Bytes;
 
@@ -66,6 +66,7 @@ impl FirstCopy {
         self.source = None;
     }
 
+    /// Notes that the log is fetched anew. The limit keeps the shift in `goes_on` from overflowing.
     pub fn on_new_attempt(&mut self) {
         self.attempts = (self.attempts + 1).min(30);
     }

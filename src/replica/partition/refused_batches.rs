@@ -1,4 +1,6 @@
-//! Decides about the batches that were in flight behind a refused one, if the cause has gone by then. Pure.
+//! Decides about the batches that were in flight behind a refused one, if the cause has gone by then. For
+//! example, a producer's batch 0 is refused just before this broker becomes the leader, and its batch 1
+//! arrives just after. Pure.
 //!
 //! They must not overtake it. A log accepts any sequence number from a producer that it does not know,
 //! because the producer's state may have expired. librdkafka would take the success of the second batch as
@@ -31,8 +33,9 @@ const REPEATS_MAX: u8 = 8;
 /// The earliest refused batch of one producer.
 struct Refusal {
     batch: BatchStart,
-    /// The log may not know the producer when its next batch comes.
+    /// It is the producer's first batch for this log, which would therefore accept any later one.
     is_first: bool,
+    /// How many later batches have been given the same error.
     repeats: u8,
     refused_ms: i64,
 }
@@ -77,7 +80,7 @@ fn comes_before(first: BatchStart, second: BatchStart) -> bool {
         && (1..=i32::MAX / 2).contains(&distance)
 }
 
-/// The recent refusals of one partition, for causes that pass and that would have hit any other batch too.
+/// The recent refusals of one partition. Only those count whose cause is temporary and not the batch's fault.
 #[derive(Default)]
 pub(crate) struct RefusedBatches {
     refusals: VecDeque<Refusal>,
@@ -93,7 +96,8 @@ impl RefusedBatches {
         self.last_error = Some(Box::new(error));
     }
 
-    /// Remembers a batch that came just before its partition was hosted or led here.
+    /// Remembers a batch that came just before its partition was hosted or led here. It counts as its
+    /// producer's first.
     pub fn remember_early(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: i64) {
         self.remember(batch.into(), true, not_leader(id), now_ms);
     }
@@ -104,7 +108,8 @@ impl RefusedBatches {
             return earlier.renew(refusal);
         }
         if self.refusals.len() == PRODUCERS_MAX {
-            // A first batch that is overtaken is lost, so those are forgotten last.
+            // A first batch that is overtaken is lost, so the oldest other refusal makes room. If all are
+            // first ones, the oldest goes, but only for another first one.
             match self.refusals.iter().position(|other| !other.is_first) {
                 None if !refusal.is_first => return,
                 oldest => self.refusals.remove(oldest.unwrap_or(0)),
@@ -180,6 +185,7 @@ impl EarlyBatches {
             false => TopicKey::Id(id.topic_id),
         };
         let key = (topic, name.partition, batch.producer_id);
+        // There is no log to ask, so the batch counts as its producer's first.
         let refusal = Refusal::new(batch.into(), true, now_ms);
         match self.batches.get_mut(&key) {
             Some(earlier) => earlier.renew(refusal),

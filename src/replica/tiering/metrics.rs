@@ -22,6 +22,7 @@ pub(super) enum TierMeter {
     FetchErrors,
     DeleteRequests,
     DeleteErrors,
+    /// A follower joins when it begins its log at the end of a remote segment.
     JoinRequests,
     JoinErrors,
 }
@@ -52,6 +53,7 @@ const GAUGES: [&str; 6] = [
 pub(super) struct Lags([u64; GAUGES.len()]);
 
 impl Lags {
+    /// `situation` is the local log with its remote segments, and `garbage` are those that are to be deleted.
     pub(super) fn of(situation: &Situation<'_>, garbage: &[Arc<RemoteSegment>]) -> Self {
         let total = |sizes: &mut dyn Iterator<Item = u64>| {
             sizes.fold([0, 0], |[bytes, count], size| [bytes + size, count + 1])
@@ -97,10 +99,15 @@ impl TierMeters {
         };
     }
 
-    /// Takes over all gauges but the two of the delete lag, which are not known between two copies.
-    pub(super) fn update_copy_lag(&self, key: PartitionKey, Lags([a, b, _, _, e, f]): &Lags) {
+    /// Takes over all gauges but the two of the delete lag. A copy job calls this before each segment, and
+    /// does not know what is to be deleted.
+    pub(super) fn update_copy_lag(
+        &self,
+        key: PartitionKey,
+        Lags([copy_bytes, copy_segments, _, _, size, count]): &Lags,
+    ) {
         if let Some((_, Lags(lags))) = self.lags.lock().get_mut(&key) {
-            *lags = [*a, *b, lags[2], lags[3], *e, *f];
+            *lags = [*copy_bytes, *copy_segments, lags[2], lags[3], *size, *count];
         }
     }
 
@@ -156,6 +163,7 @@ impl Tiering {
     }
 }
 
+/// Gives each topic its label, and the sum of all topics none.
 fn labelled<T>(by_topic: &BTreeMap<Arc<str>, T>) -> Vec<(Vec<(&str, &str)>, &T)> {
     let keys =
         |topic| Vec::from_iter(Some(("topic", topic)).filter(|(_, topic): &(_, &str)| !topic.is_empty()));

@@ -1,10 +1,10 @@
 //! Says whether a client could gain a permission if a relay, such as the console, sent its requests from
 //! another address than its own. Pure.
 //!
-//! The address that the brokers would see need not be known. If each ACL that allows something also covers
-//! the client's own address, and none that denies something names a host, then all that is allowed from
-//! anywhere is allowed from there, too. A denial counts whichever host it names, because a machine that is
-//! kept out at one address may come to the relay from another, as with IPv4 and IPv6.
+//! The address that the brokers would see need not be known. The client gains nothing if each ACL that allows
+//! something also covers the client's own address, and none that denies something names a host. A denial
+//! counts whichever host it names, because a machine that is kept out at one address may come to the relay
+//! from another, as with IPv4 and IPv6.
 
 use core::net::IpAddr;
 
@@ -24,10 +24,11 @@ pub(crate) fn filters_of_principal(principal: &str) -> [AclFilter<'_>; 2] {
     })
 }
 
-/// True if the ACL names a host, unless it allows and that host covers the client's own `address`, which is
-/// `None` if it is not known.
+/// True if the relay could gain the client something under this ACL: it denies for certain hosts, or it
+/// allows for certain hosts that are not known to include the client's own `address`.
 pub(crate) fn could_be_evaded(acl: &AccessControlEntry, address: Option<IpAddr>) -> bool {
     match HostPattern::of(&acl.host) {
+        // These treat all addresses alike. `Nobody` is a text such as a host name, which is never resolved.
         HostPattern::Any | HostPattern::Nobody => false,
         host => !(acl.allows() && address.is_some_and(|address| host.matches(address))),
     }

@@ -23,7 +23,8 @@ impl<'a> DerElement<'a> {
         (self.tag == OBJECT_IDENTIFIER).then(|| Oid::new(self.content.into()).to_id_string())
     }
 
-    /// Returns the digits without leading zeros. Like Java's keys, it takes no digit for a sign.
+    /// Returns the big-endian bytes without leading zeros. As in Java's keys, the top bit is not taken for a
+    /// sign.
     pub(super) fn unsigned_integer(&self) -> Option<&'a [u8]> {
         let zeros = self.content.iter().take_while(|digit| **digit == 0).count();
         (self.tag == INTEGER).then(|| &self.content[zeros..])

@@ -153,6 +153,7 @@ pub(crate) fn format(
     mut random: impl FnMut() -> u128,
     out: &mut dyn Write,
 ) -> Result<(), FormatError> {
+    // This sorts the directories into formatted, unformatted and failed ones.
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
     let mut options = options.clone();
     // The voters are on disk already, so adding a data directory needs no flag about them.
@@ -162,6 +163,7 @@ pub(crate) fn format(
         options.initial_controllers = InitialControllers::None;
     }
     let plan = plan(config, &options, &mut random)?;
+    // A directory is not formatted if it only looks empty because its data seems to lie elsewhere.
     misplaced_data::check(&ensemble.unformatted)?;
     ensemble.verify(Some(&options.cluster_id), config.node_id)?;
     if let Some(formatted) = ensemble.formatted.keys().next()
@@ -301,11 +303,11 @@ fn plan(
     }
     let voters = voters(config, options, random)?;
     let has_static_voters = !config.controller_quorum_voters.is_empty();
-    let is_dynamic = options.initial_controllers != InitialControllers::NotGiven;
+    let has_quorum_flag = options.initial_controllers != InitialControllers::NotGiven;
     // A static quorum has `kraft.version` 0, and a dynamic one 1.
     let kraft_version = i16::from(!has_static_voters);
     if let Some(level) = options.features.get(KRAFT_VERSION) {
-        check_kraft_version(*level, has_static_voters, is_dynamic)?;
+        check_kraft_version(*level, has_static_voters, has_quorum_flag)?;
     }
     Ok(FormatPlan {
         release_name,
@@ -396,8 +398,12 @@ fn voters(
     }
 }
 
-fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) -> Result<(), FormatError> {
-    if level == 0 && !has_static_voters && is_dynamic {
+fn check_kraft_version(
+    level: i16,
+    has_static_voters: bool,
+    has_quorum_flag: bool,
+) -> Result<(), FormatError> {
+    if level == 0 && !has_static_voters && has_quorum_flag {
         refuse!(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags --standalone, \
              --initial-controllers, or --no-initial-controllers is used. For dynamic controllers support, try \

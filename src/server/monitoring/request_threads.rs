@@ -9,8 +9,9 @@ use crate::metrics::{Page, RecentRate};
 
 pub(super) struct RequestThreads {
     runtime: Handle,
-    /// The last look, and the average idle time until then.
+    /// The last look at the workers, and how long the average worker has been idle in all until then.
     last: Mutex<(Look, Duration)>,
+    /// Turns the growing idle time into idle seconds per second, over about the last minute.
     idle_share: RecentRate,
 }
 
@@ -48,6 +49,7 @@ impl RequestThreads {
             "KafkaRequestHandlerPool",
             "RequestHandlerAvgIdlePercent",
         );
+        // Despite its name, Kafka's meter counts idle nanoseconds. It has no labels.
         page.counter(handlers, [(&[][..], idle.as_nanos() as f64)]);
         let share = self.idle_share.of(idle.as_secs_f64()).min(1.0);
         page.value(

@@ -23,8 +23,9 @@ const LAG_MS_MAX: i64 = 12;
 pub struct Process {
     host: HostId,
     network: SimNetwork,
+    /// The program's threads, which run as tasks here. They are woken whenever the runtime falls idle.
     threads: SimThreads,
-    /// It is dropped before the runtime.
+    /// The tasks of `spawn`. It is declared before the runtime, so that it is dropped first.
     main: LocalSet,
     runtime: Runtime,
     /// The start of the process on its own clock, and in the time of the simulation.
@@ -73,7 +74,7 @@ impl Process {
         now_ms() - self.ran_until_ms >= LAG_MS_MAX
     }
 
-    /// The next run finds all timers expired at once.
+    /// For a process that is frozen, as by SIGSTOP. Its next run finds all timers expired at once.
     pub fn skip_turn(&mut self) {
         self.was_paused = true;
     }
@@ -105,7 +106,8 @@ impl Process {
         self.threads.stall(name, self.instant_of(until_ms));
     }
 
-    /// `remains` is what the simulation holds of the program.
+    /// Kills the process. `remains` is what the simulation holds of the program, such as its node. That is
+    /// dropped inside the runtime, to which it belongs.
     pub fn end<T>(self, remains: T) {
         SimThreads::set_current(Some(self.threads.clone()));
         let threads = self.threads.clone();
@@ -119,6 +121,7 @@ impl Process {
         network.end_process(host);
     }
 
+    /// Makes the global state of the simulation point to this process while `run` lasts.
     fn within(&self, run: impl FnOnce()) {
         set_position(now_ms(), self.host);
         SimHost::set_current(Some(self.network.host(self.host)));

@@ -1,4 +1,6 @@
 //! `kafka-transactions.sh`: lists, describes and aborts transactions.
+//!
+//! The protocol has -1 for a number that is missing, and `present` turns that into `None`.
 
 use clap::Command;
 use serde_json::{Value, json};

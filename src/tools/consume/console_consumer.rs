@@ -86,6 +86,8 @@ async fn run(call: &Call) -> ToolResult {
         ConsumerSettings::new(&properties)?,
         client::cluster(call, &properties)?,
     );
+    // Both flags need the present ends of the logs. `prepare` and `patience` apply `--timeout-ms` to the
+    // search.
     if tail.is_some() || call.flags.has("exit-at-end") {
         let ends = console
             .prepare(cluster.log_ends(&plan.subscription, &settings))
@@ -106,6 +108,7 @@ async fn run(call: &Call) -> ToolResult {
         .await
 }
 
+/// What to read, and with `--partition` also from where.
 fn plan(call: &Call) -> ToolResult<Plan> {
     let flags = &call.flags;
     let subscription = client::subscription(call)?;

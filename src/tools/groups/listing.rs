@@ -80,6 +80,7 @@ async fn run(call: &Call) -> ToolResult {
         call.out.json(&json!({"groups": rows}));
         return Ok(());
     }
+    // All three columns have one width, which is at least 20.
     let width = widest(groups.iter().flat_map(|it| [&it.group_id, &it.protocol_type]), 20);
     let columns = [
         fixed("GROUP", "group", width),
@@ -92,6 +93,7 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
+/// The type as Kafka's tool spells it, such as `Share`, or `UNKNOWN`.
 fn type_of(group: &ListedGroup) -> &'static str {
     spelled_as(&TYPES, &group.group_type)
 }
@@ -105,6 +107,8 @@ fn row(group: &ListedGroup) -> Value {
     })
 }
 
+/// `--list` of the tools for consumer, share and streams groups. The session is one run of such a tool, and
+/// its `kind` says which. Not each of them declares `--type` and `--state`, which filter and add columns.
 pub(super) async fn list(session: &Session<'_>) -> Outcome {
     let (call, kind) = (session.call, session.kind);
     let filter = |name, valid| {

@@ -76,6 +76,7 @@ async fn run(call: &Call) -> ToolResult {
         _ => {}
     })?;
     if elections.iter().any(|(_, result)| result.is_ok()) {
+        // Wait until all nodes know the new leaders, so that the next command sees them.
         cluster.settle().await;
     }
     print_text(call, &type_name, elections.iter().collect(), partitions);

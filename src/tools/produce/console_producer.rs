@@ -1,4 +1,6 @@
 //! `console-producer` sends each line of stdin as a record.
+//!
+//! `Manner::Stock` means that it was called as Kafka's script, and `Manner::Kavka` as a command of `kavka`.
 
 use std::io::{self, IsTerminal};
 use std::pin::pin;
@@ -217,6 +219,7 @@ async fn run(call: &Call) -> ToolResult {
     };
     let mut signals = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
     let result = console.send_until_signal(line_bytes_max, &mut signals).await;
+    // Closing waits for the outstanding acknowledgements, unless a signal ends that wait.
     let closed = tokio::select! {
         () = console.producer.close() => Ok(()),
         exit = next_signal(&mut signals) => {
@@ -224,8 +227,9 @@ async fn run(call: &Call) -> ToolResult {
             Err(exit)
         }
     };
-    console.report();
+    console.report_losses();
     result.and(closed)?;
+    // This fails if the producer as a whole has failed. Lost records fail only `kavka console-producer`.
     console.producer.check().map_err(|_| ToolError::Exit(1))?;
     console.losses.verdict()
 }
@@ -263,12 +267,14 @@ impl Console<'_> {
         Err(exit)
     }
 
+    /// Stdin arrives in pieces of whole lines. After `stop`, only the pieces that were already read are sent.
+    /// The producer has no task of its own: it sends and receives in `turn` and, without waiting, in `poll`.
     async fn send_stdin(&mut self, line_bytes_max: usize, stop: &Notify) -> ToolResult {
         let mut pieces = input::read_stdin(line_bytes_max)?;
         let (clock, mut headers) = (SystemClock::new(), Headers::default());
         self.prompt();
         loop {
-            self.report();
+            self.report_losses();
             let piece = tokio::select! {
                 biased;
                 () = stop.notified() => {
@@ -301,7 +307,7 @@ impl Console<'_> {
 
     async fn wait_for_acknowledgement(&mut self) -> ToolResult {
         self.producer.flush().await;
-        self.report();
+        self.report_losses();
         match self.losses.are_possible() {
             false => Ok(()),
             true => Err(ToolError::Exit(1)),
@@ -314,7 +320,7 @@ impl Console<'_> {
         }
     }
 
-    fn report(&mut self) {
+    fn report_losses(&mut self) {
         self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
             if let Err(error) = &outcome.result {

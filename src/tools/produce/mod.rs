@@ -47,6 +47,7 @@ impl Losses<'_> {
             .note(&format!("Error when sending {records} to topic {topic}: {cause}"));
     }
 
+    /// Warns if a connection was closed after batches with `acks=0`, whose fate is then unknown.
     fn add_possible(&mut self, producer: &mut Producer) {
         if let Some(cause) = producer.take_possible_loss() {
             self.may_be_more = true;
@@ -61,6 +62,8 @@ impl Losses<'_> {
     /// For a record that the producer did not take. Fails if the tool should not try the next one.
     fn add_refused(&mut self, error: ClusterError, producer: &Producer) -> ToolResult {
         producer.check()?;
+        // Without the topic's partitions, the next record would fail too. Called as Kafka's script, the tool
+        // still goes on, unless an address, a request or a response makes no sense.
         let gives_up = self.call.manner == Manner::Kavka || matches!(error, ClusterError::Invalid(_));
         if gives_up && !producer.knows_topic() {
             fail!("Cannot send to topic {}: {error}", self.topic);
@@ -69,7 +72,8 @@ impl Losses<'_> {
         Ok(())
     }
 
-    /// Kafka's tools exit with 0 although records were lost, and scripts for them may count on that.
+    /// The tool's result. Losses fail it only if it was called as a command of `kavka`. Kafka's tools exit
+    /// with 0 although records were lost, and scripts for them may count on that.
     fn verdict(&self) -> ToolResult {
         match self.are_possible() && self.call.manner == Manner::Kavka {
             true => Err(ToolError::Exit(1)),

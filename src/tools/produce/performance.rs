@@ -29,7 +29,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
-/// The producer gets a turn each millisecond, and after this many bytes.
+/// The producer has no task of its own. It is polled each millisecond, and after this many bytes.
 const POLL_BYTES: usize = 16 << 10;
 const DEFAULT_TRANSACTION_MS: i64 = 3000;
 
@@ -246,6 +246,7 @@ async fn run(call: &Call) -> ToolResult {
     if call.flags.has("print-metrics") {
         test.print_metrics(properties.text("client.id").unwrap_or_default());
     }
+    // Lost records fail the tool only if it was called as a command of `kavka`, not as Kafka's script.
     test.losses.verdict()
 }
 
@@ -264,7 +265,9 @@ struct Test<'a> {
     clock: SystemClock,
     /// By partition, and in the order in which their outcomes come.
     unacknowledged: BTreeMap<usize, VecDeque<Sent>>,
+    /// The figures of all records.
     stats: Stats,
+    /// The figures of the records after the warm-up. The flag of `Stats::new` is true only for these.
     steady_stats: Option<Stats>,
     batches: usize,
     batch_bytes: usize,
@@ -276,7 +279,7 @@ impl Test<'_> {
         let (mut transaction_began_ms, mut polled_ms, mut unpolled_bytes) = (None, 0, 0);
         for number in 0..self.plan.records {
             let (key, value) = payloads.next(number);
-            let at_ms = self.wait_for_turn(number).await;
+            let at_ms = self.wait_until_due(number).await;
             if number > 0 && number == self.plan.warmup_records {
                 let records = self.plan.records - number;
                 self.steady_stats = Some(Stats::new(records, self.plan.interval_ms, true, at_ms));
@@ -317,7 +320,7 @@ impl Test<'_> {
     }
 
     /// Keeps to `--throughput`, and returns the time.
-    async fn wait_for_turn(&mut self, number: u64) -> i64 {
+    async fn wait_until_due(&mut self, number: u64) -> i64 {
         // A rate of -1 makes this time negative, so nothing waits.
         let due_ms = (number as f64 * 1000.0 / self.plan.records_per_second) as i64;
         loop {

@@ -1,4 +1,6 @@
 //! Creates, grows and deletes topics.
+//!
+//! After a change, `settle` waits until all nodes know of it, so that the next command sees it.
 
 use std::collections::BTreeMap;
 

@@ -81,6 +81,7 @@ pub(super) fn existing<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Ve
 pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let (topics, running) = descriptions(call, cluster).await?;
     let resources = Vec::from_iter(topics.iter().map(|(name, _)| ConfigResource::topic(name)));
+    // This asks for all keys, without synonyms.
     let mut configs = cluster.describe_configs(&resources, None, false).await?;
     let reassignments = match cluster.list_reassignments().await {
         Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => Reassignments::new(),
@@ -251,7 +252,8 @@ impl ShownPartition<'_> {
     /// Replicas that a reassignment is still adding do not count.
     fn replication_factor(&self) -> usize {
         let replicas = &self.described.state.replicas;
-        // The reassignment was asked for later, so it may be one that these replicas do not show yet.
+        // The reassignments were listed after the topic was described, so these replicas may not show this
+        // one yet.
         let is_shown = |it: &&Reassignment| {
             it.adding
                 .iter()

@@ -1,4 +1,6 @@
 //! The first page: what is wrong, then figures, graphs, the quorum and the groups that lag most.
+//!
+//! A `live` part of the page is replaced at each refresh. A `#` before a column's title marks it as numeric.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +22,7 @@ const ROWS_MAX: usize = 8;
 const LAGGING_GROUPS_SHOWN_MAX: usize = 5;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
+    // Brokers that fail to list their groups are left out of this count.
     let groups = visit.cluster.list_reachable_groups().await?.0.len();
     let depth = Depth {
         replicas: false,
@@ -33,6 +36,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             .get(&id)
             .is_some_and(|it| !matches!(it, Err(ClusterError::Unanswered(_))))
     };
+    // `records` are the graphs of the topics. Without metadata, the cluster is not taken for a new one.
     let (records, has_topics) = match &answers.metadata {
         Ok(metadata) if metadata.known_topics().all(|(_, topic)| topic.is_internal) => (html! {}, false),
         Ok(metadata) => (graphs::of_records(visit, metadata, has_answered).await, true),
@@ -73,7 +77,8 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-/// What a user may not see is no fault of the cluster. The flag says whether the cluster itself is hidden.
+/// Drops the denied answers, because what a user may not see is no fault of the cluster. The flag is true if
+/// the user may not describe the cluster.
 pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
     fn is_denied<T>(answer: &ClusterResult<T>) -> bool {
         answer
@@ -175,6 +180,7 @@ fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
     html! { .card { (widgets::empty("There are no topics to show yet", advice)) } }
 }
 
+/// The closures say which brokers are marked: the replicas that are out of sync, or all without a leader.
 fn partitions_in_trouble(overview: &Overview) -> Markup {
     let all = overview.partitions.iter().flat_map(|it| &it.in_trouble);
     let all = Vec::from_iter(all.filter(|(trouble, _)| *trouble != Trouble::Reassigning));

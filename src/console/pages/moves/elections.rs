@@ -15,6 +15,7 @@ use crate::protocol::ErrorCode;
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let metadata = visit.cluster.metadata(None).await?;
+    // Of the partitions that their first replica does not lead, those are due in which it could lead now.
     let (mut due, mut unready) = (Vec::new(), 0_usize);
     for (name, topic) in metadata.known_topics() {
         for it in &topic.partitions {
@@ -74,6 +75,8 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     Ok(page("Preferred leaders", body).into())
 }
 
+/// The form carries each partition of the preview with its preferred leader. One whose preferred leader has
+/// changed since then is left out.
 pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
     let mut shown = confirmation::entries::<i32>(&visit.form)?;
     let metadata = visit
@@ -95,10 +98,12 @@ pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
         .cluster
         .elect_leaders(ElectionType::Preferred, Some(&partitions))
         .await?;
+    // A partition that already had its preferred leader counts neither as elected nor as failed.
     results.retain(|_, it| {
         !it.as_ref()
             .is_err_and(|error| error.code() == ErrorCode::ElectionNotNeeded)
     });
+    // Wait until all nodes know the new leaders, so that the next page shows them.
     visit.cluster.settle().await;
     confirmation::require_all(&results)?;
     let done = format!("Elected {}.", text::counted(results.len(), "preferred leader"));

@@ -21,6 +21,7 @@ use crate::console::link::Link;
 use crate::console::view::Section::Moves;
 use crate::console::view::{Page, text, widgets};
 
+/// A route `shows` a page, `prepares` a change with a form or a preview, or `changes` the cluster on a POST.
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("moves", Moves, |visit| Box::pin(running::show(visit))),
     Route::prepares("moves-cancel", Moves, |visit| Box::pin(cancel::preview(visit))),
@@ -45,11 +46,13 @@ fn partition_link(partition: &TopicPartition) -> Markup {
     html! { a href=(Link::topic(&partition.topic)) { (text::name(&partition.to_string())) } }
 }
 
+/// Links to these brokers, none of which is marked as in trouble.
 fn brokers(ids: &[i32]) -> Markup {
     widgets::brokers(ids, |_| false)
 }
 
-/// The replicas before a reassignment, and after it.
+/// The replicas before a reassignment, which lack those that it adds, and after it, which lack those that it
+/// removes.
 fn ends_of(it: &Reassignment) -> [Vec<i32>; 2] {
     [&it.adding, &it.removing].map(|others| {
         it.replicas

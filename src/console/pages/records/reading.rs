@@ -1,5 +1,8 @@
 //! Fetches for a search until its page is complete or a bound is reached. Batches are inflated off the
 //! console's thread.
+//!
+//! A search looks for the records of one page in the topic `subject`. It reads each partition as a *lane*,
+//! and asks for each fetch by a `Step`.
 
 use std::time::Duration;
 
@@ -17,10 +20,11 @@ use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 
 const FETCHES_AT_ONCE: usize = 4;
-/// A search that has passed no offset goes beyond its bounds for this long, or its link would lead nowhere.
+/// A search that has not advanced by a single offset goes beyond its bounds for this long. Otherwise its link
+/// to the next page would lead to the same place.
 const TIME_WITHOUT_PROGRESS_MAX: Duration = Duration::from_secs(5);
 
-/// They are checked after each round of fetches.
+/// The most that one search may cost. They are checked after each round of fetches.
 pub(super) struct Bounds {
     time: Duration,
     fetched_bytes: usize,
@@ -33,6 +37,7 @@ impl Bounds {
         fetched_bytes: 64 << 20,
         inflated_bytes: 128 << 20,
     };
+    /// For the repeated requests of a page that follows the newest records.
     pub(super) const OF_A_POLL: Self = Self {
         time: Duration::from_millis(400),
         fetched_bytes: 8 << 20,
@@ -128,6 +133,7 @@ pub(super) async fn fetch(
         bytes_max,
         isolation_level,
     };
+    // This client has short timeouts, so that a page does not wait for a leader that has died.
     impatient(visit).fetch_slice(&request).await
 }
 

@@ -8,6 +8,7 @@ use crate::console::link::Link;
 use crate::console::view::text;
 use crate::record::TimestampType;
 
+/// A `#` marks a column of numbers.
 pub(super) const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "Key", "Value and headers"];
 
 /// How many bytes of each part are kept, and how many headers.
@@ -75,6 +76,8 @@ impl Row {
 
     pub(super) fn in_table(&self, topic: &str, format: Format) -> Markup {
         let link = self.link("record", topic);
+        // Both choose the form that suits the bytes, but `Compact` does not indent JSON, so that rows stay
+        // low.
         let format = if format == Format::Fitting {
             Format::Compact
         } else {

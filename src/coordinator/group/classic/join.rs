@@ -1,6 +1,9 @@
 //! JoinGroup, in the order of its steps: find or create the group, admit the sender, add or update its
 //! member, and start a rebalance. The request then stays parked until `rebalance` completes the join phase.
 //! Pure.
+//!
+//! A *parked* request has no response yet. The member keeps its token, by which a later operation answers it.
+//! A `ClassicOperation` changes one group, and collects the records, timers and replies that follow.
 
 use std::sync::Arc;
 
@@ -94,7 +97,8 @@ impl GroupShard {
                 return Ok(join.refused(&StrBytes::new(), ErrorCode::InconsistentGroupProtocol));
             }
             _ if !member_id.is_empty() => return Ok(join.refused(member_id, ErrorCode::UnknownMemberId)),
-            // A new classic group replaces an unused group of another protocol, and keeps its offsets.
+            // The group is missing, or it has another protocol and is so unused that it could expire. A new
+            // classic group replaces that one, and keeps its offsets.
             unused => {
                 creation = unused.map(|group| group.tombstones()).unwrap_or_default();
                 creation.push(GroupRecord::empty_group_metadata(&group_id, context.now_ms));
@@ -103,6 +107,7 @@ impl GroupShard {
         }
         let outcome = self.with_classic(context, &group_id, |classic| classic.join(join));
         let mut outcome = outcome.ok_or(ErrorCode::UnknownServerError)?;
+        // A refusal is a reply among the effects. Only a request that cannot be handled is an error here.
         outcome.response?;
         outcome.records.splice(0..0, creation);
         Ok(outcome.map(|_| ()))
@@ -139,8 +144,8 @@ impl ClassicOperation<'_> {
         self.reply(join.token, join_error(member_id, error));
     }
 
-    /// During a rebalance only members that have joined count, so a group that is too large loses the last
-    /// ones.
+    /// During a rebalance only members that have joined count, so a group that is too large loses those that
+    /// join last.
     fn has_room_for(&self, member_id: &StrBytes) -> bool {
         let (max, member) = (self.config.group_max_size, self.group.member(member_id));
         match self.group.state() {
@@ -153,6 +158,8 @@ impl ClassicOperation<'_> {
         }
     }
 
+    /// Gives the sender a member id. A dynamic member may have to join again with it, and is *pending* until
+    /// then. A static member whose instance is known takes the place of the old member.
     fn join_without_id(&mut self, join: ParkedJoin, mut member: ClassicGroupMember) {
         let instance_id = member.group_instance_id.as_ref();
         let prefix = instance_id.unwrap_or(&join.client.client_id);
@@ -176,9 +183,11 @@ impl ClassicOperation<'_> {
     fn add_member(&mut self, join: ParkedJoin, member: ClassicGroupMember) {
         let member_id = member.member_id.clone();
         let reason = join.rebalance_reason(&member_id);
+        // This makes the first rebalance of a group wait once more for further members.
         self.group.new_member_added |= self.is_initial_rebalance();
         self.group.add(member, &owned(&join.request.protocol_type));
         self.schedule(ClassicTimer::Session(member_id), NEW_MEMBER_JOIN_TIMEOUT_MS);
+        // This starts a rebalance, or completes the running one if no member is missing any more.
         self.on_members_changed(&reason);
     }
 

@@ -39,6 +39,7 @@ impl GroupKind for ClassicGroup {
 
     fn validate_commit(&self, committer: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
         self.validate_offset_commit(committer.sender, committer.is_transactional)?;
+        // A classic member may commit any partition, so there is no further check for each.
         Ok(None)
     }
 
@@ -56,8 +57,8 @@ impl GroupKind for ClassicGroup {
             // The group has never had a member, and only stores offsets.
             _ if ClassicGroup::protocol_type(self).is_none() => committed_ms,
             Empty => self.current_state_timestamp_ms().or(committed_ms),
-            // The caller spares the subscribed topics. While those are unknown or may change, nothing
-            // expires.
+            // The caller never expires the offsets of subscribed topics. While those are unknown or may
+            // change, nothing expires.
             Stable if self.knows_subscribed_topics() => committed_ms,
             _ => None,
         }
@@ -71,6 +72,7 @@ impl GroupKind for ClassicGroup {
     ) -> Vec<GroupEffect> {
         let reason = "the loaded group has more members than group.max.size";
         let reason = (self.len() > config.group_max_size).then_some(reason);
+        // This starts the members' sessions, and a rebalance if there is a reason.
         ClassicOperation::new(self, config, context).activate(reason)
     }
 

@@ -7,6 +7,8 @@
 //! 4. `session`: members send Heartbeat, which tells them when to join again, and finally LeaveGroup.
 //!
 //! `group` holds the data of one group, and `kind` shows it to the shard. This file has what the steps share.
+//!
+//! A *parked* request has no response yet. The member keeps its token, by which a later operation answers it.
 
 pub mod group;
 pub mod join;

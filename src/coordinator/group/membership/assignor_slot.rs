@@ -1,8 +1,8 @@
 //! The place through which an operation runs an assignor. Pure.
 //!
-//! A large input is not assigned in the shard's turn, where all other groups of the shard would wait for it.
-//! The operation fails instead, having written nothing, and leaves a job here. `offloading.rs` runs the job
-//! on another thread and repeats the operation with its result. The result counts only if the operation then
+//! A shard runs the operations of all its groups one at a time, so a large input is not assigned there. The
+//! operation fails instead, having written nothing, and leaves a job here. `offloading.rs` runs the job on
+//! another thread and repeats the operation with its result. The result counts only if the operation then
 //! arrives at the same input, so it is never stale, whatever has happened to the group or to its coordinator
 //! meanwhile.
 

@@ -55,7 +55,10 @@ fn may_downgrade(group: &ConsumerGroup, members: usize, config: &GroupConfig) ->
 
 impl GroupShard {
     /// Replaces the group by a classic one without the members in `leaving`. A static member in `joining`
-    /// takes the place of its instance. As for every classic group, the records are written but not replayed.
+    /// takes the place of its instance. With a `rebalance_reason`, the new group starts a rebalance.
+    ///
+    /// This changes the shard itself, so the records are only written and not replayed, as for every classic
+    /// group.
     pub fn downgrade(
         &mut self,
         context: &OperationContext,
@@ -81,6 +84,8 @@ impl GroupShard {
 
         let mut classic = Box::new(ClassicGroup::new(group_id.clone(), context.now_ms));
         classic.adopt_consumers(group.group_epoch(), members.clone().map(classic_member));
+        // Each assignment is encoded in the version of the consumer protocol that its member's subscription
+        // has.
         let protocol = classic.protocol_name().cloned().unwrap_or_default();
         for member in members {
             if let Some(converted) = classic.member_mut(&member.member_id) {
@@ -91,6 +96,7 @@ impl GroupShard {
             }
         }
 
+        // The consumer group's records and timers go, and those of the classic group take their place.
         let mut written = records::group_tombstones(group, renamed);
         written.push(GroupRecord::group_metadata(&classic, &classic.assignments()));
         let member_ids = group.members().keys();
@@ -121,6 +127,7 @@ fn classic_member(member: &ConsumerMember) -> ClassicGroupMember {
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         session_timeout_ms: classic.map_or(0, |classic| classic.session_timeout_ms),
         protocols: classic.map_or(Vec::new(), |classic| classic.protocols.clone()),
+        // If the group is upgraded before this member rejoins, these must not go to another member.
         held: Some(member.held_partitions()),
         ..Default::default()
     }

@@ -2,6 +2,9 @@
 //!
 //! A heartbeat updates the member, raises the group epoch if anything has changed, computes a new target if
 //! one is due, and gives the member its target at once.
+//!
+//! A *target* is the assignment that the assignor has computed for a member. A partition can be assigned only
+//! when it has *state*, which means that the share coordinator has initialized it for this group.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
@@ -111,6 +114,7 @@ impl GroupShard {
             }
         };
         let max_size = self.config.share.max_size;
+        // A share group has no static members, so there is no instance id.
         if !group.has_room_for(member_id, None, max_size) {
             let message = format!("The share group has reached its maximum capacity of {max_size} members.");
             return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, message));
@@ -137,6 +141,7 @@ impl GroupShard {
         member_id: &StrBytes,
     ) -> Result<GroupOutcome<()>, ApiError> {
         let group = self.known_group::<ShareGroup>(group_id)?;
+        // `topics` counts the subscribers of each topic, and `count_names` with `false` takes this one off.
         let mut topics = group.subscribed_topics().clone();
         count_names(
             &mut topics,
@@ -173,12 +178,14 @@ impl HeartbeatOperation<'_> {
         let mut member = self.update_member(&before, heartbeat);
         let mut topics = Cow::Borrowed(group.subscribed_topics());
         let has_new_subscription = member.subscribed_topic_names != before.subscribed_topic_names;
+        // The old subscription is taken off the counts of subscribers, and the new one is added.
         if has_new_subscription {
             count_names(topics.to_mut(), before.subscribed_topic_names.iter(), false);
             count_names(topics.to_mut(), member.subscribed_topic_names.iter(), true);
         }
         let has_unassigned = group.has_unassigned_partitions(&topics, self.image);
-        // A partition that has just got its state changes no hash, so the epoch is raised to get it assigned.
+        // The epoch rises by itself when the hash of the topics' metadata changes. A partition that has just
+        // got its state does not change that hash, so the epoch is raised to get it assigned.
         let is_target_outdated = has_unassigned && group.assignment_epoch() >= group.group_epoch();
         let group_epoch = self.update_group_epoch(&topics, has_new_subscription || is_target_outdated);
 
@@ -230,7 +237,8 @@ impl HeartbeatOperation<'_> {
         member
     }
 
-    /// Returns the group epoch, which rises if it `must` or if the topics have changed.
+    /// Returns the group epoch, which rises if it `must` or if the hash of the topics' metadata has changed.
+    /// That hash is computed again only when it has expired.
     fn update_group_epoch(&mut self, topics: &NameCounts, must: bool) -> i32 {
         let (group, mut group_epoch) = (self.group, self.group.group_epoch());
         if must || group.has_metadata_expired(self.now_ms) {
@@ -280,6 +288,7 @@ impl HeartbeatOperation<'_> {
                     .or_insert_with(|| topic.partitions.clone());
             }
         }
+        // For a large group this fails. The assignor then runs on another thread, and the heartbeat again.
         let assignment = self.assignor_slot.assign(spec)?;
         for (member_id, target) in &assignment {
             if group.targets().get(member_id) != Some(target) {
@@ -291,7 +300,8 @@ impl HeartbeatOperation<'_> {
         Ok(assignment.get(&updated.member_id).cloned().unwrap_or_default())
     }
 
-    /// A target that waits for the assignment interval may have topics that the member has given up.
+    /// Gives the member its target. A target that waits for the assignment interval may have topics that the
+    /// member has given up, and those are left out.
     fn reconcile(&mut self, member: &mut ShareMember, target_epoch: i32, target: &TopicPartitions) {
         let (subscribed, mut assigned) = (self.topic_ids_of(member), target.clone());
         assigned.retain(|topic_id, _| subscribed.contains(topic_id));

@@ -1,4 +1,7 @@
 //! The async entry of ShareGroupHeartbeat and ShareGroupDescribe.
+//!
+//! A partition is assigned only after the share coordinator has created the group's *state* for it. A
+//! heartbeat that finds state missing starts its creation, waits a little, and runs once more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +24,7 @@ const STATE_WAIT: Duration = Duration::from_millis(500);
 /// What the service keeps for share groups, outside of the shards.
 #[derive(Default)]
 pub struct ShareGroupWork {
+    /// Only one change of a group's state runs at a time, and it holds the group's claim until it ends.
     pub(super) claims: StateClaims,
     pub(in crate::coordinator::group) rebalances: AtomicU64,
 }
@@ -45,7 +49,8 @@ pub(super) fn validate_heartbeat(request: &ShareGroupHeartbeatRequest) -> Result
     Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
-/// The message of a failed append would mislead the client, so it is dropped with its code.
+/// Maps the error to one on which a client retries or looks for the coordinator. If that changes the code,
+/// the message is dropped, because it would mislead the client.
 pub(super) fn for_client(error: ApiError) -> ApiError {
     match coordinator_error(error.code) {
         code if code == error.code => error,
@@ -78,7 +83,8 @@ impl GroupCoordinatorService {
             return Ok(first.response);
         }
         self.start_initialization(persister, &group_id);
-        // If the response is lost, the member retries with its old epoch, which may lag by only one step.
+        // If the response is lost, the member retries with its old epoch, which may lag by only one step. So
+        // there is no second run if the first has already raised the epoch of a known member.
         let epoch = heartbeat.request.member_epoch;
         if epoch != JOIN_GROUP_MEMBER_EPOCH && epoch != first.response.member_epoch {
             return Ok(first.response);

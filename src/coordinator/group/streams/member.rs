@@ -10,7 +10,7 @@ use crate::protocol::StrBytes;
 /// The numbers are those in the log. They differ from the numbers of consumer groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StreamsMemberState {
-    /// It has all the tasks that the target of its epoch gives it.
+    /// It has all the tasks that the target assignment of its epoch gives it.
     #[default]
     Stable = 1,
     /// It must revoke tasks before it can enter the target's epoch.
@@ -101,7 +101,8 @@ impl StreamsMember {
         epoch.copied()
     }
 
-    /// The fields whose change gives even a static member's group a new epoch.
+    /// The fields that decide where tasks are placed. Any change of a dynamic member gives the group a new
+    /// epoch, but a change of a static member does so only if it is in one of these.
     pub fn placement(&self) -> impl PartialEq + use<'_> {
         (
             self.topology_epoch,

@@ -1,4 +1,7 @@
-//! Encryption: AES-256-GCM with a key for each segment, which the manifest holds under RSA-OAEP.
+//! Encrypts remote segments, chunk by chunk, with AES-256-GCM and a new key for each segment.
+//!
+//! That key is encrypted with RSA-OAEP under one of the node's key pairs, and stored in the manifest, the
+//! object that describes the segment. A stored chunk is its nonce, the encrypted bytes and the tag.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,9 +1,12 @@
-//! Bounded memory for one kind of entry, with one download for each.
+//! A cache of bounded size for one kind of entry, such as blocks of segments. Each entry is downloaded once,
+//! however many readers want it: they all wait on one `Flight`, which is a result that is still to come.
 //!
 //! Memory is counted from before a download until its last holder lets go, and an entry that someone holds is
-//! not evicted. Three rules let every reader make progress. Those who need room get it in the order of their
-//! arrival. They get it for all that they need at once. And what was loaded for a reader is kept for a while,
-//! until it is used. Reading ahead takes only room for which nobody waits, and at most half of the pool.
+//! not evicted. Three rules let every reader make progress. First, those who need room get it in the order of
+//! their arrival. Second, they get it for all that they need at once. Third, what was loaded for a reader is
+//! kept for a while, until it is used.
+//!
+//! Reading ahead takes only room for which nobody waits, and at most half of the pool.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -79,7 +82,7 @@ enum Content<V> {
 
 struct Slot<V> {
     content: Content<V>,
-    /// The number of the entry's last use, which is its key in `by_turn`.
+    /// Uses are numbered, and this is the number of the entry's last one. It is its key in `by_turn`.
     turn: u64,
     used_at: Instant,
     kept_until: Option<Instant>,
@@ -88,6 +91,7 @@ struct Slot<V> {
 }
 
 impl<V> Slot<V> {
+    /// A failure is remembered only for a short time, after which the download is tried again.
     fn is_stale(&self, now: Instant) -> bool {
         matches!(self.content, Content::Failed(_)) && now >= self.used_at + FAILURE_TIME
     }
@@ -174,7 +178,8 @@ impl<V> Pool<V> {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Uses the segment's last entry at or before the position that is ready and `fits`.
+    /// Returns the segment's last entry at or before the position that is ready and `fits`. That counts as a
+    /// use, so the entry is no longer kept or taken for one that was read ahead.
     pub(super) fn get(&self, key: Key, fits: impl Fn(&V) -> bool) -> Option<Arc<Held<V>>> {
         let mut slots = self.slots.lock();
         let (key, held) = slots
@@ -216,11 +221,12 @@ impl<V> Pool<V> {
         if let Some(claims) = self.try_claim(wanted, false) {
             return Ok(claims);
         }
-        self.in_turn(|| self.try_claim(wanted, true)).await
+        self.retry_in_queue(|| self.try_claim(wanted, true)).await
     }
 
-    /// Nothing tells the pool when a response lets go of an entry, so the first in the queue keeps looking.
-    async fn in_turn<T>(&self, mut attempt: impl FnMut() -> Option<T>) -> StoreResult<T> {
+    /// Queues up, and then repeats `attempt` until it succeeds. Nothing tells the pool when a response lets
+    /// go of an entry, so the first in the queue has to keep looking.
+    async fn retry_in_queue<T>(&self, mut attempt: impl FnMut() -> Option<T>) -> StoreResult<T> {
         let _first = self.queue.lock().await;
         let began = Instant::now();
         while began.elapsed() < ROOM_TIMEOUT {
@@ -236,7 +242,8 @@ impl<V> Pool<V> {
         Err(StoreError::Unavailable(full.to_owned()))
     }
 
-    /// What alone is larger than the pool could never be read, so it is loaded with little beside it.
+    /// The limit for a reader that needs `bytes` at once. If that is more than the pool, it could never be
+    /// read, so the limit is raised to hold it and a little else.
     fn limit_for(&self, bytes: usize) -> usize {
         if bytes <= self.limit {
             self.limit
@@ -324,10 +331,11 @@ impl<V> Pool<V> {
         }
     }
 
-    /// What was read ahead goes last, and only for a reader that waits.
+    /// Evicts the least recently used entries until `bytes` more fit into `limit`, and returns whether they
+    /// do. `is_needed` is true for a reader that waits, and false for reading ahead.
     fn make_room(&self, slots: &mut Slots<V>, bytes: usize, limit: usize, is_needed: bool) -> bool {
         let now = Instant::now();
-        // The first pass spares what was read ahead. The second takes that too if the room `is_needed`.
+        // The first pass leaves what was read ahead. The second takes that too if the room `is_needed`.
         for takes_ahead in [false, is_needed] {
             let mut from = 0;
             while self.used() + bytes > limit {
@@ -345,6 +353,7 @@ impl<V> Pool<V> {
         self.used() + bytes <= limit
     }
 
+    /// Drops old failures and idle entries, and ends the protection of what was read ahead in vain.
     pub(super) fn sweep(&self) {
         let (Slots { by_key, by_turn, .. }, now) = (&mut *self.slots.lock(), Instant::now());
         by_key.retain(|_, slot| {
@@ -373,10 +382,11 @@ impl<V> Ticket<V> {
             pool.make_room(&mut slots, bytes, pool.limit_for(bytes), true)
                 .then(|| lease.resize(bytes))
         };
-        pool.in_turn(attempt).await
+        pool.retry_in_queue(attempt).await
     }
 
-    /// A value comes with the memory that it takes from now on.
+    /// Stores the result of the download, and wakes all who wait. A value comes with the bytes that it takes
+    /// from now on.
     pub(super) fn end(&mut self, result: StoreResult<(V, usize)>) {
         let Some(mut lease) = self.lease.take() else {
             return;

@@ -1,7 +1,12 @@
 //! Downloads what a sequential reader will want next, also in the next segment.
 //!
-//! The window begins at nothing and grows with what the reader has taken, so that a look at one record costs
-//! one block. The partitions that are being read share half of the blocks' pool for their windows.
+//! The *window* is the number of bytes that are read ahead. It begins at nothing and grows with what the
+//! reader has taken, so that a look at one record costs one block, which is the unit of a download. The
+//! partitions that are being read share half of the memory for blocks.
+//!
+//! A segment's *manifest* says where its bytes lie in the store, so it is loaded before them. The caches hold
+//! manifests (`layouts`) and indexes under the segment and position 0. A `job` downloads in the background,
+//! and what it has loaded is kept for the time `PATIENCE`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,6 +32,7 @@ impl Reader {
             .min(share as u64)
     }
 
+    /// `cursor` says where the read for `request` has ended, and how large its window is.
     pub(super) fn read_ahead(self: &Arc<Self>, request: &ReadRequest<'_>, cursor: Cursor) {
         let (segment, position) = (request.segment, cursor.place.position);
         let left = segment.size_bytes.saturating_sub(position);
@@ -40,12 +46,13 @@ impl Reader {
         else {
             return;
         };
-        let (key, follows) = (SegmentKey::of(next), next.offsets.start >= segment.offsets.end);
+        // The next segment may repeat the last offsets of this one.
+        let (key, is_disjoint) = (SegmentKey::of(next), next.offsets.start >= segment.offsets.end);
         // The rest of the window goes to the next segment. Where the two overlap, only the index knows where
         // the reader will go on, so an empty range loads just the manifest.
         self.begin_ahead(
             next,
-            0..if follows {
+            0..if is_disjoint {
                 cursor.window.saturating_sub(left)
             } else {
                 0
@@ -53,13 +60,13 @@ impl Reader {
         );
         // The reader will need the next indexes to find its place in an overlap, or for aborted transactions.
         if left < cursor.window
-            && (!follows || next.may_have_aborts)
+            && (!is_disjoint || next.may_have_aborts)
             && self.indexes.get((key, 0), |_| true).is_none()
         {
             self.job(next, Need::Indexes, PATIENCE);
         }
         // The reader takes its window along into the next segment.
-        if left == 0 && follows {
+        if left == 0 && is_disjoint {
             let start = Cursor {
                 place: Place::start_of(next),
                 window: cursor.window,
@@ -69,6 +76,7 @@ impl Reader {
         }
     }
 
+    /// Starts to download these bytes, after the manifest if that is not cached. Nothing waits for them.
     fn begin_ahead(self: &Arc<Self>, segment: &Arc<RemoteSegment>, bytes: Range<u64>) {
         match self.layouts.get((SegmentKey::of(segment), 0), |_| true) {
             Some(layout) => self.load_ahead(segment, &layout, bytes),

@@ -1,6 +1,6 @@
 //! The addresses and files of an identity provider. Every read is bounded in size, and every request in time.
 //!
-//! Messages name the key of an address and never the address, which may hold a password.
+//! Messages name the config key that holds an address, and never the address, which may hold a password.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -151,6 +151,7 @@ fn read_bounded(source: impl Read) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
+/// Returns the path that `key` names, after a check that the file is allowed and can be read.
 pub fn file_setting(settings: &ListenerSettings, key: &str) -> Result<Option<PathBuf>, ConfigError> {
     let Some(text) = non_blank(settings, key) else {
         return Ok(None);
@@ -168,8 +169,9 @@ pub fn missing(settings: &ListenerSettings, key: &str) -> ConfigError {
     ))
 }
 
-/// Kafka 4 demands these lists. Without one, kavka trusts the node's file alone, because a request that
-/// changes configs must not make the node send its secret or a file to somebody else.
+/// The value must be in the list of the system property, as Kafka 4 demands. Without that list, kavka accepts
+/// a value from the node's properties file but not a dynamic one, because a request that changes configs must
+/// not make the node send its secret or a file to somebody else.
 fn check_allowed(
     settings: &ListenerSettings,
     key: &str,

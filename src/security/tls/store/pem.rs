@@ -64,7 +64,8 @@ pub(super) fn parse(text: &str, access: &StoreAccess) -> Result<Vec<StoreEntry>,
     }
 }
 
-/// Kafka skips a block that holds anything but Base64. Other signs than those of comments mean damage here.
+/// Kafka skips a block that holds anything but Base64. Here only a block with a comment sign is skipped, and
+/// any other stray character counts as damage.
 fn is_commented_out(body: &str) -> bool {
     body.contains(['#', ';', '!', '%'])
 }

@@ -1,4 +1,7 @@
 //! The administrator, who creates topics, changes configs, moves replicas and deletes old records.
+//!
+//! `send_to` takes a broker, the highest version of the request, and the request. `invariants.metadata` is
+//! the committed metadata, which the simulation knows without asking.
 
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
@@ -72,6 +75,7 @@ impl Topic {
                     ("retention.bytes", retention.to_string()),
                 ]
             });
+        // With explicit assignments, the number of partitions and the replication factor must be -1.
         let topic = topic(self.name, -1, -1).with_assignments((0..self.partitions).map(assignment).collect());
         let add = |topic, (key, value): (&str, String)| with_config(topic, key, Some(&value));
         configs.into_iter().chain(of_tiers).fold(topic, add)
@@ -79,7 +83,8 @@ impl Topic {
 }
 
 impl Client {
-    /// `place` returns all brokers, and a partition goes to the first of them.
+    /// Retries until the topic exists. For each partition, `place` returns all brokers in some order, and the
+    /// first ones get its replicas.
     pub async fn create_topic(&mut self, topic: Topic, place: impl Fn() -> Vec<i32>) {
         while self
             .invariants
@@ -184,6 +189,7 @@ impl Client {
     /// Deletes all records but the last few, so that followers fall out of range. It makes one attempt, and
     /// returns false if that may still be on its way.
     pub async fn delete_records(&mut self, partition: TopicPartition) -> bool {
+        // The invariants are told first that records below this offset may vanish.
         let offset = {
             let mut invariants = self.invariants.borrow_mut();
             let seen = invariants.partition(&partition);

@@ -29,7 +29,8 @@ const MEMBERS: usize = 3;
 #[derive(Debug, Clone)]
 struct Grant {
     member_id: StrBytes,
-    /// The life of the group to which the epoch belongs.
+    /// The life of the group to which the epoch belongs. A new life begins when a group of the other protocol
+    /// replaces the empty group, and its epochs then begin again.
     life: usize,
     epoch: i32,
 }
@@ -48,6 +49,7 @@ impl Grant {
 #[derive(Default)]
 struct Ledger {
     newest_grant: Option<Grant>,
+    /// The highest offset whose commit was answered with success, and the grant under which it was sent.
     acknowledged: Option<(i64, Grant)>,
     /// The commits that were not refused, each with true if it was acknowledged.
     commits: BTreeMap<i64, (Grant, bool)>,
@@ -96,6 +98,8 @@ struct Member {
 }
 
 impl Member {
+    /// Heartbeats and commits in a loop. Once the activity no longer `goes_on`, the faults are over, and the
+    /// loop lasts until the group has settled.
     async fn work(mut self, activity: &Activity, index: usize, protocols: [Protocol; 2]) {
         // The records of a rebalance must fit into a segment.
         let configs = [("internal.segment.bytes", "3000")];
@@ -171,7 +175,9 @@ impl Member {
                 .newest_grant
                 .get_or_insert(grant.clone());
             assert!(
-                newest.moment() != grant.moment() || newest.member_id == grant.member_id || self.has_lost(),
+                newest.moment() != grant.moment()
+                    || newest.member_id == grant.member_id
+                    || self.has_lost_offsets(),
                 "partition {index} has two owners: {newest:?} and {grant:?}"
             );
             if grant.moment() > newest.moment() {
@@ -189,6 +195,7 @@ impl Member {
         if self.grants.is_empty() {
             return false;
         }
+        // `superseded` names a partition that a later owner had been told of before this commit was sent.
         let (offset, mut superseded) = (new_value() as i64, None);
         for (index, grant) in &self.grants {
             let mut group = self.group.borrow_mut();
@@ -201,6 +208,7 @@ impl Member {
             superseded = superseded.or(rival.map(|rival| (*index, grant.clone(), rival)));
         }
         let partitions = Vec::from_iter(self.grants.keys().copied());
+        // If the outcome is unknown, the commit stays in the ledgers as one that may still take effect.
         let Some(is_accepted) = self
             .membership
             .commit(&mut self.client, &partitions, offset)
@@ -209,7 +217,7 @@ impl Member {
             return false;
         };
         assert!(
-            !is_accepted || superseded.is_none() || self.has_lost(),
+            !is_accepted || superseded.is_none() || self.has_lost_offsets(),
             "a fenced member has committed: {superseded:?}"
         );
         let mut group = self.group.borrow_mut();
@@ -230,6 +238,7 @@ impl Member {
         is_accepted
     }
 
+    /// Fetches the offset of a random partition, and compares it with what was acknowledged `before` that.
     async fn check_offset(&mut self) {
         let index = fastrand::i32(0..ASSIGNED.partitions);
         let before = self
@@ -257,7 +266,7 @@ impl Member {
             }
         };
         assert!(
-            is_right || self.has_lost(),
+            is_right || self.has_lost_offsets(),
             "partition {index} has the offset {found} of {commit:?}, but {before:?} was acknowledged"
         );
     }
@@ -272,7 +281,9 @@ impl Member {
             owned.into_iter().eq(0..ASSIGNED.partitions) && !group.shares.iter().any(Vec::is_empty);
     }
 
-    fn has_lost(&self) -> bool {
+    /// True if `__consumer_offsets` has lost committed records in a way that the run allows. No rule about
+    /// the group holds then.
+    fn has_lost_offsets(&self) -> bool {
         self.client.invariants.borrow().has_lost(OFFSETS.name)
     }
 }

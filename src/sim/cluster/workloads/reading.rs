@@ -40,6 +40,7 @@ impl Client {
             .with_isolation_level((isolation == Isolation::ReadCommitted).into())
             .with_topics(vec![topic]);
         let error_of = |response: &FetchResponse| response.responses[0].partitions[0].error_code;
+        // Version 12 is the last that names topics by their names.
         let response = self.send(partition, 12, request, error_of).await?;
         let data = &response.responses[0].partitions[0];
         let mut fetched = Fetched {

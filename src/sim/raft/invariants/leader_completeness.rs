@@ -17,6 +17,8 @@ struct LogOutline {
 }
 
 impl LogOutline {
+    /// `committed` is the end of the committed records, with the epoch of the last. A record before all known
+    /// epochs is in a snapshot, and so is held.
     fn holds(&self, committed: OffsetAndEpoch) -> bool {
         let entry = self.epochs.iter().rfind(|(_, start)| *start < committed.offset);
         self.end.offset >= committed.offset && entry.is_none_or(|(epoch, _)| *epoch == committed.epoch)
