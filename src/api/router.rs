@@ -1,4 +1,5 @@
-//! Finds the row of the table for a request frame, and starts its handler on the right runtime.
+//! Finds the row of the router table (`table.rs`) for a request frame, and starts its handler on the right
+//! runtime.
 //!
 //! As in Kafka, the connection is closed if the listener does not serve the key or the version, or if the
 //! body does not decode.
@@ -51,7 +52,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Bulky requests run on the runtime `bulk`, so that they delay no other request.
+    /// Bulky requests, which are too much work for the threads that serve all clients, run on the runtime
+    /// `bulk`, so that they delay no other request.
     pub fn new(broker: Arc<Broker>, bulk: Handle) -> Self {
         let bulk = BulkRuntime::new(bulk);
         Self { broker, bulk }
@@ -71,7 +73,8 @@ impl Router {
         self.handle_with(connection, frame, None).await
     }
 
-    /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`.
+    /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`, so that its connection
+    /// can count the records as delivered once the response is written.
     pub(crate) async fn handle_with(
         &self,
         connection: &Arc<ConnectionContext>,

@@ -17,6 +17,7 @@ pub(crate) fn moves(plan: &Plan) -> impl Iterator<Item = (&Change, &Move)> {
         .flat_map(|change| change.moves.iter().map(move |it| (change, it)))
 }
 
+/// The changes that only give a partition another preferred leader.
 pub(crate) fn reorders(plan: &Plan) -> impl Iterator<Item = &Change> {
     plan.changes.iter().filter(|change| change.moves.is_empty())
 }
@@ -136,6 +137,7 @@ pub(crate) fn reason(goal: Goal) -> &'static str {
     }
 }
 
+/// Explains where the plan fails to reach a goal.
 pub(super) fn unmet(plan: &Plan) -> String {
     let mut text = String::new();
     for of_goal in plan.unmet.chunk_by(|a, b| a.goal == b.goal) {

@@ -38,6 +38,7 @@ const BYTES_THROUGH_MAGIC: u64 = 5;
 const RECORD_OVERHEAD_MIN: i32 = 14;
 
 /// Wrong index entries and gaps between offsets. They are printed to stderr after the last file.
+/// `Mismatches::text` shows what the two numbers of each entry are.
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
     pub index_mismatches: Vec<(PathBuf, i64, i64)>,

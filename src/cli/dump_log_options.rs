@@ -101,7 +101,7 @@ pub(super) fn listed_files(list: &str) -> Vec<PathBuf> {
 }
 
 impl DumpOptions {
-    /// The files keep the order of the command line, and the last decoder on it counts.
+    /// For `kavka dump-log`. The files keep the order of the command line, and the last decoder on it counts.
     pub(super) fn of_basic_command(flags: &Flags) -> Result<Self, CliError> {
         let lists = flags.texts("files").iter().map(|list| listed_files(list));
         let singles = flags.words("file").iter().map(|file| vec![PathBuf::from(file)]);
@@ -120,6 +120,8 @@ impl DumpOptions {
         )
     }
 
+    /// The part that both commands share. `kafka-dump-log.sh` chooses its files and its decoder by other
+    /// rules.
     pub(super) fn of(
         flags: &Flags,
         files: Vec<PathBuf>,

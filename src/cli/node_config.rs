@@ -58,6 +58,7 @@ pub(super) fn set_default_log_dir(node: &mut BTreeMap<String, String>, default: 
     let is_formatted = |dir: &str| Path::new(dir).join(META_PROPERTIES_NAME).exists();
     match node.get("log.dir") {
         _ if node.contains_key("log.dirs") => return,
+        // `log.dir` applies, because `default` holds no data or is the same directory.
         Some(dirs) if !is_formatted(default) || Path::new(dirs) == Path::new(default) => return,
         Some(dirs) if split_list(dirs).iter().any(|dir| is_formatted(dir)) => {
             tracing::warn!("Both {default} and log.dir={dirs} hold a node's data. log.dir is used.");

@@ -25,7 +25,7 @@ pub struct Connector {
     connect_timeout_max: Duration,
     pub(super) tls: Option<Arc<TlsClient>>,
     pub(super) sasl: Option<Arc<ArcSwap<SaslClient>>>,
-    /// If both are set, a connection to any other broker fails.
+    /// If this and `broker_id` are set, a connection to any other broker fails.
     pub(super) cluster_id: Option<StrBytes>,
     pub(super) broker_id: Option<i32>,
     /// Without a size, the system grows the buffer with the traffic.
@@ -196,6 +196,7 @@ impl Peer {
     fn begin_call(&mut self, timeout: Duration) -> BoxFuture<'_, Result<OpenCall, PeerError>> {
         Box::pin(async move {
             let began = Instant::now();
+            // A connection is replaced if its SASL session is about to end, or its host name has moved.
             let expiring = self.connection.take_if(|connection| connection.needs_renewal());
             let connection = tokio::time::timeout(timeout, self.take_connection()).await;
             Ok(OpenCall {
@@ -263,6 +264,7 @@ impl Peer {
         if let Some(client) = &self.connector.sasl {
             connection.renewal = sasl::log_in(&mut connection, &self.address, &client.load_full()).await?;
         }
+        // This fails if a broker other than the expected one has answered.
         connection.confirm(&self.connector).await?;
         Ok(connection)
     }

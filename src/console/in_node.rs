@@ -52,7 +52,9 @@ pub(crate) struct NodeConsole {
 }
 
 impl NodeConsole {
-    /// With `is_default`, a node without the setting has a console too, unless something is in the way.
+    /// Returns `None` if the node is to have no console. With `is_default`, which a start without a file
+    /// sets, a broker that lacks `kavka.console.listener` gets one at the default address, and a failure to
+    /// open that one is only logged.
     pub(crate) fn open(config: &KafkaConfig, is_default: bool) -> Result<Option<Self>, ConsoleError> {
         refuse_misspelled_keys(config)?;
         match config.original(LISTENER).map(str::trim) {
@@ -99,8 +101,9 @@ impl NodeConsole {
         let site = site
             .map_err(|error| ConfigError::invalid(PROXY_URL, proxy_url.unwrap_or(""), error.to_string()))?;
         let (endpoint, entrance) = broker_listener(config, site.is_local())?;
+        // A console that other machines can use needs TLS and a login. `Entrance::Open` has no login.
         if let Err(error) = site.check_exposure(!matches!(entrance, Entrance::Open)) {
-            refuse_unless_waived(config, &error)?;
+            refuse_unless_insecure_is_allowed(config, &error)?;
         }
         Ok(Self {
             port: Port { listener, tls, site },
@@ -112,7 +115,8 @@ impl NodeConsole {
         })
     }
 
-    /// Serves the port until the process ends. The pages work once the node has called the observer.
+    /// Serves the port until the process ends. The node calls the returned observer with a view of itself
+    /// once it serves its listeners, and the pages work from then on.
     pub(crate) fn start(self) -> io::Result<Observer> {
         let (sender, observed) = oneshot::channel::<Box<dyn NodeView>>();
         let url = self.port.site.url();
@@ -173,7 +177,7 @@ fn refuse_misspelled_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
     }
 }
 
-fn refuse_unless_waived(config: &KafkaConfig, error: &SiteError) -> Result<(), ConfigError> {
+fn refuse_unless_insecure_is_allowed(config: &KafkaConfig, error: &SiteError) -> Result<(), ConfigError> {
     if config.get(ALLOW_INSECURE)? {
         tracing::warn!("{ALLOW_INSECURE} accepts that {error}.");
         return Ok(());
@@ -185,7 +189,8 @@ fn refuse_unless_waived(config: &KafkaConfig, error: &SiteError) -> Result<(), C
     )))
 }
 
-/// The listener through which the console reaches the brokers, and how its users log in there.
+/// The listener through which the console reaches the brokers, and how its users log in there. `is_local`
+/// says that only this machine can use the console.
 fn broker_listener(config: &KafkaConfig, is_local: bool) -> Result<(&Endpoint, Entrance), ConfigError> {
     let is_advertised = |it: &&Endpoint| {
         config

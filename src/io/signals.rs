@@ -7,7 +7,8 @@ use std::task::Poll;
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The listener of an earlier step of the start, which the node takes over with the signals that it has got.
+/// A listener that an earlier step of the start has made. The next `listen` takes it over, together with the
+/// signals that it has received meanwhile.
 static KEPT: Mutex<Option<StopSignals>> = Mutex::new(None);
 
 pub(crate) struct StopSignals(Vec<Signal>);

@@ -73,6 +73,8 @@ impl BatchLoader {
             let begins = !self.is_in_transaction && matches!(record, MetadataRecord::BeginTransaction(_));
             // Unpublished records come before the transaction, in this batch or in earlier ones.
             if begins && (offset > batch.base_offset || self.batches > 0) {
+                // The image then ends in the middle of this batch, unless the transaction is its first
+                // record.
                 self.last.is_offset_batch_aligned = offset == batch.base_offset;
                 ready.push(self.publish());
             }

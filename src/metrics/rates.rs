@@ -26,7 +26,7 @@ impl Rates {
         }
     }
 
-    /// Returns the events of a second: the mean since the beginning, and the three decaying averages. The
+    /// Returns events per second: the mean since the beginning, and the three decaying averages. The
     /// events since the last call count as evenly spread.
     pub(super) fn update(&mut self, count: f64, now: Instant) -> [f64; 4] {
         let seconds = now.saturating_duration_since(self.last_time).as_secs_f64();
@@ -56,7 +56,7 @@ impl Default for RecentRate {
 }
 
 impl RecentRate {
-    /// The events of a second, over about the last minute.
+    /// Events per second, over about the last minute. `count` is the total so far.
     pub(crate) fn of(&self, count: f64) -> f64 {
         self.0.lock().update(count, Instant::now())[1]
     }

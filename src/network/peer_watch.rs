@@ -23,9 +23,11 @@ const WATCHED: [ApiKey; 4] = [
     ApiKey::SyncGroup,
 ];
 
-/// It belongs to one request. If it is dropped unconfirmed, the acquired records are available again.
+/// The watch of one request. If it is dropped before `confirm`, the records that a share fetch has acquired
+/// are available again.
 pub(super) struct PeerWatch {
     is_on: bool,
+    /// Where the handler of a share fetch leaves what it has acquired.
     unsent: Option<UnsentDeliveries>,
 }
 
@@ -79,7 +81,7 @@ impl PeerWatch {
         self.unsent.as_ref().is_some_and(|unsent| !unsent.is_empty())
     }
 
-    /// The answer is written.
+    /// Counts the acquired records as delivered. The connection calls this once it has written the answer.
     pub(super) fn confirm(self) {
         self.unsent.iter().for_each(UnsentDeliveries::confirm);
     }

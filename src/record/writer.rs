@@ -25,6 +25,7 @@ enum Output {
     /// All records are still in the builder.
     Pending,
     Deflating(Box<Deflater>),
+    /// The batch is too large, or its compression has failed. `finish` returns this outcome.
     Abandoned(Result<Written, RecordError>),
 }
 
@@ -71,9 +72,11 @@ impl BatchWriter {
             Fields::Large(fields) => fields.size(),
         };
         if self.is_abandoned() || !self.builder.begin_record(offset, record.timestamp, size) {
+            // Nothing more is written, but the record is still read to its end and checked.
             return record.visit(|_| {});
         }
         match record.fields {
+            // The reader does not hold such a record in memory, and passes its encoded bytes on in pieces.
             Fields::Large(fields) => fields.walk(record.deltas, |_| {}, |bytes| self.put(bytes)),
             Fields::Whole(raw) => {
                 for field in [raw.key, raw.value] {

@@ -65,7 +65,7 @@ impl Socket {
 
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.session {
-            None => self.read_noting_end(buffer.len(), || self.tcp.try_read(buffer)),
+            None => self.read_and_note_if_drained(buffer.len(), || self.tcp.try_read(buffer)),
             Some(session) => session.try_read(&self.tcp, buffer),
         }
     }
@@ -73,7 +73,7 @@ impl Socket {
     /// Like [`Self::try_read`]. Without TLS, only the part of the buffer that is filled is touched.
     pub(crate) fn try_read_uncleared(&self, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
         let Some(session) = &self.session else {
-            return self.read_noting_end(buffer.remaining(), || self.tcp.try_read_buf(buffer));
+            return self.read_and_note_if_drained(buffer.remaining(), || self.tcp.try_read_buf(buffer));
         };
         let count = session.try_read(&self.tcp, buffer.initialize_unfilled())?;
         buffer.advance(count);
@@ -85,7 +85,7 @@ impl Socket {
         match &self.session {
             None => {
                 let room = limit.min(buffer.capacity() - buffer.len());
-                self.read_noting_end(room, || self.tcp.try_read_buf(&mut buffer.limit(limit)))
+                self.read_and_note_if_drained(room, || self.tcp.try_read_buf(&mut buffer.limit(limit)))
             }
             Some(session) => session.try_read_buf(&self.tcp, buffer, limit),
         }
@@ -93,7 +93,11 @@ impl Socket {
 
     /// A read that leaves room has emptied the socket. Telling tokio so saves a call that finds nothing.
     /// It keeps the socket readable if more bytes were reported since before the read.
-    fn read_noting_end(&self, room: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+    fn read_and_note_if_drained(
+        &self,
+        room: usize,
+        read: impl FnOnce() -> io::Result<usize>,
+    ) -> io::Result<usize> {
         let mut outcome = Err(io::ErrorKind::WouldBlock.into());
         let _ = self.tcp.try_io(Interest::READABLE, || {
             outcome = read();
@@ -124,6 +128,7 @@ impl Socket {
         let Some(session) = &self.session else {
             return self.tcp.write_all_buf(bytes).await;
         };
+        // This replaces the key first, if it is used up or the peer has asked for that.
         session.begin_message(&self.tcp, bytes.remaining()).await?;
         if session.is_encrypted_by_kernel() {
             self.tcp.write_all_buf(bytes).await?;

@@ -3,6 +3,9 @@
 //! Only batches with an acquired record are sent, straight from their file. In `record_limit` mode a member
 //! may get a few records of a large batch. The batch is then inflated once and kept until its last record is
 //! acquired, and each member gets an excerpt.
+//!
+//! A `Turn` is one fetch's work on one partition. The partition's *window* has the state of each record in
+//! flight.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +33,7 @@ pub(super) const INFLATED_BYTES_MAX: usize = 64 << 20;
 const INFLATED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// A smaller batch is always sent whole.
 const EXCERPT_FROM_BYTES: usize = 2048;
-/// One `Turn` reads the log at most so often, because it holds a place at the disk gate.
+/// One `Turn` reads the log at most this many times, because only a few threads may do file work at once.
 const READS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -47,6 +50,7 @@ pub(crate) struct Delivery {
     pub bytes: usize,
     /// The turn ended before the search did, for example in a long aborted transaction.
     pub(super) is_cut_short: bool,
+    /// Until the delivery counts as sent, this share partition lists its ranges as `unsent`, under `number`.
     source: Arc<SharePartition>,
     number: u64,
 }
@@ -66,6 +70,7 @@ impl Drop for Delivery {
 impl Delivery {
     pub(crate) fn count_as_sent(mut self) {
         self.source.partition.record_bytes_out(self.bytes);
+        // This leaves `drop` nothing to take back.
         self.acquired.clear();
         self.source
             .state
@@ -74,6 +79,8 @@ impl Delivery {
             .retain(|unsent| unsent.delivery != self.number);
     }
 
+    /// `follows_last` says that the batch lies right behind the last one in its file, so one slice can carry
+    /// both.
     fn add(&mut self, part: RecordsPart, follows_last: bool) {
         self.bytes += match &part {
             RecordsPart::File(slice) => slice.length,
@@ -169,7 +176,8 @@ impl Turn {
                 Ok(true) => continue,
                 // The log start has risen meanwhile, and the next turn begins by looking at it.
                 Err(ErrorCode::OffsetOutOfRange) => break,
-                // The end of the download wakes the fetch.
+                // The records are being downloaded from remote storage. The end of the download wakes the
+                // fetch.
                 Err(ErrorCode::ReplicaNotAvailable) => delivery.is_cut_short = false,
                 Err(code) if acquisition.ranges.is_empty() => return Err(code),
                 Ok(false) | Err(_) => delivery.is_cut_short = false,
@@ -199,8 +207,8 @@ impl Turn {
         };
         let batches = self.read_headers(&wanted, acquisition.records_left(), delivery.bytes)?;
         let spans = Vec::from_iter(batches.iter().map(|batch| batch.span.clone()));
-        // The ranges from index `known` on are those that this call acquires.
-        let (known, now_ms) = (acquisition.ranges.len(), self.service.parts.clock.monotonic_ms());
+        // The ranges from this index on are those that this call acquires.
+        let (first_new, now_ms) = (acquisition.ranges.len(), self.service.parts.clock.monotonic_ms());
         {
             let mut state = source.state.lock();
             let lock_deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
@@ -213,19 +221,19 @@ impl Turn {
             // The keeper, the task that expires locks and writes changes, is woken if the new locks end
             // before its alarm. It is also woken if a write is due and nothing was acquired, because no
             // acknowledgement will then carry that write.
-            if is_before_alarm || acquisition.ranges.len() == known && window.has_write() {
+            if is_before_alarm || acquisition.ranges.len() == first_new && window.has_write() {
                 source.wake_keeper.notify_one();
             }
             state
                 .unsent
-                .extend(acquisition.ranges[known..].iter().map(|range| UnsentRange {
+                .extend(acquisition.ranges[first_new..].iter().map(|range| UnsentRange {
                     delivery: delivery.number,
                     holder: self.session.holder,
                     lock_deadline_ms,
                     range: range.clone(),
                 }));
         }
-        self.add_records(&batches, &acquisition.ranges[known..], delivery);
+        self.add_records(&batches, &acquisition.ranges[first_new..], delivery);
         Ok(!batches.is_empty())
     }
 
@@ -299,6 +307,8 @@ impl Turn {
         inflated.excerpt(inside, batch.slice.length / 2)
     }
 
+    /// Gives up if the batch would take too much memory, or more work than a thread that serves clients can
+    /// spare.
     fn inflate(&self, batch: &LogBatch) -> KeptBatch {
         let attempt = || {
             let budget = &self.service.inflated_bytes;

@@ -1,4 +1,5 @@
-//! Names each record that a group gives up in the broker's log, with the reason.
+//! Writes a line to the broker's log output for the records that a share group gives up, with the reason.
+//! Such records are never delivered again, although no member has accepted them.
 
 use super::share_partition::SharePartition;
 use super::window::{GiveUpReason, GivenUp};
@@ -27,6 +28,7 @@ impl GiveUpLog {
         } else {
             &self.others
         };
+        // `left_out` counts the lines that the limit has suppressed since the last one.
         let Some(left_out) = limiter.admit(now_ms) else {
             return;
         };

@@ -5,9 +5,9 @@
 //! 100 records, and the new epoch begins at 40. Its start then goes back to 40, however far the log has grown
 //! since.
 //!
-//! The stored leader epoch tells whether the state is from earlier leaders. But a reset stores the epoch 0,
-//! and may name any offset. So state with that epoch is compared only with the log's end, unless this broker
-//! can rule a reset out.
+//! The stored leader epoch tells whether the state is from earlier leaders. But an administrator's reset of
+//! the group's offsets stores the epoch 0, and may name any offset. So state with that epoch is compared only
+//! with the log's end, unless this broker can rule a reset out.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -33,24 +33,27 @@ fn end_of(stored: &StoredState) -> i64 {
 
 pub(super) struct StateReader<'a> {
     pub service: &'a SharePartitionService,
+    /// The share partition whose state is read. This broker leads it.
     pub source: &'a SharePartition,
 }
 
 impl StateReader<'_> {
-    /// Fences the leaders of lower epochs.
+    /// Returns the state after any rewind. The share coordinator stores the epoch of a read, and from then on
+    /// refuses the leaders of lower epochs.
     pub(super) async fn read(&self) -> Result<StoredState, ApiError> {
         let epoch = self.source.leader_epoch;
         // There has been no earlier leader.
         if epoch == 0 {
             return self.read_as(epoch).await;
         }
-        // The read in this epoch comes last, because it replaces the stored epoch.
+        // First, the state of an earlier leader must not reach into the present epoch. This is checked before
+        // any read in the present epoch, because that read replaces the stored epoch.
         if let Some((earlier_epoch, stored)) = self.read_of_earlier_leader().await?
             && end_of(&stored) > self.end_of_epoch(epoch - 1)?
         {
             self.rewind(&stored, self.end_of_epoch(earlier_epoch)?).await?;
         }
-        // Whoever has stored it, the state must not reach beyond the end of the log.
+        // Second, whoever has stored it, the state must not reach beyond the end of the log.
         let stored = self.read_as(epoch).await?;
         if end_of(&stored) <= self.source.leader_offsets()?.log_end_offset {
             return Ok(stored);
@@ -66,7 +69,7 @@ impl StateReader<'_> {
             // The group has no start here yet, so there is nothing to take back.
             _ if summary.start_offset < 0 => return Ok(None),
             epoch if (1..self.source.leader_epoch).contains(&epoch) => epoch,
-            // The epoch 0 is then that of a leader, or of a reset before the present epoch.
+            // No reset was made in the present epoch, so the state is older than that epoch.
             0 if self.rules_out_a_reset() => self.source.leader_epoch - 1,
             _ => return Ok(None),
         };
@@ -76,7 +79,8 @@ impl StateReader<'_> {
         }
     }
 
-    /// The only broker of a cluster has served every reset that was made in its leader epoch.
+    /// True if no reset can have been made in the present leader epoch: this broker is the only one, so it
+    /// would have served the reset, and it has served none.
     fn rules_out_a_reset(&self) -> bool {
         self.service.parts.metadata.load().cluster.brokers.len() == 1
             && !self.service.has_served_reset.load(Ordering::Acquire)
@@ -91,8 +95,9 @@ impl StateReader<'_> {
         }
     }
 
-    /// Forgets all offsets from `end_offset` on. Only an initialization can, and it also forgets the batches
-    /// below. If this fails before they are written again, their records are delivered once more.
+    /// Makes the stored state forget all offsets from `end_offset` on. Only `Initialize` can do that, and it
+    /// also drops the batches below that offset, so these are written again. If that write fails, their
+    /// records are delivered once more.
     async fn rewind(&self, stored: &StoredState, end_offset: i64) -> Result<(), ApiError> {
         tracing::warn!(
             group = &*self.source.key.group_id, partition = %self.source.partition.topic_partition(),

@@ -28,12 +28,14 @@ pub async fn handle(
     {
         return Err(ErrorCode::RebootstrapRequired.into());
     }
-    // kavka's own questions come in tagged fields. Without them, these add nothing.
+    // A controller that founds a quorum, and `kavka health`, ask further questions in tagged fields. Without
+    // such a field, these two calls add nothing.
     super::founding::answer(context, &request, &mut response);
     super::health::answer(context, &request, &mut response);
     Ok(Reply::Value(response))
 }
 
+/// The part of `handle` that also serves a connection before its SASL login.
 pub(in crate::api) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,

@@ -32,6 +32,7 @@ pub async fn handle(
     }
     let client_id = StrBytes::from_string(context.client_id_or_empty().to_owned());
     let client_host = StrBytes::from_string(context.client_host());
+    // The boolean says that the client must send a member id of its own.
     let response = coordinator
         .consumer_group_heartbeat(
             client_id,

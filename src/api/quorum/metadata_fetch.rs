@@ -30,6 +30,7 @@ pub async fn handle(
         return Ok(Reply::Value(top_level_error(ErrorCode::InvalidRequest)));
     };
     if let Some(controller) = &context.broker.controller {
+        // The fetch shows the controller that its sender lives.
         controller.note_metadata_fetch(fetch.replica.id);
     }
     match context.broker.raft.handle(RaftRequest::Fetch(fetch)).await {
@@ -85,6 +86,7 @@ fn response(context: &RequestContext, answer: FetchAnswer) -> FetchResponse {
         )
         .with_records(Some(Bytes::new()));
     match answer.content {
+        // `RecordsFrom` does not occur here: the Raft driver has turned it into `Records`.
         FetchContent::Nothing | FetchContent::RecordsFrom(_) => {}
         FetchContent::Records(batches) => partition.records = Some(batches),
         FetchContent::Diverging(end) => {

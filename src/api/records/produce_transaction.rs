@@ -14,7 +14,9 @@ use crate::replica::{TopicIdPartition, VerificationGuards};
 /// The partitions that must not be appended to, each with its error code and message.
 pub(super) type Refusals = Vec<(TopicPartition, ErrorCode, Option<String>)>;
 
-/// Verifies all transactional batches of a request. They must come from one producer.
+/// Verifies all transactional batches of a request. They must come from one producer. Returns the guards, by
+/// which the append proves that the coordinator was asked after the producer's last marker, and the refused
+/// partitions.
 pub(in crate::api) async fn verify(
     context: &RequestContext,
     transactional_id: Option<StrBytes>,
@@ -41,8 +43,8 @@ pub(in crate::api) async fn verify(
 }
 
 /// Notes the batches that were refused because this broker does not lead yet, so that the producer's next
-/// batch cannot overtake them. With a coordinator's error, the verification has noted the sequence number
-/// already.
+/// batch cannot overtake them. Batches that the coordinator has refused need no such note, because `verify`
+/// has kept their sequence numbers.
 fn remember_early_batches(
     context: &RequestContext,
     entries: &[(TopicIdPartition, Bytes)],

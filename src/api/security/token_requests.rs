@@ -42,6 +42,7 @@ pub(super) async fn change_expiry<R: Request + Send + 'static>(
         return Ok(Reply::Value(response));
     }
     let (caller, now_ms) = (context.principal.to_string(), context.now_ms);
+    // These requests have no timeout, so the 0 that stands for one is not used.
     let expiry_ms = context
         .controller()?
         .submit(&context.for_controller(0).without_deadline(), move |state, _| {

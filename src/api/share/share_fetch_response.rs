@@ -1,4 +1,5 @@
-//! Encodes a ShareFetch response by hand, so that its records stay in their files. Both versions are alike.
+//! Encodes a ShareFetch response by hand, so that its records stay in their files. Versions 1 and 2 have the
+//! same fields.
 
 use bytes::{BufMut, BytesMut};
 
@@ -11,7 +12,9 @@ use crate::share::{Delivery, RecordsPart};
 
 pub(super) struct PartitionAnswer {
     pub error: ErrorCode,
+    /// The records that the fetch has acquired.
     pub delivery: Option<Delivery>,
+    /// The outcome of the acknowledgements that came with the fetch.
     pub acknowledged: Acknowledged,
 }
 
@@ -25,7 +28,7 @@ impl PartitionAnswer {
     }
 }
 
-/// A partition, its answer, and the id and epoch of its leader.
+/// `((partition, answer), (leader id, leader epoch))`, where the partition is a topic id and an index.
 type Entry<'a> = ((&'a PartitionKey, &'a PartitionAnswer), (i32, i32));
 
 pub(super) struct ShareFetchBody<'a> {

@@ -2,8 +2,9 @@
 //!
 //! Such a broker never learns that its coordinators have moved. It cannot finish a transaction, so an error
 //! that means "try here again" would hold the producer for as long as the cut lasts. And its offsets grow
-//! stale, so a consumer that rewinds to them would process committed input twice. The coordinator itself
-//! confirms stable offsets with its in-sync followers; the timeouts here limit the harm in all other cases.
+//! stale, so a consumer that rewinds to them would process committed input twice. Before the coordinator
+//! answers a request for stable offsets, it makes its in-sync followers prove that it still leads. The
+//! timeouts here limit the harm in all other cases.
 
 use std::time::Duration;
 
@@ -32,7 +33,9 @@ pub(in crate::api) fn may_have_lost_group(context: &RequestContext, group_id: &s
     partition.is_ok_and(|partition| partition.state().has_silent_successor(since_ms))
 }
 
-/// Returns the error that the producer gets in place of its coordinator's `error`.
+/// Returns the error that the producer gets in place of its coordinator's `error`. If no controller has
+/// responded for a whole session timeout, an error that means "try here again" becomes one that makes it look
+/// for its coordinator.
 pub(in crate::api) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode {
     let broker = &context.broker;
     let session = Duration::from_millis(broker.config.broker_session_timeout_ms.unsigned_abs().into());

@@ -117,6 +117,7 @@ async fn add(
             },
         );
     }
+    // A broker adds partitions only for a producer of transaction version 2, which sends no such request.
     let client_version = match is_client {
         true => TransactionVersion::V0,
         false => TransactionVersion::V2,
@@ -129,6 +130,7 @@ async fn add(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => ErrorCode::InvalidProducerEpoch,
         // At `transaction.version` 0 a broker cannot add partitions, and Kafka fails the whole request.
         Err(ErrorCode::UnsupportedVersion) => return Err(ErrorCode::UnsupportedVersion.into()),
+        // A broker that is cut off from the controller makes the producer look for its coordinator again.
         Err(error) if is_client => cut_off::redirect(context, error),
         Err(error) => error,
     };

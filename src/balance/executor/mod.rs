@@ -10,6 +10,10 @@
 //! The journal is saved before the cluster is changed, and forgets a config only after it was restored. So a
 //! run may die at any point, and the next one still puts everything back. The controller removes an old
 //! replica only when the new one is in sync; nothing here shortens that.
+//!
+//! A *need* is the rate, or the list of replicas, that the running moves require in one throttle config. A
+//! *claim* is the journal's note of our part in such a config, and of its value without us. Others may change
+//! it too.
 
 pub(super) mod journal;
 pub(super) mod progress;
@@ -46,7 +50,7 @@ pub(super) enum Stop {
 
 /// The cluster, the journal's file and the user.
 pub(super) trait Site {
-    /// It shows every change that was made before.
+    /// Reads the brokers and partitions. The result shows every change that was made before the call.
     async fn look(&self) -> ToolResult<Layout>;
     /// It asks for less than a look, and so can succeed where that fails.
     async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
@@ -68,6 +72,7 @@ pub(super) trait Site {
     fn save(&self, journal: &Journal) -> ToolResult;
     /// Shows the progress, and gives the moves some time.
     async fn pause(&self, progress: &Progress);
+    /// Whether the user has asked to stop, and how soon.
     fn stop(&self) -> Option<Stop>;
     fn elapsed(&self) -> Duration;
 }
@@ -93,8 +98,9 @@ pub(super) struct Tally {
 pub(super) struct Executor<'a, S> {
     site: &'a S,
     journal: Journal,
+    /// The journal as its file has it.
     saved: Journal,
-    /// The needs that this run has met, and not yet withdrawn.
+    /// The needs that this run has written to the cluster, and not yet taken out again.
     met: Needs,
     /// The values before and after our last change of each config. A broker that lags still shows the first.
     last_writes: BTreeMap<Key, [Option<String>; 2]>,
@@ -136,6 +142,7 @@ impl<'a, S: Site> Executor<'a, S> {
             if running.is_empty() && starting.is_empty() {
                 return Ok(());
             }
+            // The new moves enter the journal, and `set_throttles` saves it before they start.
             for change in starting.iter().filter(|change| !change.moves.is_empty()) {
                 self.journal
                     .started
@@ -210,6 +217,7 @@ impl<'a, S: Site> Executor<'a, S> {
                 self.journal.throttles.remove(&key);
                 continue;
             };
+            // If a broker still shows the value from before our last write, that write counts.
             let current = match self.last_writes.get(&key) {
                 Some([before, after]) if *before == shown => after.clone(),
                 _ => shown.clone(),
@@ -217,7 +225,7 @@ impl<'a, S: Site> Executor<'a, S> {
             let claim = self.journal.throttles.entry(key.clone()).or_default();
             let needed = needs.get(&key).unwrap_or(&nothing);
             let (value, next) = throttle::next(&key.0, current.as_deref(), claim, needed);
-            // Until the cluster has answered, the config may have either value.
+            // Until the cluster has answered, the config may have either value, so the claim must cover both.
             claim.earlier.clone_from(&next.earlier);
             claim.ours.extend(next.ours.iter().cloned());
             if value != current || value != shown {
@@ -326,6 +334,7 @@ impl<'a, S: Site> Executor<'a, S> {
         Ok(())
     }
 
+    /// Hands the leadership back to the preferred leaders that could lead but do not.
     pub(super) async fn elect(&mut self, layout: &Layout, drain: &Drain) -> ToolResult {
         for some in layout.due_elections(drain).chunks(PARTITIONS_PER_REQUEST) {
             self.tally.elected += self.site.elect(some).await?;

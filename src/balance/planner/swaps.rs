@@ -1,4 +1,9 @@
-//! The fifth goal: evens out the bytes of brokers by swapping replicas, which keeps their counts. Pure.
+//! Evens out the bytes of brokers by swapping replicas, which keeps their counts. Pure.
+//!
+//! Brokers, topics and partitions are positions in the layout. A broker is *open* if it may receive replicas.
+//! `State::way` says where a replica would land on another broker, or which obstacle forbids that move. A
+//! *trade* is a series of swaps between a heavy broker and a light one, and a swap's *gain* is how much it
+//! evens them out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +14,7 @@ use crate::stable_sort::StableSort;
 const TOLERANCE_PERCENT: u64 = 10;
 /// To be worth its copying, a swap must gain the larger replica's size divided by this.
 const GAINS_IN_SIZE: u64 = 10;
-/// It must also gain the minimum difference divided by this.
+/// It must also gain `min_difference_bytes` divided by this. So close to the mean, a broker is always even.
 const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
 /// The class of the replicas that can be swapped for one of another topic.
 const ANY_TOPIC: usize = usize::MAX;
@@ -91,7 +96,8 @@ pub(super) fn even_out_bytes(state: &mut State<'_>, strictness: Strictness) -> b
 }
 
 /// Trades first with the replicas that the plan has moved from a heavy broker to a light one. To call off
-/// such a move for another between the same brokers copies less than a swap.
+/// such a move for another between the same brokers copies less than a swap. A slot is a replica: `home` is
+/// where it was before the plan, and `at` where the plan has it now.
 fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) -> bool {
     let mut arrivals = BTreeMap::<(usize, usize), Vec<usize>>::new();
     for (partition, slots) in state.slots.iter().enumerate() {
@@ -115,26 +121,28 @@ fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) ->
     has_swapped
 }
 
-/// Lets each broker, the heaviest first, trade with each other, the lightest first.
+/// Lets each broker, the heaviest first, trade with each other, the lightest first. Each side of a trade
+/// considers at most `choices_max` replicas. Returns true if it has swapped any, and has not run out of time.
 fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: usize) -> bool {
     let mut brokers = state.open.clone();
     brokers.stable_sort_by_key(|broker| state.brokers[*broker].bytes);
     let mut has_swapped = false;
     for &heavy in brokers.iter().rev() {
-        let mut closed_racks = BTreeSet::new();
+        let mut forbidden_racks = BTreeSet::new();
         for &light in &brokers {
             if !(state.has_time)() {
                 return false;
             }
             let rack = state.brokers[light].rack;
-            if band.need(state, heavy, light).is_none() || closed_racks.contains(&rack) {
+            if band.need(state, heavy, light).is_none() || forbidden_racks.contains(&rack) {
                 continue;
             }
+            // If the rule of racks forbids all these moves, the other brokers of that rack need no try.
             if stocks[heavy]
                 .iter()
                 .all(|(_, it)| state.way(*it, heavy, light) == Err(Obstacle::Racks))
             {
-                closed_racks.insert(rack);
+                forbidden_racks.insert(rack);
                 continue;
             }
             let smallest_first = stocks[light].iter().map(|(_, partition)| *partition);

@@ -13,6 +13,8 @@ use crate::network::host_name::canonical_host_name;
 use crate::protocol::messages::ApiVersionsRequest;
 use crate::server::security;
 
+/// `in_force` is the file together with the dynamic configs, of which the broker hides those that may be
+/// passwords. With `true`, `security::check` tolerates bad stores that a dynamic config could still replace.
 pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInForce, report: &mut Report) {
     match (
         security::check(&in_force.config, false),
@@ -21,6 +23,7 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
         (Ok(tls), _) => {
             check_replaced_stores(file, &in_force.config, report);
             for listener in tls.bound_listeners() {
+                // An omission is a suite, a key or an authority that Java would use and kavka leaves out.
                 for omission in listener.omissions() {
                     let fact = format!("On the listener {}, {omission}.", listener.name);
                     report.obstacle(Subject::Tls, fact, "Make sure that no client depends on this.");
@@ -47,7 +50,8 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
     }
 }
 
-/// Apache Kafka opens the stores of the file before it knows the dynamic configs.
+/// Notes the stores that the file names but that are gone, after dynamic configs have replaced them. A return
+/// to Apache Kafka may need them, because it opens the file's stores before it knows the dynamic configs.
 fn check_replaced_stores(file: &KafkaConfig, in_force: &KafkaConfig, report: &mut Report) {
     let is_store = |key: &String| key.ends_with("store.location");
     let paths = file
@@ -118,7 +122,8 @@ async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address
                 .err(),
         );
     }
-    // Whether the quorum can do without a stopped controller is a matter of `replication`.
+    // If any node has answered, those that are down are no obstacle here. The check of replication judges
+    // whether the quorum can do without them.
     if failures.len() < addresses.len() {
         failures.retain(|failure| !is_down(failure));
     }

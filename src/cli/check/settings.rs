@@ -47,7 +47,7 @@ fn objection(key: &str, text: &str, file: &BTreeMap<String, String>) -> Option<S
     if let Err(error) = support::refuse_unsupported_in(&[(key.to_owned(), text.to_owned())].into(), file) {
         let reason = error.without_value();
         return Some(match support::waiver_of(key) {
-            Some(waiver) => format!("{reason}; {waiver}=true in the file accepts that"),
+            Some(accepting_key) => format!("{reason}; {accepting_key}=true in the file accepts that"),
             None => reason,
         });
     }
@@ -83,7 +83,8 @@ pub(super) struct SettingsInForce {
 }
 
 /// Compares the file with what the running broker reports, one source after the other: the values that it was
-/// started with, its defaults, and its dynamic configs.
+/// started with, its defaults, and its dynamic configs. DescribeConfigs lists the value from each source as a
+/// synonym of its key. `some_of` gives the first few names, or `None` if there are none.
 pub(super) fn check_running(
     file: &KafkaConfig,
     running: &[DescribeConfigsResourceResult],
@@ -99,6 +100,7 @@ pub(super) fn check_running(
             .collect()
     };
     let mut started_with = values_from(ConfigSource::StaticBrokerConfig);
+    // A key that a dynamic config of this broker overrides is left out of the comparison with the file.
     for replaced in from(ConfigSource::DynamicBrokerConfig) {
         started_with.remove(replaced.name.as_str());
     }
@@ -153,6 +155,7 @@ fn check_dynamic(
                 format!("{key} is set dynamically, but {reason}."),
                 DELETE_DYNAMIC,
             ),
+            // A dynamic `config.providers` is no obstacle only if it equals the file's.
             None if key == providers::KEY => {
                 if file.original(&key) != Some(text.as_str()) {
                     let fact = format!("{key} was changed dynamically to {text}.");
@@ -171,7 +174,8 @@ fn check_dynamic(
     harmless
 }
 
-/// A forgotten `--override log.retention.ms=-1` would delete records.
+/// Reports the values that the broker was started with and the file lacks. A forgotten `--override
+/// log.retention.ms=-1` would delete records.
 fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, report: &mut Report) {
     for (key, text) in &values {
         if file.original(key).is_none()

@@ -12,7 +12,8 @@ use crate::server::cluster_checks::unserved_features;
 pub(super) struct Usage {
     pub features: BTreeMap<String, i16>,
     pub groups: Vec<ListedGroup>,
-    /// An authorizer without ACLs denies requests too, so the ACLs are counted whenever there is one.
+    /// The number of ACLs, or `None` if no broker has an authorizer. Even `Some(0)` matters, because an
+    /// authorizer without ACLs denies requests too.
     pub enforced_acls: Option<usize>,
     pub scram_users: Option<Vec<String>>,
     pub quotas: Option<Vec<String>>,
@@ -45,6 +46,7 @@ pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     }
     check_groups(&usage.groups, &level, report);
     check_access(config, usage, report);
+    // `some_of` lists the first few names, and gives `None` if there are none.
     match usage.subscriptions.as_ref().map(some_of) {
         None => report.unseen(
             Subject::Telemetry,
@@ -105,7 +107,8 @@ fn check_groups(groups: &[ListedGroup], level: &dyn Fn(&str) -> i16, report: &mu
     let is_served = |group: &ListedGroup| match &*group.group_type.to_lowercase() {
         // Brokers before 3.8 report no type, and have only classic groups.
         "" | "classic" => true,
-        // The previews in Apache Kafka 3.9 to 4.1 may serve these without their features.
+        // kavka serves these only with their features, which the previews in Apache Kafka 3.9 to 4.1 may
+        // lack.
         "consumer" => level(GROUP_VERSION) >= 1,
         "share" => level("share.version") >= 1 || is_left_over(group),
         "streams" => level("streams.version") >= 1 || is_left_over(group),

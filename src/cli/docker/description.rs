@@ -42,13 +42,15 @@ pub(super) struct Container<'a> {
 }
 
 impl Container<'_> {
-    /// With `file`, the variables set no keys.
+    /// Reads the container by the rules of the official images, or of Bitnami's. `file` is a configuration
+    /// file from the command line. With one, the variables set no keys.
     pub(super) fn describe(&self, file: Option<&Path>) -> Result<Description, CliError> {
         let mut node = Description::default();
         if !self.is_bitnami_image() {
             official::describe(self, file, &mut node)?;
         }
-        // Files for the official images often carry stray variables for Bitnami's, which have no effect.
+        // Files for the official images often carry stray variables for Bitnami's, which have no effect. So
+        // Bitnami's rules replace the official ones only if those have found no `process.roles`.
         let is_meant_for_bitnami = file.is_none()
             && !node.properties.contains_key("process.roles")
             && self

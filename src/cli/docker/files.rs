@@ -53,7 +53,8 @@ impl Files for SystemFiles {
     }
 }
 
-/// Paths with their texts. A folder whose text is `locked` can be neither entered nor written.
+/// A fake for tests: a map from paths to their texts. Only a path that is not in the map is writable. A
+/// folder whose text is `locked` cannot be entered either.
 #[cfg(test)]
 impl Files for Settings {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

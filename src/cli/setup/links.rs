@@ -51,7 +51,8 @@ fn run(call: &Call) -> ToolResult {
             foreign.len()
         );
     }
-    // A folder that holds both can then be moved or copied.
+    // If the program lies within the folder, the links are relative, so that the folder can be moved or
+    // copied.
     let target = match program.strip_prefix(folder.canonicalize()?) {
         Ok(relative) => relative,
         Err(_) => &program,

@@ -29,8 +29,8 @@ enum Finding {
 }
 
 impl Cluster {
-    /// The timestamp of the first record in each range, or `None` if it holds only markers. The partitions
-    /// that the bounds did not reach are left out.
+    /// The timestamp of the first record in each range, or `None` if it holds only markers. A partition is
+    /// left out if `TIME_MAX` or `FETCHED_BYTES_MAX` is used up before its search ends.
     pub(crate) async fn first_record_times(
         &self,
         metadata: &Metadata,
@@ -85,6 +85,7 @@ impl Cluster {
             .with_topic_id(metadata.topic(&partition.topic)?.id)
             .with_partitions(vec![wanted]);
         let request = FetchRequest::default().with_max_bytes(1).with_topics(vec![topic]);
+        // `i16::MAX` sets no limit on the version of the request.
         let response = self.send_once(i16::MAX, Route::Node(leader), |_| request).await?;
         check(response.error_code, None)?;
         let answer = response.responses.into_iter().flat_map(|it| it.partitions).next();

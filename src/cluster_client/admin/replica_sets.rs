@@ -122,7 +122,8 @@ impl Cluster {
         if unlisted.is_empty() {
             return Ok(Vec::new());
         }
-        // Others of them have just been created or deleted.
+        // A topic may also be unlisted because it has just been created or deleted, so these are asked for by
+        // name.
         let mut topics = self.metadata(Some(&Vec::from_iter(unlisted))).await?.topics;
         topics.retain(|_, topic| {
             topic

@@ -18,7 +18,8 @@ const CLIENT_LIFETIME_MS: i64 = 30_000;
 const SESSIONS_MAX: usize = 256;
 /// So one user cannot push out the others.
 const SESSIONS_OF_A_USER_MAX: usize = 16;
-/// All sessions reach the brokers from one address, whose number of connections may be limited.
+/// At most this many sessions have a client of the cluster at a time. They all reach the brokers from one
+/// address, whose number of connections may be limited.
 const CLIENTS_MAX: usize = 8;
 const NOTICES_MAX: usize = 16;
 
@@ -28,9 +29,11 @@ pub(crate) struct Session {
     pub(crate) user: Option<String>,
     /// Each form must bring it back. Another site cannot read it.
     pub(crate) form_token: String,
+    /// The series of values that this session's pages have sampled over time.
     pub(crate) samples: RefCell<Samples>,
     pub(super) cookie: String,
-    /// A browser also gives the cookie to other programs on the console's host, so it counts only from here.
+    /// Where the login came from. A browser also gives the cookie to other programs on the console's host, so
+    /// the cookie is accepted only from that same place.
     browser: Option<Browser>,
     settings: ClientSettings,
     /// The client, with the time at which it was made.

@@ -1,5 +1,8 @@
 //! The partitions that this node coordinates. Starts and stops a task for each as its leadership comes and
 //! goes, and hands operations to those tasks.
+//!
+//! Each task owns a *shard*: the state machine `S`, which holds what one partition of the internal topic
+//! says.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,7 +79,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         }
     }
 
-    /// Follows the leadership of the topic's partitions.
+    /// Starts and stops tasks as this node gains and loses the leadership of the topic's partitions.
     pub fn on_local_changes(&self, changes: &LocalReplicaChanges) {
         let topic = &self.environment.config.topic;
         // Deletions come first, because the same delta may create the topic again.
@@ -177,8 +180,9 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         receiver.await.map_err(|_| ErrorCode::NotCoordinator)?
     }
 
-    /// Runs an operation whose reply is parked under a token. The shard sends it with `Effect::Reply`,
-    /// possibly during a later operation. If the operation fails before that, its error is returned.
+    /// Runs an operation whose reply may have to wait, as that of JoinGroup does. The reply is *parked*: the
+    /// shard keeps a token for it, and sends it with `Effect::Reply`, possibly during a later operation. If
+    /// the operation fails before that, its error is returned.
     pub async fn write_parked(
         &self,
         partition: i32,
@@ -239,8 +243,8 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         Ok(all)
     }
 
-    /// Runs a read without waiting. The operation is given the committed offset, at which it can read
-    /// timelines.
+    /// Runs a read, which waits for no commit. The operation is given the committed offset, so that it can
+    /// read the shard as it was at that offset.
     pub async fn read<T: Send + 'static>(
         &self,
         partition: i32,

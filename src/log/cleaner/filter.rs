@@ -25,8 +25,8 @@ use crate::record::record_batch::check_crc;
 use crate::record::writer::{BatchWriter, Written};
 use crate::record::{BatchHeader, BatchOptions, RecordError, TimestampType, empty_batch};
 
-/// A rebuilt batch may have twice its old size and this much more. It takes a window far larger than the
-/// cleaner's own to compress so much better.
+/// A rebuilt batch may have twice its old size and this much more. Otherwise it is *oversized*, and stays
+/// whole. Only a producer that compresses with a far larger window than the cleaner can cause that.
 const GROWTH_MAX: usize = 16 << 20;
 
 /// Names the batch that keeps an active producer known after the cleaning: the one with its last sequence or,
@@ -58,6 +58,7 @@ pub(crate) struct FilterStats {
 /// The settings of one cleaning.
 #[derive(Debug)]
 pub(crate) struct BatchFilter<'a> {
+    /// The latest offset of each key in the dirty part of the log.
     pub map: &'a OffsetMap,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
@@ -86,6 +87,7 @@ struct Selection {
     retained: usize,
     /// The offset of the first record, whether or not it stays.
     batch_offset: Option<i64>,
+    /// The offset of the first record that stays.
     first_offset: Option<i64>,
     has_tombstone: bool,
 }
@@ -123,6 +125,7 @@ impl BatchFilter<'_> {
         } else {
             transactions.on_data_batch(header)
         };
+        // Aborted data goes at once. A marker goes only after its delete horizon.
         let discard_records = if header.is_control() {
             can_discard
                 && header
@@ -223,8 +226,9 @@ impl BatchFilter<'_> {
         };
         let is_legacy = header.magic < 2;
         let options_from = |first| options_of(header, if is_legacy { first } else { header.base_offset });
-        // A later cleaning does not know which records an earlier one has failed to remove. So the verdict
-        // must not depend on the selection, or that cleaning would let the tombstones of these records go.
+        // Whether the batch is oversized is tried with all its records, not with the selected ones, so that
+        // every cleaning comes to the same result. Otherwise a later one could find that it fits, and drop
+        // tombstones whose old values an earlier one has had to leave in it.
         if may_be_oversized {
             let whole = BatchWriter::new(options_from(batch_offset), size_max);
             if !matches!(rebuild(header, batch, whole, |_| true), Ok(Written::Batch(_))) {
@@ -244,7 +248,8 @@ impl BatchFilter<'_> {
         if needs_horizon {
             options.delete_horizon_ms = Some(self.now_ms.saturating_add(self.delete_retention_ms));
         }
-        // A part of the records takes little more room than all of them, so this limit only ends a fault.
+        // All records fit into `size_max`, and a part takes little more room. So only a bug reaches this
+        // limit.
         let writer = BatchWriter::new(options, 4 * size_max);
         match rebuild(header, batch, writer, |index| selection.contains(index))? {
             Written::Batch(rebuilt) => Ok(Retained::Rewritten(rebuilt)),

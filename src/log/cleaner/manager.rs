@@ -29,7 +29,8 @@ struct CleaningState {
     /// The logs that needed a cleaning at `queued_ms`, the filthiest last.
     queue: Vec<Weak<UnifiedLog>>,
     queued_ms: i64,
-    /// This map and the next hold the log's count of truncations at the time of the entry.
+    /// The logs that are being cleaned. The value, here and in `uncleanable`, is how often the log had been
+    /// truncated when it was entered, so that a later truncation shows.
     in_progress: HashMap<TopicPartition, u64>,
     uncleanable: HashMap<TopicPartition, u64>,
     /// Logs that are being moved to another log directory.
@@ -163,7 +164,7 @@ impl LogCleanerManager {
         }
     }
 
-    /// Skips a log that is offline or deleted, because a new log may take its name.
+    /// Does nothing for a log that is offline or deleted, because a new log may take its name.
     pub fn mark_uncleanable(&self, log: &UnifiedLog, reason: &str) {
         let (partition, mut state) = (log.topic_partition(), self.state.lock());
         if log.log_dir().is_online() && !log.is_closed() {
@@ -200,8 +201,8 @@ pub(crate) fn checkpoint_cleaned(log: &UnifiedLog, offset: i64, truncations: u64
     dir.change_cleaned_to(log.topic_partition(), |_| {
         (!log.is_closed() && log.truncations() == truncations).then_some(offset)
     })?;
-    // A cleaning can leave a gap between two segments. Only the file tells a start that no
-    // record is lost there.
+    // A cleaning that has reached beyond the first segment can leave a gap between two segments. The
+    // checkpoint's file is then written at once, because only it tells a start that no record is lost there.
     match log
         .segments()
         .get(1)

@@ -27,13 +27,15 @@ pub(super) struct SpaceGate {
     next_probe_ms: AtomicI64,
     /// `kavka.log.min.free.bytes`: with less free space the directory counts as full.
     min_free_bytes: AtomicU64,
-    /// The size of the metadata log's `Reserve`.
+    /// The size of the `Reserve`: a file that is deleted on a full disk, so that the metadata log can still
+    /// grow.
     reserve_bytes: AtomicU64,
 }
 
 impl LogDir {
     /// Handles a failed write. On a full disk the caller must leave everything as it was, so that the write
-    /// can be retried. A failed sync cannot be retried, because its pages may be lost: it goes to `fail`.
+    /// can be retried. A failed sync cannot be retried, because its pages may be lost: its caller uses
+    /// `fail`, which takes the directory offline.
     pub fn write_failed(&self, path: &Path, operation: &'static str, source: io::Error) -> LogError {
         if !is_no_space(&source) {
             return self.fail(path, operation, source);
@@ -96,6 +98,7 @@ impl LogDir {
     pub fn probe_space(&self) {
         let min_free = self.space.min_free_bytes.load(Ordering::Relaxed);
         let reserve = self.space.reserve_bytes.load(Ordering::Relaxed);
+        // The directory reopens only if the reserve would fit too.
         let needed = min_free.saturating_add(reserve).saturating_add(REOPEN_BYTES);
         // If the file system does not report its space, the next write finds out.
         if self.is_full() && self.free_bytes().is_none_or(|free| free >= needed) {

@@ -1,4 +1,5 @@
-//! The threads of the scrub, one for each log directory. `unified_log/scrub.rs` does the checking.
+//! The threads of the scrub, one for each log directory. The scrub reads closed segments again to find damage
+//! early, and `unified_log/scrub.rs` does the checking.
 //!
 //! Together they stay below `kavka.log.scrub.io.max.bytes.per.second`, and they read each closed segment once
 //! in `kavka.log.scrub.interval.ms`.
@@ -49,7 +50,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// Runs one round over all directories on the calling thread.
+    /// Runs one round over all directories on the calling thread. `pace` gets the number of bytes just read.
+    /// It may sleep, and returns false to stop the round.
     pub fn scrub(&self, interval_ms: i64, pace: &dyn Fn(u64) -> bool) -> ScrubStats {
         scrub_logs(self.all_logs().into_iter(), interval_ms, pace)
     }

@@ -170,6 +170,7 @@ impl ProducerStateEntry {
         self.last_timestamp = batch.timestamp;
     }
 
+    /// Adds the batches of `next`, which holds only those of one append, and takes over its other fields.
     pub(super) fn update(&mut self, next: &ProducerStateEntry) {
         self.maybe_update_producer_epoch(next.producer_epoch);
         for batch in next.batches.iter() {
@@ -180,9 +181,10 @@ impl ProducerStateEntry {
         self.last_timestamp = next.last_timestamp;
     }
 
-    /// If `batch` may be a recent one that a snapshot left out, returns the offset below which it would lie.
-    /// For example, a restart has left only the batch with the sequences 40 to 49. A batch of the same epoch
-    /// that begins at 30 may then be a retry. One at 50 is simply the next.
+    /// A snapshot stores only a producer's last batch. If `batch` may be a retry of one before that, this
+    /// returns the offset below which the original would lie. For example, a restart has left only the batch
+    /// with the sequences 40 to 49. A batch of the same epoch that begins at 30 may then be a retry. One at
+    /// 50 is simply the next.
     pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let oldest = self.batches().next()?;
         let is_next =

@@ -5,6 +5,9 @@
 //!
 //! Invariants: an open transaction is both in `ongoing_txns` and in its producer's entry. The state reflects
 //! all batches below `map_end_offset`.
+//!
+//! A transaction's first batch needs a *verification*: the broker takes a guard and then asks the
+//! coordinator. A marker that arrives meanwhile invalidates the guard.
 
 mod append_info;
 mod entry;
@@ -184,6 +187,7 @@ impl ProducerState {
         })
     }
 
+    /// Begins an append: the result checks and collects a producer's batches, and `update` then applies it.
     pub fn prepare_update(&self, producer_id: i64, origin: AppendOrigin) -> ProducerAppendInfo {
         let current = self
             .entry(producer_id)
@@ -341,6 +345,7 @@ impl ProducerState {
         self.last_snapshot_offset = offset;
     }
 
+    /// Notes a snapshot's file without counting it as the last snapshot.
     pub(crate) fn on_earlier_snapshot_written(&mut self, offset: i64) {
         self.snapshots.insert(offset);
     }

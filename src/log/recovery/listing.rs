@@ -33,7 +33,8 @@ fn parse_file_name(name: &str) -> Option<(i64, FileKind)> {
     Some((digits.parse().ok().filter(|offset| *offset >= 0)?, kind))
 }
 
-/// Returns the files of the log. Afterwards only the gap mark has a temporary suffix.
+/// Returns the files of the log. Afterwards only one file has a temporary suffix: the gap mark, which says up
+/// to which offset gaps come from compaction, and is named like a `.cleaned` file on purpose.
 pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles, LogError> {
     let folder = files.dir.path();
     let entries = files.disk().list(&folder);
@@ -57,6 +58,7 @@ pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles,
             files.remove(&path(file, SWAP_SUFFIX))?;
         }
     }
+    // These files were about to be removed, or are the unfinished work of an index rebuild or a cleaning.
     for suffix in [DELETED_SUFFIX, REBUILT_SUFFIX, CLEANED_SUFFIX] {
         for file in with_suffix(suffix) {
             files.remove(&path(file, suffix))?;

@@ -1,4 +1,4 @@
-//! Decides whether a recovered log goes on behind a batch that is not sound.
+//! Decides whether a recovered log goes on behind a batch that is not sound: it is damaged, or cut short.
 //!
 //! | the batch lies | the log |
 //! | --- | --- |
@@ -6,8 +6,9 @@
 //! | in a closed segment of an intact directory | goes on, because there was no power loss to tear it |
 //! | elsewhere | ends, as in Kafka |
 //!
-//! A directory is *intact* if its boot marker shows that the page cache has survived. The end of a process
-//! can only leave the last batch unfinished, so the marker is removed if a log loses more than that.
+//! A directory is *intact* if its boot marker, a file with the id of the machine's boot, shows that the page
+//! cache has survived. The end of a process can only leave the last batch unfinished, so the marker is
+//! removed if a log loses more than that.
 
 use std::io;
 
@@ -20,8 +21,8 @@ use crate::record::{LOG_OVERHEAD, crc_is_valid};
 const UNFINISHED_BYTES_MAX: u64 = 100 * 1024 * 1024;
 
 impl LogLoader {
-    /// The scanner stands at such a batch of the segment `index`, at `offset`. All below `durable_end` was
-    /// flushed. Returns `None` if the log ends there.
+    /// The scanner stands at an unsound batch of the segment `index`, at `offset`. All below `durable_end`
+    /// was flushed. Returns the damaged range that it has skipped, or `None` if the log ends there.
     pub(super) fn skip_damage_unless_log_ends(
         &self,
         index: usize,
@@ -34,6 +35,7 @@ impl LogLoader {
         // In the active segment of an intact directory, this may be the write during which the process ended.
         let is_cut_short = is_intact && next.is_none() && scanner.is_cut_short()?;
         let is_flushed = offset < durable_end || next.is_some_and(|next| next.base_offset() == durable_end);
+        // Only in these three cases can the damage be something other than the loss of unflushed records.
         if is_flushed || is_cut_short || is_intact && next.is_some() {
             let range = scanner.skip_damage()?;
             // The first row of the table: all of the damaged range was flushed.
@@ -44,6 +46,7 @@ impl LogLoader {
             if let Some(next) = next.filter(|_| is_intact) {
                 let epoch = match range.bytes.end < segment.size() {
                     true => scanner.next_epoch()?,
+                    // The damage reaches the end of this segment, so the first batch of the next one counts.
                     false => next.check_from(0, i64::MAX)?.next_epoch()?,
                 };
                 // Replicas would not see where they diverge if an epoch seemed to begin behind the damage.
@@ -60,7 +63,8 @@ impl LogLoader {
         Ok(None)
     }
 
-    /// Must come before records are cut, because no later start could tell that they were there.
+    /// Removes the boot marker. This must come before records are cut, because no later start could tell that
+    /// they were there.
     pub(super) fn give_up_intactness(&self) -> io::Result<()> {
         match self.checkpointed.is_intact {
             true => self.files.log_dir.boot_marker.remove(),
@@ -69,7 +73,8 @@ impl LogLoader {
     }
 }
 
-/// No checksum covers a batch's length, so a whole batch with a damaged length looks cut short too.
+/// True if the range is a last write that did not finish. No checksum covers a batch's length, so a whole
+/// batch with a damaged length looks cut short too.
 fn is_unfinished(segment: &LogSegment, range: &DamagedRange) -> io::Result<bool> {
     let size = range.bytes.end - range.bytes.start;
     if range.bytes.end < segment.size() || size > UNFINISHED_BYTES_MAX {

@@ -124,10 +124,11 @@ impl LogSegment {
         Ok(())
     }
 
-    /// Empties all three indexes for a recovery. `is_durable` says that the segment lies below the recovery
-    /// point, where the next start would not repeat an interrupted recovery.
+    /// Empties both indexes and the transaction index for a recovery. `is_durable` says that the segment lies
+    /// below the recovery point, where the next start would not repeat an interrupted recovery.
     pub fn start_recovery(&self, is_durable: bool) -> io::Result<()> {
         if self.size() >= PREALLOCATE_FROM {
+            // A killed process may have left disk space preallocated behind the end of a file of this size.
             self.state.lock().tail = FileTail::Unknown;
         }
         if is_durable {
@@ -164,7 +165,8 @@ impl LogSegment {
         self.log.sync_folder()
     }
 
-    /// Writes the entries that wait in memory. Unusable indexes are left for the next start to rebuild.
+    /// Writes the entries that wait in memory. Unusable indexes are left for the next start to rebuild. To
+    /// make it do so, this removes the offset index.
     pub fn write_pending_entries(&self) -> io::Result<()> {
         self.handles()
             .try_for_each(|handle| handle.check_no_sync_failed())?;
@@ -188,15 +190,18 @@ impl LogSegment {
             self.offset_index.file().sync()?;
             self.time_index.file().sync()
         });
-        // A sync that finds no space may have lost pages for good, so callers must not retry it.
-        let is_final = |error| {
+        // A sync that finds no space may have lost pages for good, so callers must not retry it. They would
+        // if they saw that kind of error.
+        let hide_no_space = |error| {
             if is_no_space(&error) {
                 io::Error::other(error)
             } else {
                 error
             }
         };
-        synced.and_then(|_| self.txn_index.sync()).map_err(is_final)?;
+        synced
+            .and_then(|_| self.txn_index.sync())
+            .map_err(hide_no_space)?;
         if self.state.lock().indexes == IndexState::Rebuilding {
             self.offset_index.file().handle().remove_suffix(REBUILT_SUFFIX)?;
             self.change_index_state(IndexState::Rebuilding, IndexState::Synced);

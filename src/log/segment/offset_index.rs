@@ -32,7 +32,8 @@ impl RelativeEntry<ENTRY_SIZE> for OffsetPosition {
 
 pub(crate) type OffsetIndex = RelativeIndex<OffsetPosition, ENTRY_SIZE>;
 
-/// The slot of a value that lies at `part` of `whole`, if the entries are spread evenly.
+/// Guesses the number of the entry for a value that lies at `part` of `whole`, as if the entries were spread
+/// evenly. A search begins there, and then usually needs only one read.
 fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
     if whole <= 0 {
         return 0;

@@ -41,7 +41,8 @@ impl LogSegment {
     pub fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
         let min_position = self.undamaged_bytes_around(offset)?.start;
         let entries = self.with_indexes(|| self.offset_index.lookup_around(offset))?;
-        // If batches are large, each has an entry, and the entry after the offset saves a read.
+        // If batches are large, each has an entry, and the entry after the offset saves a read. It is tried
+        // if it lies more than one read behind the start of the walk, and used if its batch holds the offset.
         if let Some((before, Some(after))) = entries
             && u64::from(after.position) > min_position.max(before.position.into()) + HEADER_READ_BYTES as u64
             && let Ok(Some(batch)) = self

@@ -1,11 +1,14 @@
 //! Removes the newest records, when a follower has diverged from its leader or its copy is damaged.
 //!
 //! Other records will take the same offsets and file positions, so nothing that was learned about the old
-//! ones may be used afterwards. Reads are locked out meanwhile. A flush, a cleaning, the scrub and a response
-//! that is still being sent compare the count of truncations, and give up if it has changed.
+//! ones may be used afterwards. Reads are locked out meanwhile. A flush, a cleaning, the scrub for damage and
+//! a response that is still being sent compare the count of truncations, and give up if it has changed.
 //!
 //! Segments are deleted newest first, so that a crash leaves a log without a hole. A truncation is durable
 //! when it returns. If the segments are many, their files get their new names first, while reads go on.
+//!
+//! The locks are taken in this order: `removal` keeps others from removing segments, `reading` locks out
+//! reads, and the writer's lock (`lock_open`) locks out appends.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +37,8 @@ impl UnifiedLog {
         self.truncate(offset, None)
     }
 
-    /// Whole segments are moved to the folder `aside`, if there is one. The caller holds `removal`.
+    /// Like `truncate_to`, for a caller that holds `removal`. With a folder `aside`, the segments that go as
+    /// a whole are moved there, so that their records are kept.
     pub(super) fn truncate(&self, offset: i64, aside: Option<&Path>) -> Result<bool, LogError> {
         let mut reading = self.reading.write();
         let mut writer = self.lock_open()?;
@@ -53,13 +57,14 @@ impl UnifiedLog {
             // The offset lies below the first segment, so no segment stays.
             return self.restart_at(&mut writer, offset, offset, aside).map(|()| true);
         };
-        let (files, active) = (&self.files, &segments[index]);
+        let (files, new_active) = (&self.files, &segments[index]);
         // If the file is lost, all of the segment counts as damaged from here on, and can be cut as such.
-        self.unless_lost(active, active.file())?;
-        let cut = active
+        self.unless_lost(new_active, new_active.file())?;
+        let cut = new_active
             .find_cut(offset)
-            .map_err(|error| self.read_error(active, error))?;
-        // A damaged range goes as a whole. A log that still ended within it would have a hole.
+            .map_err(|error| self.read_error(new_active, error))?;
+        // `cut` is an offset and its position. It may lie below `offset`, because a batch and a damaged range
+        // go as a whole. A log that still ended within such a range would have a hole.
         let offset = cut.0;
 
         tracing::info!("{}: truncating to offset {offset}", self.topic_partition);
@@ -70,9 +75,9 @@ impl UnifiedLog {
         self.begin_truncation(&mut writer, offset, self.log_start_offset().min(offset))?;
         self.segments.store(Arc::new(segments[..=index].to_vec()));
         self.delete_newest_first(&mut writer, &segments[index + 1..], aside)?;
-        active
+        new_active
             .truncate(cut, files.now_ms())
-            .map_err(files.failed("truncating", active))?;
+            .map_err(files.failed("truncating", new_active))?;
         self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(offset))?;
         self.finish_truncation(&mut writer, offset, high_watermark)?;
         Ok(true)
@@ -111,7 +116,8 @@ impl UnifiedLog {
         decode_snapshot(&beginning.producer_snapshot).map_err(|error| LogError::CorruptRecord {
             reason: format!("the producer snapshot at offset {offset} is damaged: {error}"),
         })?;
-        // It comes first, because a full disk may refuse it. A start removes one that lies beyond the log.
+        // The snapshot is written first, because a full disk may refuse it. A start removes one that lies
+        // beyond the log.
         let (files, snapshot) = (
             &self.files,
             self.files.path_of(offset, FileKind::ProducerSnapshot),
@@ -148,9 +154,9 @@ impl UnifiedLog {
         self.finish_truncation(&mut writer, offset, offset)
     }
 
-    /// Does the file work for deleting many segments without the two locks. The segments stay in the list and
-    /// stay readable, and appends wait. The caller must go on to truncate, and no failure may be possible
-    /// after this that leaves the directory online.
+    /// Renames many segments to `.deleted`, and releases `reading` and `writer` meanwhile. The segments stay
+    /// in the list and stay readable, and appends wait. The caller must go on to truncate, and no failure may
+    /// be possible after this that leaves the directory online.
     fn rename_ahead(
         &self,
         reading: &mut RwLockWriteGuard<'_, ()>,

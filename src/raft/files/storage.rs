@@ -65,6 +65,7 @@ pub fn write_bootstrap_checkpoint(
             max_kraft_version: crate::raft::MAX_KRAFT_VERSION,
         }))
     });
+    // The first `now_ms` stands for the time of the last record that the snapshot covers, as there is none.
     let mut writer = SnapshotWriter::create(
         Arc::clone(disk),
         &dir,

@@ -22,7 +22,8 @@ const OBSERVERS_MAX: usize = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderState {
     pub epoch_start_offset: i64,
-    /// What the voters of a static quorum have reported of themselves. An upgrade of kraft.version writes it.
+    /// What the voters of a static quorum have reported of themselves. An upgrade of `kraft.version` writes
+    /// this set to the log.
     pub reported_voters: Arc<VoterSet>,
     /// Check-quorum starts anew whenever the voters change.
     voters_changed_ms: i64,
@@ -121,6 +122,7 @@ impl LeaderState {
     }
 
     /// The largest value that a majority of the voters has reached. The leader counts only if it is a voter.
+    /// `own` is its value, and `value` gives that of another voter.
     fn reached_by_majority(
         &self,
         own: Option<i64>,

@@ -3,8 +3,10 @@
 //! A metadata delta only says which partitions to look at. The work is done from `reconcile_queues`, by the
 //! newest image. A log is never deleted while that image assigns its topic id and partition to this broker.
 //!
-//! Publishing waits for the roles, but not for logs to be created or deleted, which can take many seconds. A
-//! partition that has left this broker therefore stops in the queue of roles, and loses its files afterwards.
+//! Each log directory has a queue for changes of roles, and one more queue creates and deletes logs.
+//! Publishing a metadata update waits for the roles, but not for that last queue, which can take many
+//! seconds. A partition that has left this broker therefore stops in the queue of roles, and loses its files
+//! afterwards.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use crate::replica::hosting::hosted_partitions::HostedPartition;
 use crate::replica::hosting::reconcile_queues::QueueId;
 use crate::replica::{Partition, ReplicaManager};
 
-/// Publishing leaves a disk behind that takes longer than this for one partition.
+/// A metadata update stops waiting for a queue that takes longer than this for one partition.
 const STALL_PATIENCE: Duration = Duration::from_secs(1);
 
 impl MetadataPublisher for ReplicaManager {
@@ -40,7 +42,8 @@ impl MetadataPublisher for ReplicaManager {
             }
             self.started.send_replace(Some(Err(error)));
         } else if is_first {
-            // Retention runs already, and the last logs get their roles only after a while.
+            // Retention runs already, and the last logs get their roles only after a while. Until then they
+            // count as followers, on which a jump of the clock deletes nothing.
             self.log_manager()
                 .all_logs()
                 .iter()
@@ -49,6 +52,8 @@ impl MetadataPublisher for ReplicaManager {
         if matches!(&*self.started.borrow(), Some(Err(_))) {
             return;
         }
+        // A snapshot does not prove that a topic was deleted, so the logs of those that it lacks keep their
+        // records.
         self.spare_logs_that_a_snapshot_lacks(delta);
         let changes = delta.topics_delta().local_changes(self.config.node_id);
         let deleted = changes
@@ -70,6 +75,7 @@ impl MetadataPublisher for ReplicaManager {
         self.reconcile(changed);
         if is_first {
             self.reconcile_queues.wait(STALL_PATIENCE);
+            // These are the moves between log directories that the last run left unfinished.
             self.resume_moves();
             self.started.send_replace(Some(Ok(())));
         } else {
@@ -189,13 +195,15 @@ impl ReplicaManager {
                     .report_progress(&QueueId::CreationAndDeletion);
                 has_deleted = true;
             } else if let Some(partition) = hosted.online().filter(|partition| partition.is_deleted()) {
-                // It was assigned again before its turn. Once it has stopped, a new partition takes the log.
+                // The partition was stopped, but then assigned here again before its log was deleted. The log
+                // stays for a new `Partition`. Only a move to another log directory ends, with its copy.
                 partition.on_deleted();
                 self.remove_hosted(name);
                 self.cancel_move(name, None);
                 self.delete_copy(name);
             }
         }
+        // One call makes the whole series of deletions durable.
         if has_deleted && let Err(error) = self.log_manager().finish_deletions() {
             tracing::error!(%error, "could not finish the deletion of logs");
         }
@@ -247,6 +255,7 @@ impl ReplicaManager {
                 tracing::debug!(partition = %name, %error, "the log is created when the disk has space");
                 self.insert_hosted(name, HostedPartition::WaitingForSpace(topic_id));
                 self.is_waiting_for_space.store(true, Ordering::Release);
+                // The replica leaves the ISR, so that writes to the partition go on.
                 self.withdraw_without_log(topic_id, name, &registration);
             }
             Err(error) => {

@@ -11,6 +11,9 @@
 //! Up to `num.replica.alter.log.dirs.threads` threads exist while there are moves. They copy one chunk of
 //! each move in turn, and together they stay below `replica.alter.log.dirs.io.max.bytes.per.second`. A new
 //! rate ends the pauses of the old one. An offline directory is noticed only after a pause.
+//!
+//! The copy in the target directory is the *future log*. An *assignment* tells the controller a replica's
+//! directory.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -61,8 +64,9 @@ pub enum AlterLogDirError {
 const NOT_ASSIGNED: u8 = 0;
 const ASSIGNING: u8 = 1;
 const ASSIGNED: u8 = 2;
-/// The replica has withdrawn or returned meanwhile (`isr/handover`). That assignment has replaced the move's,
-/// which has to be sent again.
+/// Another assignment of the replica has replaced the move's before the controller accepted it, so the move
+/// must send its own again. That happens when a replica reports that it cannot work, or can again
+/// (`isr/handover`).
 const REPLACED: u8 = 3;
 
 struct Move {
@@ -76,7 +80,8 @@ struct Move {
     has_failed: AtomicBool,
 }
 
-/// Lives as long as the move's assignment waits for the controller.
+/// Lives as long as the move's assignment waits for the controller. If it is dropped without `accept`, the
+/// assignment counts as `REPLACED`.
 struct PendingAssignment(Arc<Move>);
 
 impl PendingAssignment {
@@ -308,6 +313,7 @@ impl ReplicaManager {
             return MoveStep::Done;
         };
         let Some(future) = logs.future(topic_partition) else {
+            // The copy is gone, so the controller is told that the replica stays where it is.
             self.finish_move(moving);
             self.announce_directory(&partition);
             return MoveStep::Done;
@@ -331,7 +337,9 @@ impl ReplicaManager {
         })
     }
 
-    /// Under load no turn finds the copy complete, so it is enough to reach the end that the turn began with.
+    /// Copies one chunk. Under load the copy is never complete, so it has caught up once it reaches the end
+    /// that the log had when this step began. The next step then copies the rest and lets appends write to
+    /// both logs.
     fn catch_up(
         &self,
         moving: &Move,
@@ -352,8 +360,9 @@ impl ReplicaManager {
         Ok(MoveStep::Finishing(pause))
     }
 
-    /// If the old directory fails before the swap, the controller believes the replica to be safe in the new
-    /// one and would leave it the leader. An only replica stays assigned to its copy, which a start adopts.
+    /// If the old directory fails after the controller was told the new one but before the swap, the
+    /// controller believes the replica to be safe and would leave it the leader. So this assigns the replica
+    /// to the failed directory again. An only replica stays assigned to its copy, which a start adopts.
     fn report_failed_source(&self, moving: &Move) {
         let (image, index) = (self.metadata.load(), moving.topic_partition.partition);
         if moving.assignment.load(Ordering::Acquire) != NOT_ASSIGNED
@@ -370,6 +379,7 @@ impl ReplicaManager {
         }
     }
 
+    /// One step of a move whose appends write to both logs: it tells the controller, waits for it, or swaps.
     fn swap_when_assigned(
         &self,
         moving: &Arc<Move>,
@@ -526,6 +536,7 @@ impl Worker for Mover {
         Some(Duration::ZERO)
     }
 
+    /// Nothing wakes this thread, so it never reports that work has arrived.
     fn wait(&mut self, timeout: Duration) -> bool {
         std::thread::sleep(timeout);
         false

@@ -1,6 +1,7 @@
 //! What a partition does as a follower: it applies the leader's responses to its log.
 //!
-//! It never drops a record that may have been committed because a leader lacks it, but sets it aside.
+//! It never drops a record that may have been committed because a leader lacks it, but moves it to a folder
+//! of its own.
 
 use std::sync::atomic::Ordering;
 
@@ -21,7 +22,8 @@ pub(super) struct Following {
     possibly_committed_end: i64,
     /// The leader of this epoch has found that the log is a prefix of its own.
     pub matched_epoch: Option<i32>,
-    /// Whether the log is being copied from its start, in which case gaps hide no deletion.
+    /// Whether the log is being copied from its start. Only then is a gap in the fetched offsets no sign that
+    /// this follower has missed a tombstone which the leader's cleaner has since dropped.
     pub first_copy: FirstCopy,
     /// A log that is fetched anew beside the old one. While it exists, it gets the fetched records.
     pub replacement: Option<Replacement>,
@@ -65,6 +67,7 @@ impl Partition {
             if matches!(update.change, LogChange::Append { .. }) {
                 following.matched_epoch = Some(update.leader_epoch);
             }
+            // A follower that may have missed a tombstone or a marker fetches its whole log anew.
             applied = match self.has_missed_compaction(&mut following, &log, &update.change) {
                 true => self.replace_after_missed_compaction(&mut following),
                 false => self.change_log(&mut following, &log, update),
@@ -100,6 +103,7 @@ impl Partition {
             log_start_offset: log.log_start_offset(),
             is_throttled,
         };
+        // The fetcher pauses while this replica cannot work, as on a full or stalled disk.
         self.handover
             .lock()
             .may_fetch(self.context.now_ms())
@@ -119,8 +123,9 @@ impl Partition {
                 high_watermark,
                 log_start_offset,
             } => {
-                // A leader cannot find a divergence below its log start. An unconfirmed tail of an earlier
-                // leader must not become committed there, so the log starts anew, as if it were out of range.
+                // A leader cannot find a divergence below its log start. If all of this log lies there, and
+                // it ends with uncommitted records of an earlier leader, these must not become committed
+                // unchecked. So the log starts anew, as if it were out of range.
                 if log_start_offset >= end_offset
                     && log.high_watermark() < end_offset
                     && epoch_of_last_record(log) != Some(update.leader_epoch)
@@ -166,7 +171,8 @@ impl Partition {
     }
 
     fn truncate(&self, following: &mut Following, log: &UnifiedLog, offset: i64) -> Result<(), LogError> {
-        // The old log has all that a replacement has.
+        // `log` is the replacement then. Nothing needs to be kept of it, because the old log has all its
+        // records.
         if following.replacement.is_some() {
             return log.truncate_to(offset).map(drop);
         }

@@ -13,8 +13,9 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// A future log that gets each record before the record is acknowledged.
 ///
-/// Once the metadata names a future log's directory, a start of Apache Kafka deletes the current log in its
-/// favour without comparing the two. Kavka adopts it too, if the old directory has failed.
+/// A move needs this before it tells the controller. Once the metadata names a future log's directory, a
+/// start of Apache Kafka deletes the current log in its favour without comparing the two. Kavka adopts it
+/// too, if the old directory has failed.
 pub(super) struct Mirror {
     future: Weak<UnifiedLog>,
     logs: Weak<LogManager>,
@@ -95,6 +96,7 @@ impl Partition {
                 // A failure takes the target directory offline, which the controller learns.
                 let _ = logs.delete_future(name);
             }
+            // The move was cancelled meanwhile.
             Err(_) => {}
         }
         *mirror = None;
@@ -102,6 +104,7 @@ impl Partition {
     }
 
     /// Copies the rest and swaps the logs, while appends and reads wait. Returns whether it swapped.
+    /// `may_swap` is asked once the lock is held, so that a cancelled move can still back out.
     pub(crate) fn replace_with_future(
         &self,
         logs: &LogManager,
@@ -123,7 +126,8 @@ impl Partition {
         Ok(true)
     }
 
-    /// Returns whether `copy` can take the log's place. The caller holds `role` exclusively.
+    /// Copies the remaining records and epochs to `copy`, and returns whether it can then take the log's
+    /// place. The caller holds the lock `role` exclusively, so nothing is appended meanwhile.
     pub(super) fn complete_copy(&self, copy: &UnifiedLog) -> Result<bool, LogError> {
         let current = self.log();
         self.copy_rest(copy)?;

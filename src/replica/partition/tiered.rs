@@ -1,5 +1,7 @@
 //! What a partition does where remote storage is concerned. A log has a `tier_policy` while its topic is
 //! tiered.
+//!
+//! "The store" is remote storage. The *catalog* is the list of its segments, from `__remote_log_metadata`.
 
 use std::sync::atomic::Ordering;
 use std::task::Waker;
@@ -24,6 +26,7 @@ impl Partition {
         if !(log.log_start_offset()..log.local_log_start_offset()).contains(&offset) {
             return None;
         }
+        // An urgent read ends the fetch at once, without waiting for `min_bytes`.
         let mut read = PartitionRead::urgent(offsets_of(log));
         // The handler of Fetch tells a follower where its offset is, and a consumer to try again.
         if params.is_from_follower() {
@@ -77,8 +80,10 @@ impl Partition {
         })
     }
 
-    /// Brokers act on this answer. A follower skips the records below it, so it is no higher than this log's
-    /// own tiered end. A leader takes -1 for a promise that no segment leaves this disk because of its copy.
+    /// Turns `offset`, the first that waits for its copy, into the answer to another broker, which acts on
+    /// it. A follower skips the records below it, so it is capped at the end of what remote storage has of
+    /// this log. A leader takes -1 for a promise that no segment leaves this disk because of its copy, so a
+    /// log that is still tiered answers with an error in place of -1.
     pub(super) fn pending_upload_for_broker(
         &self,
         log: &UnifiedLog,
@@ -92,7 +97,9 @@ impl Partition {
         }
     }
 
-    /// A replica that lacks records counts as damaged: it hands over, and fetches its log anew.
+    /// Notes whether another replica has records that neither this one nor remote storage has. If so, this
+    /// one counts as damaged: the next periodic check makes it give up any leadership, and fetch its log
+    /// anew.
     pub(in crate::replica) fn set_lacks_records(&self, log: &UnifiedLog, lacks: bool) {
         if log.set_lacks_records(lacks) && lacks {
             tracing::warn!(
@@ -104,7 +111,8 @@ impl Partition {
     }
 
     /// True if this replica is to lead alone with a log that no leader has checked since the start, and that
-    /// is empty or may have lost its end. Remote storage may then have the records at its next offsets.
+    /// is empty or may have lost its end. Remote storage may then have the records at its next offsets. A log
+    /// counts as checked once this replica has led, or a leader has accepted its fetch (`matched_epoch`).
     pub(super) fn must_ask_store(&self, registration: &PartitionRegistration) -> bool {
         let (log, node_id) = (self.log(), self.context.node_id);
         let is_alone = registration.leader == node_id && registration.isr == [node_id];
@@ -122,8 +130,8 @@ impl Partition {
                 .is_some_and(|tiering| tiering.has_catalog())
     }
 
-    /// True until a log that may have lost its end was compared with remote storage, or another replica
-    /// leads.
+    /// True while this replica of a tiered topic has records and is due to lead, but has not led since the
+    /// start. Its log may have lost its end, and is yet to be compared with remote storage.
     pub(crate) fn has_yet_to_ask_store(&self) -> bool {
         let (log, last_leader) = (self.log(), self.state().registration().last_leader());
         let is_next_leader = last_leader == Some(self.context.node_id) || self.waits_for_store();
@@ -135,7 +143,9 @@ impl Partition {
         self.awaited_leadership.lock().is_some() && self.stopped.get().is_none()
     }
 
-    /// Takes the leadership that has waited for remote storage, if it still waits.
+    /// Takes the leadership that has waited for remote storage, if it still waits. `beginning` is the point
+    /// at which a log goes on behind the remote records. A log that ends below it is emptied and begins
+    /// there.
     pub(in crate::replica) fn lead_after_remote_storage(
         &self,
         beginning: Option<&LocalBeginning>,
@@ -189,6 +199,7 @@ impl Partition {
     /// Does nothing unless this broker still leads in that epoch.
     pub(in crate::replica) fn raise_log_start(&self, leader_epoch: i32, offset: i64) -> Result<(), LogError> {
         let _role = self.role.read();
+        // With `true`, the check also requires this broker to be the leader.
         let leads = self.checked_state(Some(leader_epoch), true).is_ok();
         if leads && self.log().maybe_increment_log_start_offset(offset)? {
             self.waiters.wake_followers();
@@ -196,6 +207,7 @@ impl Partition {
         Ok(())
     }
 
+    /// Empties a follower's log that ends below `beginning`, so that it goes on behind the remote records.
     /// `beginning` lies within the log of the leader of `leader_epoch`, which has committed all before it.
     pub(in crate::replica) fn begin_after_remote_storage(
         &self,

@@ -24,7 +24,8 @@ pub(super) struct OtherReplica<'a> {
     partition: &'a Partition,
     broker_id: i32,
     peer: Peer,
-    /// The replica id in the requests: this broker's own towards the leader.
+    /// The replica id in the requests: this broker's own towards the leader, and `DEBUGGING_REPLICA_ID`
+    /// otherwise.
     asking_id: i32,
     pub(super) leader_epoch: i32,
 }
@@ -75,7 +76,8 @@ impl<'a> OtherReplica<'a> {
         ApiError::check(error_code).map_err(|error| TierError::Answer(self.broker_id, error))
     }
 
-    /// An offset with its leader epoch.
+    /// The offset that ListOffsets gives for `timestamp`, with its leader epoch. It is an error if there is
+    /// none.
     pub(super) async fn offset(&mut self, timestamp: i64) -> Result<(i64, i32), TierError> {
         self.offset_if_any(timestamp).await?.ok_or(NO_ANSWER)
     }
@@ -123,7 +125,8 @@ impl<'a> OtherReplica<'a> {
         Ok((answer.leader_epoch, answer.end_offset))
     }
 
-    /// The leader epoch that the other broker knows for this partition of `__remote_log_metadata`.
+    /// The leader epoch that the other broker knows for the partition `index` of `__remote_log_metadata`, the
+    /// catalog of remote segments.
     pub(super) async fn epoch_of_catalog(&mut self, index: i32) -> Result<i32, TierError> {
         let request = MetadataRequest::default()
             .with_allow_auto_topic_creation(false)

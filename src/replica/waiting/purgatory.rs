@@ -8,8 +8,9 @@
 //! No wake-up is lost, because a partition changes before it reports the event, and a request checks again
 //! after it has registered. A list counts its events, so for a fetch that check only compares two numbers.
 //!
-//! A fetch session watches its parked partitions between its requests, too. Any event enters such a partition
-//! in the session's `ChangedPartitions`, which passes the event on to the fetch that waits, if there is one.
+//! A fetch session *parks* the partitions without news, so that its fetches skip them, and keeps an idle
+//! watch on each, also between its requests. Any event enters such a partition in the session's
+//! `ChangedPartitions`, which passes the event on to the fetch that waits, if there is one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -63,6 +64,7 @@ pub(in crate::replica) struct ChangedPartitions(Mutex<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
+    /// A `Turn` is a partition's place in the order of its session, and identifies it there.
     turns: Vec<Turn>,
     waiter: Option<Arc<Waiter>>,
 }
@@ -81,7 +83,7 @@ impl ChangedPartitions {
         })
     }
 
-    /// Ends the wait of an earlier request of the session.
+    /// Ends the wait of an earlier request of the session, when a newer one has arrived.
     pub fn wake_overtaken(&self) {
         if let Some(waiter) = self.0.lock().waiter.take() {
             waiter.wake();
@@ -159,8 +161,8 @@ pub struct WaitList {
     watches: Mutex<WatchSlots>,
 }
 
-/// A download from remote storage has ended. The lowest watermark wakes the consumers, and completes no
-/// produce.
+/// A download from remote storage has ended. Reporting the high watermark `i64::MIN` wakes the consumers, and
+/// is too low to complete any produce.
 impl Wake for WaitList {
     fn wake(self: Arc<Self>) {
         self.on_high_watermark(i64::MIN);

@@ -1,4 +1,7 @@
 //! The protocols, ciphers and client authentication of a listener, and the configurations of rustls for them.
+//!
+//! The *guards* are the JVM's system and security properties by which an operator restricts TLS. kavka obeys
+//! them.
 
 use std::sync::Arc;
 
@@ -78,6 +81,8 @@ impl TlsOptions {
             "requested" => ClientAuth::Requested,
             _ => ClientAuth::Required,
         };
+        // `name_in_force` is the name under which the key is set, so this finds one without a listener's
+        // prefix.
         if has_sasl && client_auth != ClientAuth::None && settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH {
             client_auth = ClientAuth::None;
             warnings.push(format!(
@@ -128,7 +133,8 @@ impl TlsOptions {
         })
     }
 
-    /// Java's client for https does not look at Kafka's lists, so those of the properties always hold.
+    /// For a client of https. Java's ignores Kafka's `ssl.` lists, so the lists in the JVM's properties apply
+    /// even if Kafka's are set.
     pub(super) fn for_https(mut self) -> Result<Self, ConfigError> {
         let guards = &*self.guards.0;
         let protocols = guards
@@ -148,7 +154,8 @@ impl TlsOptions {
         })
     }
 
-    /// Sessions are not resumed, so that each connection is judged by the trust store in force.
+    /// Sessions are not resumed, so that each connection is judged by the trust store in force. The secrets
+    /// are extracted, because after the handshake kavka or the kernel encrypts the records, not rustls.
     pub(super) fn server_config(&self, stores: &Stores) -> Result<Arc<ServerConfig>, ConfigError> {
         let guards = &self.guards.0;
         let builder = ServerConfig::builder_with_provider(self.provider(&self.server_suites))
@@ -195,6 +202,8 @@ fn versions(suites: &[SupportedCipherSuite]) -> Vec<&'static SupportedProtocolVe
     suites.iter().map(SupportedCipherSuite::version).collect()
 }
 
+/// Keeps the suites that the JVM's properties neither disable nor leave out of a list. Each `against` gives
+/// the reason to drop a suite, if there is one. It fails if no suite is left.
 fn permitted_suites(
     suites: &[SupportedCipherSuite],
     guards: &JvmGuards,

@@ -2,6 +2,8 @@
 //!
 //! The runs are sorted and leave no holes. After every change equal neighbours are one run again, and the
 //! finished runs at the front are gone. A change takes one pass, however many ranges it names.
+//!
+//! A window is the range of a partition's offsets that are in flight in one share group.
 
 use std::ops::Range;
 
@@ -9,6 +11,7 @@ use super::{Cause, Holder, Rules};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lock {
+    /// The member that has acquired the record.
     pub holder: Holder,
     pub deadline_ms: i64,
 }
@@ -18,6 +21,7 @@ pub(super) enum RecordState {
     Available,
     Acquired(Lock),
     Acknowledged,
+    /// The group has given the record up, and its dead letter is yet to be written.
     Archiving(Cause),
     Archived,
 }
@@ -59,7 +63,8 @@ pub(super) struct Status {
     pub state: RecordState,
     pub storage: Storage,
     pub delivery_count: i16,
-    /// The number of records with which this one was first delivered. Smaller portions are parts of that.
+    /// How many records were delivered together with this one the first time. If it keeps failing, it is
+    /// delivered in ever smaller parts of that portion.
     pub first_portion: i64,
 }
 

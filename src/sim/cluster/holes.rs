@@ -1,4 +1,5 @@
-//! Holes in logs: a power loss takes the end of a segment that was just rolled, and spares the next segment.
+//! Tests of holes in logs: a power loss takes the end of a segment that was just rolled, and leaves the next
+//! segment whole. In a compacted log, a start must not take such a hole for a gap that the cleaner made.
 
 use super::log_files;
 use super::scenarios_test::{A, B, Scene, VARIANTS, passes};
@@ -20,7 +21,8 @@ pub fn has_unflushed_roll(world: &World, id: i32) -> bool {
     logs.any(|log| log.config().is_compacted() && log.recovery_point() < log.active_segment().base_offset())
 }
 
-/// B has the first keys, and A has more. A then loses some of the first, and returns before B.
+/// The broker B gets the first 10 keys, and A gets all 20. A then loses some of the first, and returns before
+/// B. Its log looks longer, but B's must win. `variant` chooses one of the setups of the cluster.
 fn longer_log_has_a_hole(variant: u64) {
     let mut scene = Scene::new(variant, &[A, B]);
     let name = COMPACTED.partition(0);
@@ -30,6 +32,7 @@ fn longer_log_has_a_hole(variant: u64) {
     });
     // A checkpoint makes the new folder durable.
     scene.world.run_for(2000);
+    // A must neither flush nor compact its log.
     for thread in ["log-background", "log-cleaner-0"] {
         scene.world.stall_thread(A, thread, 60_000);
     }

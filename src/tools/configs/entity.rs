@@ -44,7 +44,8 @@ impl EntityType {
         None,
     );
 
-    /// Of `--user` and `--client`, Kafka's tool names the client in its output, so that comes first.
+    /// The order matters if both `--user` and `--client` are given: Kafka's tool then names the client in its
+    /// output, so `CLIENTS` comes before `USERS`.
     const ALL: [Self; 8] = [
         Self::new("topics", Kind::Resource(ConfigResourceType::Topic), "topic", None),
         Self::CLIENTS,
@@ -183,6 +184,7 @@ impl<'a> Entity<'a> {
     }
 }
 
+/// The types and names that flags such as `--topic NAME` and `--user-defaults` give.
 fn short_forms(flags: &Flags) -> ToolResult<(Vec<EntityType>, Vec<&str>)> {
     let mut parts = Vec::new();
     for entity_type in EntityType::ALL {

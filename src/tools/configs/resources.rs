@@ -37,7 +37,8 @@ pub(super) async fn alter(
     changes: Changes,
 ) -> ToolResult {
     let resource = ConfigResource::new(kind, entity.given_name().unwrap_or_default());
-    // The controllers store a broker's configs without asking it.
+    // A tool that talks to the controllers can change the configs of a broker that is down, but not its
+    // loggers.
     if kind == ConfigResourceType::BrokerLogger || !cluster.settings().uses_controllers {
         require_running(call, cluster, entity).await?;
     }
@@ -68,6 +69,7 @@ pub(super) async fn describe(
     let (entity_type, shows_all) = (entity.first_type, call.flags.has("all"));
     let names = chosen_names(call, cluster, kind, entity).await?;
     let resources = Vec::from_iter(names.iter().map(|name| ConfigResource::new(kind, name)));
+    // This asks for all keys, with their synonyms.
     let mut described = cluster.describe_configs(&resources, None, true).await;
     let mut documents = Vec::new();
     for resource in &resources {
@@ -160,7 +162,8 @@ struct Listing {
     refusal: Option<ClusterError>,
 }
 
-/// Java's order decides the order of the request for the configs, and how far the tool gets before a failure.
+/// The names of all resources of a kind, in the order of Java's hash maps. That order decides the order of
+/// the request for the configs, and how far the tool gets before a failure.
 async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<Listing> {
     let in_hash_order = |mut names: Vec<String>| {
         sort_as_java_hash_map(&mut names, |name| name);

@@ -84,8 +84,9 @@ impl Signals {
     }
 }
 
-/// Runs `source` while `work` uses it. `work` must end at the first signal. A second one ends the tool even
-/// if the cluster does not answer the last commit.
+/// Runs `source` while `work` uses it, and returns the result of `work` with that of the last commit. `work`
+/// must end at the first signal. A second one ends the tool even if the cluster does not answer the last
+/// commit.
 pub(super) async fn drive<T>(
     source: &impl RecordSource,
     work: impl Future<Output = T>,

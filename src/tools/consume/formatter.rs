@@ -54,7 +54,7 @@ type FormatResult = Result<(), Box<dyn std::error::Error>>;
 pub(super) enum Formatter {
     Columns(Columns),
     Json(Deserializers),
-    /// Prints the records of a coordinator that have one of these types, or all.
+    /// The name of a coordinator in Kafka's schemas, and the types of its records to print. `None` means all.
     Coordinator(&'static str, Option<&'static [i16]>),
     NoOp,
 }

@@ -196,6 +196,7 @@ impl Measurement<'_> {
             tokio::select! {
                 biased;
                 code = signals.next() => return Err(ToolError::Exit(code)),
+                // The loop ends when the timeout has passed, or when there is nothing more to read.
                 ready = ready => if ready.ok().transpose()? != Some(true) { break },
             }
             self.poll(&mut now);
@@ -236,6 +237,7 @@ impl Measurement<'_> {
         let limit = totals.records + i64::from(self.max_poll_records);
         self.consumer.read(|record| {
             if totals.records == limit {
+                // This record and all after it stay for the next poll.
                 return Verdict::Leave;
             }
             let size = |field: Option<&[u8]>| field.map_or(0, |bytes| bytes.len() as u64);
@@ -243,6 +245,7 @@ impl Measurement<'_> {
             totals.bytes += size(record.fields.key) + size(record.fields.value);
             Verdict::Take
         });
+        // The offsets of the records that were read may now be committed.
         self.consumer.confirm();
         (totals.at, totals.rebalance_time) = (Instant::now(), self.consumer.rebalance_time());
     }

@@ -111,6 +111,7 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
             summary["offsets"] = rows.into();
         } else if session.has("topology") {
             summary["topology"] = print_topology(session, name, group);
+            // A missing description makes the exit code 1.
             code |= u8::from(summary["topology"].is_null());
         } else if session.has("members") {
             summary["members"] = print_members(session, name, group).into();
@@ -228,6 +229,8 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     partitions
 }
 
+/// A column has a title, the key of its value in a row, and a width. A longer value widens only a `growing`
+/// one.
 fn print_offsets(session: &Session<'_>, rows: &[Value]) {
     let mut columns = vec![GROUP, TOPIC, PARTITION];
     match session.has("verbose") {

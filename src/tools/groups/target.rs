@@ -14,6 +14,7 @@ use crate::tools::shell::Flags;
 use crate::tools::shell::files::read_text;
 use crate::tools::shell::flags::{switch, value};
 
+/// The last two are the relative ones. `syntax.rs` declares `to-current`, and this file all others.
 pub(super) const FLAGS: [&str; 8] = [
     "to-earliest",
     "to-latest",
@@ -66,7 +67,7 @@ pub(super) fn relative_flags() -> [Arg; 2] {
     ]
 }
 
-/// Kafka's tools read these numbers before they do anything else.
+/// Fails if `--to-offset` or `--shift-by` is no number. Kafka's tools check that before anything else.
 pub(super) fn check_numbers(flags: &Flags) -> Outcome {
     numbered_target(flags).map(drop)
 }

@@ -171,7 +171,8 @@ impl Flags {
         &self.uses_of(name).positions
     }
 
-    /// The value of a flag that takes only one.
+    /// The value of a flag that takes only one. A repeat is an error, except in the tools that Kafka builds
+    /// on argparse4j, where the last value counts.
     pub(crate) fn text(&self, name: &str) -> ToolResult<Option<&str>> {
         let values = self.texts(name);
         if values.len() > 1 && self.syntax != Syntax::Argparse {

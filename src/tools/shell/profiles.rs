@@ -7,7 +7,8 @@ use super::connection::{BROKERS, has_address};
 use super::{Manner, ToolResult, files};
 use crate::cluster_client::Properties;
 
-/// The properties of the profile that `--profile` has `named`, that the environment names, or of the default.
+/// The properties of the profile that `--profile` has `named`, or else `KAVKA_PROFILE`. Without either, the
+/// profile `default` applies, but not to a tool that was called by Kafka's name for it (`Manner::Stock`).
 pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties> {
     let variable = env::var("KAVKA_PROFILE").ok().filter(|name| !name.is_empty());
     let path = match (named.or(variable.as_deref()), manner) {

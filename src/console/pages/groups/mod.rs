@@ -23,6 +23,7 @@ use crate::console::link::Link;
 use crate::console::view::Section::Groups;
 use crate::console::view::{Page, Tone, text, widgets};
 
+/// A route that `prepares` is the form or the preview of a change. One that `changes` takes the POST.
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("groups", Groups, |visit| Box::pin(list::show(visit))),
     Route::shows("group", Groups, |visit| Box::pin(detail::partitions(visit))),

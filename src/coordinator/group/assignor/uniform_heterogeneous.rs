@@ -43,7 +43,7 @@ struct AssignmentBuilder<'a> {
 
 pub fn assign(group: &GroupSpec) -> GroupAssignment {
     let mut builder = AssignmentBuilder::new(group);
-    builder.keep();
+    builder.keep_previous_partitions();
     let mut balancer = Balancer::default();
     builder.assign_unassigned(&mut balancer);
     builder.balance(&mut balancer);
@@ -79,7 +79,7 @@ impl<'a> AssignmentBuilder<'a> {
         }
     }
 
-    fn keep(&mut self) {
+    fn keep_previous_partitions(&mut self) {
         let numbers: HashMap<Uuid, usize> = (0..).zip(&self.topics).map(|(n, topic)| (topic.id, n)).collect();
         for (number, (_, member)) in self.members.iter().enumerate() {
             for (topic_id, partitions) in member.assignment.iter() {
@@ -124,7 +124,8 @@ impl<'a> AssignmentBuilder<'a> {
         let shared: Vec<usize> = (0..self.topics.len())
             .filter(|topic| self.topics[*topic].subscribers.len() >= 2)
             .collect();
-        // The work is done when a whole pass returns to the topic of the last move.
+        // The work is done when the loop comes back to the topic of the last move, because no other topic has
+        // changed since. Until a partition moves, the first topic stands in for that one.
         let mut last_moved = None;
         for _ in 0..PASSES_MAX {
             for topic in &shared {
@@ -156,12 +157,13 @@ impl<'a> AssignmentBuilder<'a> {
                 break;
             };
             let Some(partition) = owned.get_mut(&giver).and_then(Vec::pop) else {
+                // The giver has no partition of this topic left.
                 balancer.exclude_most_loaded();
                 continue;
             };
             let taker = balancer.next_least_loaded(&self.sizes);
-            // Picking the giver and the taker can bring the balancer's levels so close that the move is
-            // useless.
+            // The balancer assumes that both picks take effect. If the highest and the lowest load that it
+            // has reached then differ by at most one, this move would gain nothing.
             if balancer.is_balanced() {
                 break;
             }

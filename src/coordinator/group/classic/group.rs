@@ -85,10 +85,12 @@ pub struct ClassicGroupMember {
     pub protocols: Vec<MemberProtocol>,
     pub assignment: Bytes,
     /// The partitions that the member consumed when its group was downgraded, until it joins again. An
-    /// upgrade before that must not give them to another member, as Kafka would.
+    /// upgrade before that must not give them to another member. Kafka does give them away.
     pub held: Option<TopicPartitions>,
     /// True until the member's first JoinGroup is answered.
     pub is_new: bool,
+    /// This and the next stand for the member's *parked* JoinGroup or SyncGroup, which waits for its
+    /// response.
     pub awaiting_join: Option<Token>,
     pub awaiting_sync: Option<Token>,
 }
@@ -128,6 +130,8 @@ pub struct ClassicGroup {
     /// Members that have not sent SyncGroup in this generation.
     pub pending_sync_members: BTreeSet<StrBytes>,
     awaiting_join_count: usize,
+    /// How many members support each protocol. `count_names` adds a member with `true`, and removes one with
+    /// `false`.
     supported_protocols: NameCounts,
     /// `None` if the members are not consumers or a subscription cannot be read.
     subscribed_topics: Option<HashSet<StrBytes>>,

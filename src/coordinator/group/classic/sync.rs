@@ -16,7 +16,8 @@ use crate::protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupShard {
-    /// The reply is parked under `token`.
+    /// The reply is not returned. It is sent under `token`, at once or when the leader's assignment is
+    /// committed. Until then the request is *parked*.
     pub fn sync_group(
         &mut self,
         context: &OperationContext,

@@ -39,6 +39,7 @@ impl GroupShard {
             joining.member_id = StrBytes::from_string(directory_id_text(join.client.random));
         }
         let (member_id, instance_id) = (&joining.member_id, joining.group_instance_id.as_ref());
+        // This begins an operation on the group. `None` says that the group is not newly created.
         let mut consumer = self.consumer(None, &group_id, context.now_ms)?;
         let group = consumer.group;
         let protocol = consumer.admit_classic_member(&joining, &join.request.protocol_type)?;
@@ -54,6 +55,7 @@ impl GroupShard {
         };
         let subscription =
             embedded::subscription(&protocol.metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
+        // As for a ConsumerGroupHeartbeat, the new subscription is written, and may raise the group epoch.
         let mut updated = member.clone();
         updated.update_from_classic(&joining, &subscription);
         let change = consumer.change_member(&member, &updated, join.client.requester.as_ref())?;
@@ -68,8 +70,8 @@ impl GroupShard {
                 let target = (group.assignment_epoch(), group.target_of(&updated));
                 updated = consumer.reconcile(updated, target, &change, Some(&owned_partitions))?;
             }
-            // A stable classic group hands out the target at once, even if another member still consumes some
-            // of it. Kafka lets that happen.
+            // A stable classic group would hand out the target at once, even if another member still consumes
+            // some of it. Kafka lets that happen. Here the group rebalances first.
             let must_rebalance = is_target_stale || !group.is_reconciled_except(replaced);
             let reason = must_rebalance.then_some("the group was downgraded during a reassignment");
             let joined = consumer.finish(());
@@ -77,6 +79,7 @@ impl GroupShard {
             outcome.records.splice(0..0, joined.records);
             outcome.with_effects(joined.effects)
         } else {
+            // The usual case: the group stays a consumer group, and the member moves towards its target.
             let target = consumer.target_for(&change, &member, &updated)?;
             updated = consumer.reconcile(updated, target, &change, Some(&owned_partitions))?;
             let timer = |deadline: MemberDeadline| deadline.of(&group_id, member_id);
@@ -191,6 +194,7 @@ pub fn classic_heartbeat(
     let (member, classic) = classic_sender(group, sender)?;
     let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
     let session = timer(MemberDeadline::Session).after(classic.session_timeout_ms);
+    // There is a newer target, or the member has partitions to revoke, or those that it waited for are free.
     let must_rejoin = member.member_epoch < group.assignment_epoch()
         || member.state == MemberState::UnrevokedPartitions
         || member.state == MemberState::UnreleasedPartitions && !group.waits_for_unreleased_partition(member);

@@ -65,6 +65,7 @@ pub fn upgrade(
             false => STALE_METADATA_HASH,
         };
         group.apply(MembershipChange::Epoch(epoch, hash).into());
+        // The assignment epoch equals the group epoch. The 0 is the timestamp of the assignment.
         group.apply(MembershipChange::TargetMetadata(epoch, 0).into());
         written.extend(records::whole_group(&group));
         tracing::info!(group = %group_id, "converted a classic group to a consumer group");
@@ -95,6 +96,7 @@ fn add_members(
             return Err(ErrorCode::UnknownServerError.into());
         }
         let mut claimed = match &old.held {
+            // The member has not joined since a downgrade, and still consumes what it had then.
             Some(held) => held.clone(),
             None if is_eager(classic) => TopicPartitions::new(),
             None => embedded::owned_partitions(&subscription, image),
@@ -177,6 +179,7 @@ fn keep_unrevoked_partitions<'a>(
         if owner.is_some_and(|owner| claims.contains(&(owner, key))) {
             continue;
         }
+        // The claiming member keeps the partition, and the one that it is assigned to waits for it.
         owners.insert(key, member_id);
         if let Some(waiting) = owner.and_then(|owner| members.get_mut(owner)) {
             let assigned = Arc::make_mut(&mut waiting.assigned);

@@ -1,4 +1,7 @@
 //! The store of a shard's committed offsets, and of those that wait in open transactions. Pure.
+//!
+//! A parameter `offset` is never a consumer's offset. It is the place of a record in `__consumer_offsets`, by
+//! which a `TimelineMap` can undo that record's change until the record is replicated.
 
 mod commit;
 mod delete;
@@ -229,6 +232,7 @@ impl OffsetStore {
         self.open.commit(offset);
     }
 
+    /// Undoes the changes of the records at and above this offset of the log.
     pub fn revert(&mut self, offset: i64) {
         self.committed.revert(offset);
         self.groups_by_topic.revert(offset);

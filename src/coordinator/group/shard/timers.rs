@@ -59,7 +59,8 @@ impl MemberDeadline {
 impl TimerEvent for GroupTimer {
     type Key = Self;
 
-    /// The key is the timer without its arguments. The two timers of the join phase share a key.
+    /// A shard has at most one timer for each key. The key is the timer without its arguments, and
+    /// `InitialRebalance` shares that of `CompleteJoin`.
     fn key(&self) -> Self {
         let mut key = self.clone();
         match &mut key {

@@ -88,7 +88,7 @@ impl StreamsOperation<'_> {
             .with_acceptable_recovery_lag(settings.acceptable_recovery_lag)
             .with_status(Some(self.statuses(step, topology, configured)));
         let has_other_tasks = member.assigned != step.before.assigned;
-        // Kafka sends no tasks to a member that has missed a response, so nobody runs its new ones.
+        // A member that has missed a response gets its tasks again. Kafka sends none, so nobody runs them.
         let lacks_a_task = |owned: &Tasks| member.assigned.keys().any(|task| !owned.contains(task));
         let has_missed_a_response = step.owned.is_some_and(lacks_a_task);
         if has_other_tasks || has_missed_a_response || self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
@@ -103,6 +103,7 @@ impl StreamsOperation<'_> {
                 response.warmup_tasks,
             ] = TaskRole::ALL.map(|role| Some(by_subtopology(member.assigned.keys(), role, entry)));
         }
+        // `memory` is the part of the group that is not in the log.
         let mut memory = self.group.memory.borrow_mut();
         // The endpoint epoch rises when queries must go elsewhere. A member with another epoch gets all
         // endpoints.
@@ -134,14 +135,16 @@ impl StreamsOperation<'_> {
         }
     }
 
-    /// The wait is kept between the short interval and the usual one, so 0 means the first and `i64::MAX` the
-    /// second.
+    /// The result is kept between `PENDING_INTERVAL_MS` and the group's interval, so a `wait_ms` of 0 means
+    /// the first and `i64::MAX` the second. An `obstacle` is a problem with the topics that keeps tasks
+    /// unassigned.
     fn next_interval_ms(&self, step: MemberStep, configured: &ConfiguredTopology) -> i64 {
         let wait_ms = match (&configured.obstacle, step.delay) {
             // Only an operator can help. Kafka Streams gives up on a source topic after two intervals.
             (Some((status, _)), _) if *status != StreamsStatus::MissingInternalTopics => i64::MAX,
             _ if step.after.state == StreamsMemberState::UnreleasedTasks => 0,
             (_, Some(delay)) => delay.until_ms.saturating_sub(self.now_ms),
+            // Internal topics are being created.
             (Some(_), None) => 0,
             (None, None) => i64::MAX,
         };

@@ -10,8 +10,9 @@ use object_store::{Attributes, StaticCredentialProvider};
 use super::clients::{Client, Recipe, header_text, retries, unusable};
 use crate::config::ConfigError;
 
-/// Each setting comes from the connection string, or else from the plug-in's own keys, or else from the
-/// environment. The environment's connection string counts only if those keys name no account.
+/// Each setting comes from the connection string, or else from the `storage.azure.` keys of Aiven's plug-in
+/// (`own`), or else from the environment. The environment's connection string counts only if those keys name
+/// no account.
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let keys = &recipe.settings.keys;
     let mut builder = MicrosoftAzureBuilder::new();
@@ -30,7 +31,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let field = |name: &str| field_of(connection, name);
     let account = field("AccountName").or(own("account.name")).map(str::to_owned);
     let account = account.or(builder.get_config_value(&Key::AccountName));
-    let by_suffix = field("AccountName").map(|account| {
+    let endpoint_of_account = field("AccountName").map(|account| {
         let (scheme, suffix) = (field("DefaultEndpointsProtocol"), field("EndpointSuffix"));
         format!(
             "{}://{account}.blob.{}",
@@ -40,7 +41,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     });
     let endpoint = field("BlobEndpoint").or(own("endpoint.url")).map(str::to_owned);
     let endpoint = endpoint
-        .or(by_suffix)
+        .or(endpoint_of_account)
         .or(builder.get_config_value(&Key::Endpoint));
     let (endpoint, query) = endpoint.as_deref().map(split_query).unzip();
     for (key, text) in recipe.http_options(endpoint)? {
@@ -84,6 +85,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     })
 }
 
+/// An account key wins over a SAS token.
 fn credential(
     account_key: Option<&str>,
     token: Option<&str>,

@@ -156,6 +156,7 @@ pub fn replay_cache() -> io::Result<String> {
         "/proc/self/fd/{}",
         FILE.as_ref().map_err(|error| *error)?.as_raw_fd()
     );
+    // This fails now if the library could not open the file by that path later.
     File::options().write(true).open(&path)?;
     Ok(format!("file2:{path}"))
 }

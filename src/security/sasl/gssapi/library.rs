@@ -10,10 +10,12 @@ use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
 
 const LIBRARY_NAME: &str = "libgssapi_krb5.so.2";
+/// Of a major status, these bits mean a failure. The others, such as `CONTINUE_NEEDED`, only inform.
 const ERROR_BITS: u32 = 0xffff_0000;
 const CONTINUE_NEEDED: u32 = 1;
 /// `GSS_C_MUTUAL_FLAG` and `GSS_C_INTEG_FLAG`.
 const MUTUAL_AND_INTEGRITY: u32 = 2 | 32;
+/// This and the next tell `gss_display_status` which kind of status it gets.
 const MAJOR_CODE: c_int = 1;
 const MINOR_CODE: c_int = 2;
 
@@ -95,7 +97,8 @@ functions! {
     gss_delete_sec_context(&mut Raw, Raw);
 }
 
-/// An optional parameter that is left out.
+/// An optional parameter that is left out, or a handle that is still empty. Where the calls below pass 0 for
+/// a lifetime or a quality of protection, they ask for the library's default.
 const NONE: Raw = null_mut();
 
 /// Declares the owner of a handle. `.0` is the library, and `.1` the handle, which is null until a call fills

@@ -59,6 +59,7 @@ fn leaf_of<'a>(key: &PrivateKeyBag, archive: &'a Pkcs12Archive) -> Option<&'a Ce
         .or_else(|| bags().next().filter(|_| id.is_none() && archive.keys.len() == 1))
 }
 
+/// Follows the issuers from `leaf` until one has signed itself or is not among `certificates`.
 pub(super) fn chain_of<'a>(leaf: &'a [u8], certificates: &[&'a [u8]]) -> Vec<Vec<u8>> {
     let (mut chain, mut last) = (vec![leaf], leaf);
     while let Some(certificate) = der::certificate(last)
@@ -75,7 +76,8 @@ pub(super) fn chain_of<'a>(leaf: &'a [u8], certificates: &[&'a [u8]]) -> Vec<Vec
     chain.into_iter().map(<[u8]>::to_vec).collect()
 }
 
-/// After an authority has changed its key, a file may hold two certificates with its name.
+/// After an authority has changed its key, a file may hold two certificates with its name. So the ids of the
+/// keys must match too, if both certificates have one.
 fn is_issued_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
     let wanted = certificate
         .extensions()

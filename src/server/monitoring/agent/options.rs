@@ -8,7 +8,7 @@ const PORT_VARIABLES: [&str; 2] = ["JMX_PORT", "KAFKA_JMX_PORT"];
 const PORT_PROPERTY: &str = "com.sun.management.jmxremote.port";
 const ADVICE: &str = "Set kavka.metrics.listener for a page that Prometheus can read";
 
-/// The agent changed its paths and the ends of names with version 1.0.
+/// With version 1.0, the agent changed which HTTP paths it serves, and which suffixes a metric's name keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AgentVersion {
     BeforeOne,
@@ -25,7 +25,8 @@ pub(in crate::server) struct AgentOption {
     pub(super) version: AgentVersion,
 }
 
-/// Only the program may call this. A node within another program must not take that program's ports.
+/// Only a node that runs as its own process may call this. One that is embedded in another program must not
+/// open the ports that the environment means for that program.
 pub(in crate::server) fn agents_of_process() -> Vec<AgentOption> {
     let is_set = |variable: &&str| std::env::var_os(variable).is_some_and(|port| !port.is_empty());
     let by_property =

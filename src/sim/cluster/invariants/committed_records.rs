@@ -1,4 +1,5 @@
-//! A committed batch never changes or disappears, unless `holders` has found that no replica had it any more.
+//! A committed batch never changes or disappears, unless its loss is *excused*: `holders.rs` has found that
+//! faults left it on no replica, or the cluster allows unclean elections.
 //!
 //! A batch is committed when a leader's high watermark has passed it. That includes every batch that was
 //! acknowledged with `acks=all`.
@@ -61,7 +62,8 @@ impl CommittedRecords {
     }
 
     /// `log` belongs to the newest leader. What it lacks is lost for good: that fails the run unless the loss
-    /// was excused, and the lost batches are forgotten. A new leadership (`is_new`) ends all excuses.
+    /// was excused, and the lost batches are forgotten. A new leadership (`is_new`) ends all excuses. The
+    /// records below `deleted_below` were deleted on purpose.
     pub fn check_leader(&mut self, id: i32, log: &UnifiedLog, is_new: bool, deleted_below: i64) {
         let mut end_offset = self.end_offset.min(log.log_end_offset());
         // A crash can take the start of a tiered log back below remote records that a client has deleted.

@@ -1,5 +1,6 @@
-//! A log follows its topic's configs. Its start rises only as far as a client asks, or a retention that its
-//! broker can believe to be in force. In the end each log has the newest configs.
+//! A log follows its topic's configs. Its start rises only as far as DeleteRecords asks, or as a retention
+//! allows that the topic has had since the metadata which its broker knew. In the end each log has the newest
+//! configs.
 //!
 //! The start of a topic that is or was tiered is the subject of `tiers`.
 
@@ -40,7 +41,8 @@ impl ConfigHistory {
         }
     }
 
-    /// The least that any retention has kept from this offset of the metadata on. `None` means all.
+    /// The fewest bytes that a log must keep under any of the configs in force from this offset of the
+    /// metadata on. `None` means that none of them deletes anything.
     fn kept_bytes_since(&self, offset: i64) -> Option<usize> {
         let first = self.changes.partition_point(|(from, _)| *from <= offset);
         let kept_bytes = |(_, overrides): &(i64, Overrides)| {
@@ -60,7 +62,8 @@ impl ConfigHistory {
 
 impl PartitionInvariants {
     /// Fails if the log's start has risen further than any retention allows, and otherwise takes note of it.
-    /// `known_offset` is that of the broker's metadata before its turn.
+    /// `known_offset` is that of the broker's metadata before its turn, which is the stretch of the
+    /// simulation in which it has just run.
     pub(super) fn observe_retention(&mut self, id: i32, log: &UnifiedLog, known_offset: i64) {
         let (name, start) = (&self.name, log.log_start_offset());
         if start <= self.deleted_below || self.configs.was_tiered || is_internal(&name.topic) {
@@ -75,6 +78,7 @@ impl PartitionInvariants {
             "broker {id} starts {name} at {start}, not {}, which leaves {kept_bytes} bytes of {retention:?}",
             self.deleted_below
         );
+        // If the topic has never had a retention, a loss has raised the start, which is no deletion.
         if self.configs.kept_bytes_since(0).is_some() {
             note(format_args!("  broker {id} starts {name} at {start}"));
             self.deleted_below = start;

@@ -1,4 +1,6 @@
 //! Looks at each node after it has run, and hands what it sees to the invariants. Each file holds one.
+//!
+//! A node's *turn* is one stretch in which it runs. `Invariants::observe` follows each turn.
 
 mod committed_records;
 mod compaction;
@@ -76,6 +78,7 @@ pub struct PartitionInvariants {
     /// The brokers in whose log a bit was flipped.
     pub damaged: BTreeSet<i32>,
     bucket: SimBucket,
+    /// The offsets that each broker was last seen to have on its disk.
     disks: tiers::Disks,
 }
 
@@ -121,11 +124,12 @@ impl Invariants {
         let Some(services) = node.services() else { return };
         let mut seen = self.processes.remove(&id).unwrap_or_default();
         let known_offset = seen.metadata_offsets[0];
-        let decided = services
+        // A node has a broker's image, and may have a controller's. Each is observed if it has advanced.
+        let controller_image = services
             .controller
             .as_ref()
             .map(|controller| controller.committed_image());
-        for (image, offset) in [Some(services.metadata.image()), decided]
+        for (image, offset) in [Some(services.metadata.image()), controller_image]
             .iter()
             .zip(&mut seen.metadata_offsets)
         {
@@ -149,6 +153,7 @@ impl Invariants {
                 && let Some(partition) = self.partitions.get_mut(log.topic_partition())
                 && log.topic_id().is_none_or(|id| id == partition.topic_id)
             {
+                // The log of an offline directory cannot be read, so its batches are taken from the disk.
                 if !manager.log_manager().is_log_dir_online(&log.parent_dir()) {
                     let batches = log_files::batches_of(log_files::segments_in(disk, &log.dir()));
                     partition.observe_lost_replica(log, batches);
@@ -186,6 +191,7 @@ impl Invariants {
             let state = (log.high_watermark(), log.latest_epoch(), starts);
             let known = before.iter().find(|(known, _)| Arc::ptr_eq(known, &log));
             if is_due || known.is_none_or(|(_, known)| *known != state) {
+                // A log that a fault has torn must not go on behind the hole.
                 partition.holders.observe_recovery(id, &log);
                 partition.observe_retention(id, &log, known_offset);
                 if let Ok(replica) = services.replica_manager.get_partition(name)
@@ -265,7 +271,9 @@ impl Invariants {
             })
     }
 
-    /// Calls `destroy` on the disk of a machine whose node has ended.
+    /// Calls `destroy` on the disk of a machine whose node has ended, and compares its batches before and
+    /// after. The loss of committed records that no replica has any more is excused, so that it fails no
+    /// invariant.
     pub fn observe_destruction(
         &mut self,
         id: i32,
@@ -278,7 +286,8 @@ impl Invariants {
         destroy(disk);
         for (partition, before) in self.partitions.values_mut().zip(before) {
             let mut after = batches(partition);
-            // If the log is gone, a start may or may not take the copy of a move in its place.
+            // If the log is gone, a start may or may not take the `-future` copy of a move in its place. So
+            // the batches of that copy count as what has survived.
             if after.is_empty() && !before.is_empty() && partition.segments_on(disk).is_empty() {
                 partition.holders.has_seen_destruction = true;
                 after = log_files::future_batches(disk, &partition.name);
@@ -342,7 +351,8 @@ impl PartitionInvariants {
                 .check_leader(id, &log, epoch > self.leader_epoch, self.deleted_below);
             self.leader_epoch = epoch;
         }
-        // A deposed leader can still commit what its successor has too, and may be a follower by now.
+        // Any replica's high watermark shows what is committed: a deposed leader can still commit what its
+        // successor has too, and may be a follower by now. After a loss, only the newest leader counts.
         let may_commit = !self.committed.has_lost || is_leader && epoch == self.leader_epoch;
         if may_commit && high_watermark > self.committed.end_offset {
             let batches = self.read_both_tiers(&log, self.committed.end_offset);
@@ -379,6 +389,8 @@ impl PartitionInvariants {
         read_committed(log, from, self.configs.was_compacted)
     }
 
+    /// Counts as committed what the high watermark of a replica passed just before the node lost that
+    /// replica.
     fn observe_lost_replica(&mut self, log: &UnifiedLog, mut batches: Vec<StoredBatch>) {
         let (end_offset, high_watermark) = (self.committed.end_offset, log.high_watermark());
         if !self.committed.has_lost && high_watermark > end_offset {

@@ -105,6 +105,7 @@ impl Client {
         self.leaders.clear();
     }
 
+    /// The leader in the newest metadata or, one time in four, any replica.
     pub fn guess_leader(&self, partition: &TopicPartition) -> i32 {
         let invariants = self.invariants.borrow();
         let registration = registration(&invariants.metadata, partition).unwrap();

@@ -76,6 +76,7 @@ impl Client {
             .with_group_id(GroupId(text(GROUP)))
             .with_topics(vec![topic]);
         let error_of = |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
+        // Version 8 goes to the leader of the only partition of the offsets topic, which is the coordinator.
         self.send(&OFFSETS.partition(0), 8, request, error_of)
             .await
             .map(drop)

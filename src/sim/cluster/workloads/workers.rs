@@ -22,10 +22,12 @@ use crate::protocol::ApiKey;
 use crate::protocol::messages::ShareFetchRequest;
 use crate::sim::isolation::Isolated;
 
-/// They are more than the delivery limit.
+/// One more than the default of `group.share.delivery.count.limit`. So if the fetches of dead consumers
+/// counted as deliveries, one death could use up all deliveries of a record.
 const CONSUMERS: usize = 6;
 
-/// Opens the sessions of the process, and closes all their connections at once.
+/// One life of the process: each consumer opens a share session with a fetch that may wait. Then the function
+/// returns without reading any response, which closes all connections at once.
 pub async fn live_and_die(client: &Client) {
     let index = fastrand::i32(0..PLAIN.partitions);
     let broker = client.guess_leader(&PLAIN.partition(index));
@@ -35,6 +37,7 @@ pub async fn live_and_die(client: &Client) {
             break;
         };
         let request = fetch_request(client, &format!("worker-{number}"), index, &[]);
+        // The request has version 2 and the correlation id 0, and acknowledges nothing.
         connection.send(2, 0, &request.with_max_wait_ms(2000));
         connections.push(connection);
     }
@@ -46,6 +49,7 @@ pub async fn live_and_die(client: &Client) {
 pub struct SentRecords(Arc<Mutex<BTreeMap<RecordId, i16>>>);
 
 impl SentRecords {
+    /// From now on, counts and checks each ShareFetch response that a broker sends.
     pub fn observe(&self, world: &World) {
         let sent = self.clone();
         world
@@ -59,6 +63,7 @@ impl SentRecords {
 
     fn count(&self, request: &Bytes, response: &Bytes) {
         // Both frames begin with their size. In a request, the API key and the version come before the id.
+        // All ShareFetch requests of the simulation have version 2.
         let correlation_id = i32::from_be_bytes(request[8..12].try_into().unwrap());
         let response = decode_response::<ShareFetchRequest>(response.slice(4..), 2, correlation_id).unwrap();
         for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -84,6 +89,7 @@ impl SentRecords {
 #[test]
 fn deliveries_are_wasted_if_closed_connections_go_unnoticed() {
     let simulation = Isolated::new(|_| {
+        // Brokers then no longer end a waiting fetch when its connection closes.
         switch_off(Some(Rule::WatchPeer));
         let (mut world, group) = (World::start(Setup::random()), ShareGroup::default());
         for topic in group.topics() {
@@ -95,5 +101,6 @@ fn deliveries_are_wasted_if_closed_connections_go_unnoticed() {
         group.start(&world, &mut Activities::default());
         world.run_for(20_000);
     });
+    // The 0 is the seed.
     simulation.expect_violation(0, "a delivery counts that no member could receive");
 }
