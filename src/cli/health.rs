@@ -96,7 +96,9 @@ fn local_node(arguments: &[OsString]) -> Result<Option<KafkaConfig>, CliError> {
         let described = docker::described_node(&own)?.filter(|node| !node.is_default);
         return Ok(described.map(|node| node.config));
     };
-    // A start script may have exported variables, and the node's credentials may depend on them.
+    // A start script may have exported variables, and the node's credentials may depend on them. If the node
+    // has any that differ from this process's, the command starts anew with them. `restart_with` replaces the
+    // process, and returns only if that fails.
     node.environment
         .retain(|name, value| !name.is_empty() && own.get(name) != Some(&*value));
     if !node.environment.is_empty() {
@@ -166,7 +168,8 @@ pub(super) fn own_listener(config: &KafkaConfig) -> Result<(ProcessRole, &str, A
 }
 
 async fn check_broker(node: &Cluster) -> Result<(), CliError> {
-    // An empty list asks for the brokers only, and creates nothing. The oldest versions cannot forbid that.
+    // An empty list asks for the brokers only, so nothing is created. The request allows creation only
+    // because the oldest versions of Metadata cannot forbid it.
     let Some(metadata) = if_served(node.metadata_creating(&[]).await)? else {
         refuse!("this is a controller's port; give a broker's port, or use --bootstrap-controller");
     };
@@ -177,6 +180,7 @@ async fn check_broker(node: &Cluster) -> Result<(), CliError> {
 }
 
 async fn check_controller(node: &Cluster) -> Result<(), CliError> {
+    // A refusal is judged further down, once it is known that this is a controller's port.
     let described = match node.registrations(false).await {
         Ok(registrations) => Ok(registrations),
         Err(ClusterError::Api(refusal)) => Err(refusal.code),
@@ -205,7 +209,8 @@ async fn check_controller(node: &Cluster) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Apache Kafka and earlier releases do not know the question, so the other checks must do for them.
+/// Asks the node for its own verdict, by a tagged field of kavka's in ApiVersions. Apache Kafka and earlier
+/// releases do not answer that, so for them the other checks must do.
 async fn check_node_itself(node: &Cluster, question: HealthQuestion) -> Result<(), CliError> {
     let request = |_| question.add_to(api_versions_request());
     let response = if_served(node.call(Route::Any, request, Ok).await)?;

@@ -24,13 +24,15 @@ pub(super) struct RunningNode {
 }
 
 pub(super) fn find() -> io::Result<Vec<RunningNode>> {
-    let own = std::env::current_exe()?;
+    let own_executable = std::env::current_exe()?;
     let processes = fs::read_dir("/proc")?.flatten();
-    Ok(processes.filter_map(|it| node_at(&it.path(), &own)).collect())
+    Ok(processes
+        .filter_map(|it| node_at(&it.path(), &own_executable))
+        .collect())
 }
 
 /// `folder` is an entry of `/proc`, and `own` is this program's file.
-fn node_at(folder: &Path, own: &Path) -> Option<RunningNode> {
+fn node_at(folder: &Path, own_executable: &Path) -> Option<RunningNode> {
     let pid = Pid::from_raw(folder.file_name()?.to_str()?.parse().ok()?)?;
     let namespace = |folder: &Path| fs::read_link(folder.join("ns/pid")).ok();
     let is_ours = fs::metadata(folder).ok()?.uid() == rustix::process::geteuid().as_raw()
@@ -41,7 +43,7 @@ fn node_at(folder: &Path, own: &Path) -> Option<RunningNode> {
     let executable = Path::new(OsStr::from_bytes(
         executable.strip_suffix(b" (deleted)").unwrap_or(executable),
     ));
-    if !is_ours || (executable != own && !executable.ends_with("kavka")) {
+    if !is_ours || (executable != own_executable && !executable.ends_with("kavka")) {
         return None;
     }
     let mut words = strings_in(&folder.join("cmdline"))?.into_iter();
@@ -59,7 +61,8 @@ fn node_at(folder: &Path, own: &Path) -> Option<RunningNode> {
     let environment: BTreeMap<String, String> = variables.iter().filter_map(variable).collect_by_insert();
     let properties = match process.invocation(words.collect()) {
         Invocation::Node(arguments) => node_properties(process.working_directory, arguments),
-        // Its file may have been removed since, and then the line looks like a mistyped command.
+        // The command line of a node whose properties file was removed since parses like a mistyped command.
+        // Its thread shows that it is a node.
         Invocation::Refusal(_) if has_log_thread(folder) => Err(CliError::new("its file is gone")),
         Invocation::Basic(command, arguments) if command.name == docker::COMMAND.name => {
             docker::described_properties(environment.clone(), &arguments, process.working_directory)

@@ -44,7 +44,9 @@ pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliErr
         tracing::warn!("{warning}");
     }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
+    // Only a node without a file has a console by default. Its port is bound before anything is formatted.
     let console = NodeConsole::open(&config, matches!(launch, Launch::WithoutFile))?;
+    // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
     let observer = console.map(NodeConsole::start).transpose()?;
     crate::server::run_observed(config, observer).map_err(CliError::new)

@@ -107,7 +107,8 @@ async fn dial_name(
                 name.try_last(address);
                 return Ok((stream, DialedName { name, address }));
             }
-            // A refusal says that the process is gone, and an address without a route says nothing.
+            // Of several failures, a refusal is the one to report: it says that the process is gone, while an
+            // address without a route says nothing.
             Some(_) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
             Some((_, Err(error))) => failure = error,
         }

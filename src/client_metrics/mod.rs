@@ -7,7 +7,8 @@
 //! | `otlp.rs` | reads what a client has pushed |
 //! | `series.rs` | turns it into lines of the page, within bounds |
 //!
-//! This file holds the lock, under which no push is inflated or read, and no page is written.
+//! This file holds the lock on the clients. The slow work is done outside of it: inflating and reading a
+//! push, and writing the page.
 
 mod instances;
 mod otlp;
@@ -47,13 +48,15 @@ impl ClientMetrics {
         }
     }
 
-    /// The image is read under the lock, so that an older one never follows a newer one.
+    /// Locks the clients, and brings their subscriptions up to the latest metadata. The image is read under
+    /// the lock, so that an older one never follows a newer one.
     fn current_instances(&self) -> MutexGuard<'_, Instances> {
         let mut instances = self.instances.lock();
         instances.follow(self.metadata.load().configs.client_metrics());
         instances
     }
 
+    /// Answers GetTelemetrySubscriptions. The terms say which metrics the client is to push, and how often.
     pub(crate) fn subscribe(&self, caller: &Caller<'_>) -> Result<Arc<Terms>, ErrorCode> {
         self.current_instances()
             .subscribe(caller, self.clock.monotonic_ms())
@@ -102,6 +105,7 @@ impl ClientMetrics {
             of_kavka("DroppedPointsPerSec"),
             dropped.map(|(labels, count)| (&labels[..], count as f64)),
         );
+        // The pushed series are left off a page that is made for the rules of a JMX agent.
         if page.is_own() {
             series::write_lines(&clients, page.text_mut());
         }

@@ -98,6 +98,8 @@ fn rewrite(mut expression: &str) -> Result<String, RegexError> {
         follows_repetition = rest.starts_with('{');
         let folded: &[_] = if ignores_case { &FOLDED_TO_ASCII } else { &[] };
         let literal = |c| literal(folded.iter().find(|pair| pair.0 == c).map_or(c, |pair| pair.1));
+        // The token is one of: flags, quoted text, the start of a group, an operator or anchor that needs no
+        // change, a class in brackets, and a named class or a single character.
         let token = if let Some(set) = take!(rest, r"\(\?[imsU]*(-[imsU]+)?\)") {
             ignores_case = case_flag(set).unwrap_or(ignores_case);
             flags += if set == "(?)" { "" } else { set };
@@ -149,7 +151,8 @@ fn open_group<'a>(rest: &mut &'a str, names: &mut HashSet<&'a str>) -> Result<&'
     }
 }
 
-/// Escapes every character, because the crate gives `[`, `&&`, `--` and `~~` a meaning within a class.
+/// Reads the members of a class up to its `]`. It escapes every character, because the crate gives `[`, `&&`,
+/// `--` and `~~` a meaning within a class. `folded` has the pairs of `FOLDED_TO_ASCII` if case is ignored.
 fn class_items(rest: &mut &str, folded: &[(char, char)]) -> Result<String, RegexError> {
     const POSIX: &str = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
     let mut items = String::new();

@@ -128,6 +128,7 @@ pub(crate) fn some_topic_configs(
         .filter(|key| (!key.is_internal && is_wanted(key.name)) || overrides.contains_key(key.name))
         .map(|key| {
             let mut synonyms = match definition::topic_synonym(key.name) {
+                // `false`, because no key of a topic is sensitive.
                 Some(synonym) => synonyms_of(config, synonym, false),
                 None => Vec::new(),
             };
@@ -208,6 +209,7 @@ fn described_key(name: &str) -> Option<&'static ConfigKey> {
     support::base_key(name).or_else(|| ConfigDefinition::broker_dynamic_only().get(name))
 }
 
+/// Describes one key of a node. `key` is its definition if it has one, and `is_shown` picks its synonyms.
 fn broker_config(
     config: &KafkaConfig,
     name: &str,

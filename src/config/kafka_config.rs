@@ -310,6 +310,7 @@ impl KafkaConfig {
 
     /// Checks `properties` as Kafka does at start.
     pub fn from_properties(properties: BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        // Variables such as `${file:path:key}` are replaced in the values of all keys.
         let properties = ConfigProviders::declared_in(&properties)?.resolve(&properties, |_| true)?;
         // If an error names a key whose value has a shell's quotes or comment in it, a hint says so.
         Self::from_file_properties(&properties).map_err(|error| {
@@ -344,7 +345,7 @@ impl KafkaConfig {
         Self::from_sources(sources)
     }
 
-    /// Like [`Self::with_dynamic`], but it does not compare the result with this configuration.
+    /// Like [`Self::with_dynamic`], but it lets the protocols of listeners change.
     pub(super) fn with_dynamic_unchecked(
         &self,
         dynamic_default: &BTreeMap<String, String>,
@@ -366,12 +367,13 @@ impl KafkaConfig {
         dynamic_broker: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigError> {
         let changed = self.with_dynamic_unchecked(dynamic_default, dynamic_broker)?;
-        // The configuration must not claim a protocol that a listener does not speak, so the protocols stay
-        // as they are. With a stored `listeners`, that holds only for the advertised listeners and those of
-        // the quorum: any other may have been removed and added again with another protocol.
-        let has_stored_listeners = dynamic_broker.contains_key(listener_changes::LISTENERS);
-        let is_kept = |name: &str| !has_stored_listeners || listener_changes::is_fixed(self, name);
-        listener_changes::check_protocols(self, &changed, is_kept).map_err(ConfigError::rule)?;
+        // A running listener keeps its security protocol, so the configuration must not claim another. If
+        // `listeners` is set dynamically, one may have been removed and added again with another protocol.
+        // Then only the listeners that cannot be removed (`is_fixed`) are checked: the advertised ones and
+        // the quorum's.
+        let has_dynamic_listeners = dynamic_broker.contains_key(listener_changes::LISTENERS);
+        let keeps_protocol = |name: &str| !has_dynamic_listeners || listener_changes::is_fixed(self, name);
+        listener_changes::check_protocols(self, &changed, keeps_protocol).map_err(ConfigError::rule)?;
         Ok(changed)
     }
 
@@ -418,6 +420,7 @@ impl KafkaConfig {
         self.process_roles.contains(&ProcessRole::Broker)
     }
 
+    /// True if new controllers form their first quorum by themselves, without a list of initial voters.
     pub(crate) fn auto_founds_quorum(&self) -> bool {
         self.get("kavka.quorum.auto.found.enable").unwrap_or(false)
     }
@@ -583,6 +586,7 @@ fn security_protocol_map(
         return Ok(map);
     }
     let entries: Vec<String> = sources.typed("listeners")?;
+    // A name that the default map lacks is no protocol, so it does not count as a secured listener.
     let uses_only_plaintext = entries.iter().all(|entry| {
         let name = entry.split("://").next().unwrap_or_default().to_uppercase();
         controller_listener_names.contains(&name) || name == "PLAINTEXT" || !map.contains_key(&name)

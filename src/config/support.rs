@@ -2,6 +2,7 @@
 //!
 //! A key in [`REFUSED`] stops the start, because ignoring it would weaken security, durability or monitoring.
 //! Every other known key outside [`ACTED_ON`] has no effect and is named in a warning.
+//! Among the refused keys, only those for Java reporters of metrics can be allowed by the operator.
 
 use std::collections::BTreeMap;
 
@@ -526,7 +527,8 @@ pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> 
     (!is_harmless(refused, base, text)).then_some(refused)
 }
 
-/// Names the setting that makes kavka accept this key, if there is one.
+/// Names the *waiver* of a refused key, if it has one: the setting by which the operator lets the node run
+/// although the key has no effect.
 pub(crate) fn waiver_of(name: &str) -> Option<&'static str> {
     REPORTER_KEYS
         .contains(&base_key(name)?.name)
@@ -571,6 +573,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
         {
             warnings.push(format!("In a properties file, {hint}."));
         }
+        // This is set for a key with the prefix of tiered storage's storage manager or metadata manager.
         let of_manager = tiering_checks::manager_key(config, name);
         // The arms with `None` are for names that Kafka's table of a node's keys lacks. An empty arm is a key
         // that needs no warning.
@@ -585,6 +588,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 topic_synonym(name).unwrap_or_default()
             )),
             None if authorizer_config::KEYS.contains(&name.as_str()) || name.starts_with(providers::KEY) => {}
+            // In a file that holds secrets, a key without a value may be a password on a line of its own.
             None if text.is_empty() && config.file_properties().keys().any(|key| may_be_secret(key)) => {
                 warnings.push("A line with an unknown key and no value is ignored. It may be a password that has slipped \
                      into the next line, so it is not shown.".to_owned())
@@ -599,12 +603,13 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 "Configuration {name} is ignored: a node reads listener.name.<listener>.<mechanism>.{name}."
             )),
             Some(key) if key.name == name && ACTED_ON.contains(&key.name) => {}
-            // These three kinds of key may also have a listener's prefix.
+            // A key that gets here and is acted on has a listener's prefix. These three kinds may have one.
             Some(key) if LISTENER_LIMITS.contains(&key.name) => {}
             Some(key) if is_sasl_key(key.name) && ACTED_ON.contains(&key.name) => {}
             Some(key) if key.name.starts_with("ssl.") && ACTED_ON.contains(&key.name) => {}
             // kavka does not act on the rest, which does not matter for a default or a harmless value.
             Some(key) if key.default.is_some_and(|default| default == text.trim()) => {}
+            // A refused value gets this far only if it is a reporter whose loss the operator has accepted.
             Some(_) if refusal_of(name, text).is_some() => warnings.push(format!(
                 "The Java classes of {name} do not run, which {REPORTERS_ALLOWED} accepts: {text}."
             )),

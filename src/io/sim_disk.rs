@@ -84,10 +84,12 @@ struct SimFileSystem {
     durable_names: BTreeMap<PathBuf, Inode>,
     durable_directories: BTreeSet<PathBuf>,
     locked: BTreeSet<PathBuf>,
+    /// The files that cannot be opened (`deny_access`).
     denied: BTreeSet<Inode>,
     failures: Vec<PlannedFailure>,
     /// The directories that fail, each with true if it can still be read.
     broken: BTreeMap<PathBuf, bool>,
+    /// The file of each `fail_write_back`, in order. An open file or a lock reports only the later ones.
     failed_write_backs: Vec<Inode>,
     now_ms: i64,
     writes: u64,
@@ -348,6 +350,7 @@ impl SimDisk {
         self.state.lock().used()
     }
 
+    /// Cancels the failures that `fail_nth`, `fail_from` and `tear_write` have planned.
     pub fn heal(&self) {
         self.state.lock().failures.clear();
     }

@@ -1,4 +1,5 @@
-//! The threads of one simulated process. Each is a task of the process's runtime, and a turn is atomic.
+//! The threads of one simulated process. Each is a task of the process's runtime, and works in *turns*, which
+//! nothing interrupts. A *worker* alternates turns and waits. A *job* is a closure with a single turn.
 //!
 //! The queues of threads wake no task. The runtime therefore calls [`SimThreads::look_for_work`] whenever it
 //! has nothing else to do.
@@ -31,7 +32,6 @@ pub(crate) struct SimThreads(Arc<Mutex<Vec<Arc<SimThread>>>>);
 
 pub(crate) struct SimThread {
     name: String,
-    /// A job has one turn.
     is_job: bool,
     worker: Mutex<Option<Box<dyn Worker>>>,
     has_work: AtomicBool,
@@ -93,6 +93,7 @@ impl SimThreads {
         }
     }
 
+    /// Stands in for blocking until a job signals: no other task could run meanwhile, so the job runs here.
     pub(super) fn finish_oldest_job(&self) {
         let is_waiting = |thread: &&Arc<SimThread>| thread.is_job && thread.has_work.load(Relaxed);
         let job = self.0.lock().iter().find(is_waiting).cloned();

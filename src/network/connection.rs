@@ -3,6 +3,7 @@
 //! Requests are handled one after the other, as in Kafka. But a produce has two stages, append and
 //! replication, and the next request starts after the first stage, as far as `pending` allows. Small answers
 //! are held back while requests that have already arrived are handled, and then leave by one write.
+//! (`pending` is the queue of answers that are not written yet.)
 //!
 //! A client that does not read its answers is not read from either. An idle connection holds no buffer.
 
@@ -103,15 +104,18 @@ pub struct ServedConnection {
     pub reader: FrameReader,
     /// Counts the bytes read and written, for the idle timeout.
     pub bytes_moved: Arc<AtomicU64>,
+    /// This connection's share of the memory for large requests, which decides whom a full node evicts.
     pub request_bytes: RequestBytes,
     pub handler: Arc<dyn RequestHandler>,
     pub metrics: Option<Arc<RequestMetrics>>,
     /// With `metrics`, one entry for each pending answer.
     pub(super) unanswered: VecDeque<TimedRequest>,
+    /// With `metrics`, its entry in the metrics of connections.
     pub(super) counted: Option<CountedConnection>,
     /// With `None`, the connection may be idle for ever.
     pub max_idle: Option<Duration>,
     pub sasl: Option<Arc<ListenerLogin>>,
+    /// Set if the SASL login expires, so that the client has to authenticate again.
     pub(super) session: Option<Box<ExpiringSession>>,
     /// With `None`, the connection is never evicted.
     pub usage: Option<Arc<Usage>>,
@@ -172,6 +176,7 @@ impl ServedConnection {
         if let Some(tls) = self.tls.take() {
             Box::pin(self.handshake(&tls)).await?;
         }
+        // This is the first SASL login, if the listener asks for one.
         self.log_in(None).await?;
         if let Some(usage) = &self.usage {
             usage.finish_login();
@@ -182,6 +187,8 @@ impl ServedConnection {
         loop {
             self.handle_arrived_requests(pending, activity.last()).await?;
             self.write_ready(pending).await?;
+            // No further request begins while the queue is full, or once its oldest has waited unusually
+            // long.
             let (may_read, is_timely) = (pending.has_room(), pending.timeliness());
             tokio::select! {
                 biased;
@@ -223,6 +230,7 @@ impl ServedConnection {
         let mut timed = self.metrics.as_ref().map(|_| TimedRequest::new(&bytes, arrived));
         let handler = self.handler.clone();
         let context = self.context.clone();
+        // The watch ends a waiting fetch, join or sync without an answer if the peer closes the connection.
         let watch = PeerWatch::of(&context, &bytes);
         let mut answer = {
             let mut handling = pin!(run_handler(
@@ -244,10 +252,11 @@ impl ServedConnection {
         };
         drop(memory);
         self.request_bytes.release();
-        // The handler has left a mute here if the client is above a quota.
+        // If the client is above a quota, the handler has left a mute: the time for which nothing is read.
         let mute = context.mute.lock().take();
-        // The records of a share fetch count as delivered only once they are written to an open connection.
-        // There is no answer if the peer has closed while the request waited.
+        // Two cases need the earlier answers written first. Without an answer, the peer has closed while the
+        // request waited. With deliveries, the answer holds the records of a share fetch, which count as
+        // delivered only once they are written to an open connection.
         let has_deliveries = watch.has_deliveries();
         if has_deliveries || answer.is_none() {
             self.finish(pending).await?;
@@ -264,6 +273,7 @@ impl ServedConnection {
         pending.push(answer);
         if has_deliveries {
             self.write_ready(pending).await?;
+            // Without this, dropping the watch would make the records available again.
             watch.confirm();
         }
         match mute {
@@ -272,6 +282,7 @@ impl ServedConnection {
         }
     }
 
+    /// Keeps the times of a request until its answer is written. One without an answer is counted at once.
     fn note_handled(&mut self, mut timed: TimedRequest, answer: &Answer) {
         let (Some(metrics), Some(counted)) = (&self.metrics, &mut self.counted) else {
             return;

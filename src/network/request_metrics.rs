@@ -18,7 +18,7 @@ use crate::api::{ResponseFrame, ResponsePart};
 use crate::metrics::{Distribution, Histogram, Page};
 use crate::protocol::{ApiKey, ErrorCode, layout};
 
-/// The slots below this one belong to the API key of the same number.
+/// Two slots count the fetches once more, by their sender. Those below belong to the API key of their number.
 const FETCH_CONSUMER: usize = 128;
 const FETCH_FOLLOWER: usize = 129;
 /// The codes begin at -1, so each is counted at the index `code + 1`.
@@ -67,6 +67,7 @@ impl TimedRequest {
 
     /// Runs one turn of the handler.
     pub(super) fn run<T>(&mut self, turn: impl FnOnce() -> T) -> T {
+        // The first turn began at `started`, which saves a reading of the clock.
         let began = self.ready.map_or(self.started, |_| Instant::now());
         let outcome = turn();
         self.local += *self.ready.insert(Instant::now()) - began;

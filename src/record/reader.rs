@@ -1,8 +1,9 @@
 //! Reads the records of a batch of any magic one by one, in bounded memory, however far the batch inflates.
 //!
-//! An ordinary record is parsed where it lies. A large one passes by in pieces, and is skipped if nobody asks
-//! for them. Beside the batch itself, a reader holds the codec's window and 256 KiB. Only a compressed
-//! message of magic 0 or 1 is held whole, up to 128 MiB.
+//! The inflated records come in *chunks*. An ordinary record is parsed where it lies, or is first *gathered*
+//! into one buffer if it spans chunks. A large one passes by in pieces, and is skipped if nobody asks for
+//! them. Beside the batch itself, a reader holds the codec's window and 256 KiB. Only a compressed message of
+//! magic 0 or 1 is held whole, up to 128 MiB.
 
 use bytes::{Bytes, BytesMut};
 
@@ -93,6 +94,8 @@ struct CurrentRecords<'a> {
 impl<'a> CurrentRecords<'a> {
     #[inline]
     fn next_record(&mut self) -> Result<Option<StreamedRecord<'_, 'a>>, RecordError> {
+        // What the caller has not read of the last record is skipped. `skip` and `read_into` return how many
+        // bytes the input lacked.
         if let missing @ 1.. = self.input.skip(std::mem::take(&mut self.unread))? {
             return Err(InvalidRecord::CutOff(missing).into());
         }
@@ -232,6 +235,7 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
                 is_cut |= piece.len() > room;
                 kept.extend_from_slice(&piece[..piece.len().min(room)]);
             }
+            // This arm and the next are for headers. Beyond the limit they only count.
             Part::Start(field) => {
                 // Even an empty header takes memory, so it counts towards the limit.
                 headers_size += size_of::<KeptHeader>();
@@ -247,6 +251,8 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
             Part::Piece(_, piece) => {
                 headers_size += piece.len();
                 if let Some((key, value)) = headers.last_mut().filter(|_| headers_size <= size_max) {
+                    // The piece belongs to the header's value once that has started, and otherwise to its
+                    // key.
                     value.as_mut().unwrap_or(key).extend_from_slice(piece);
                 }
             }

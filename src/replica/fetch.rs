@@ -19,7 +19,8 @@ pub struct FetchParams {
     pub isolation: FetchIsolation,
     /// KIP-392: a consumer may read from a follower.
     pub allow_follower: bool,
-    /// A quota may withhold the result, so it counts as sent only by `ReplicaManager::record_sent`.
+    /// True if a client's quota may replace the result by an empty response. The read then does not count its
+    /// bytes as sent: `ReplicaManager::record_sent` does, once the response is certain.
     pub may_be_withheld: bool,
     /// The consumer's `client.rack`.
     pub rack: Option<Arc<str>>,

@@ -31,7 +31,9 @@ impl JavaRegex {
         (!java_pattern::may_misjudge(&self.whole, name)).then(|| self.matches(name))
     }
 
-    /// Unlike the crate, Java also replaces an empty match that directly follows another match.
+    /// Replaces the first match, or all with `is_global`. Returns `None` if Java's result is not known, or
+    /// the replacement is invalid. Unlike the crate, Java also replaces an empty match directly after another
+    /// match.
     pub fn replace(&self, name: &str, replacement: &str, is_global: bool) -> Option<String> {
         if java_pattern::may_misjudge(&self.anywhere, name) {
             return None;
@@ -55,7 +57,7 @@ impl JavaRegex {
     }
 }
 
-/// Reads the flag at the end of a rule.
+/// Reads the `L` or `U` at the end of a mapping rule, and returns the change of case that it asks for.
 pub fn case_change(flag: &str) -> Option<fn(&str) -> String> {
     match flag {
         "" => Some(str::to_owned),
@@ -65,7 +67,8 @@ pub fn case_change(flag: &str) -> Option<fn(&str) -> String> {
     }
 }
 
-/// A group that took no part in the match stands for nothing.
+/// Appends `replacement` to `result`, with Java's `\x`, `${name}` and `$1` resolved. A group that took no
+/// part in the match stands for nothing. Returns `None` where Java would throw an exception.
 fn expand(mut replacement: &str, regex: &Regex, groups: &Captures<'_>, result: &mut String) -> Option<()> {
     while let Some(position) = replacement.find(['\\', '$']) {
         *result += &replacement[..position];

@@ -19,8 +19,9 @@ use crate::replica::ReplicaManager;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Logs are loaded after the registration. If records turn out to be missing, a claim of a clean shutdown is
-/// taken back by a second one, before the broker is unfenced. Returns false if that is not accepted.
+/// A broker registers, perhaps with the claim of a clean shutdown, before it loads its logs. If records then
+/// turn out to be missing, it registers again as unclean, before it is unfenced. Returns false if the
+/// controller does not accept that.
 pub(super) async fn report_missing_records(
     logs: &LogManager,
     lifecycle: &BrokerLifecycleManager,
@@ -29,13 +30,14 @@ pub(super) async fn report_missing_records(
     if logs.has_unreported_loss() && has_claimed_clean_shutdown && !lifecycle.register_as_unclean().await {
         return false;
     }
+    // In every case that gets here, the controller is not misled about a loss, so none is left to report.
     logs.note_unclean_registration();
     true
 }
 
 /// Marks the log directories as intact, which tells the next start that they have lost no records. That must
-/// wait while a replicated partition has had no leader since this broker led it: its log may have lost
-/// records before this start, and a restart would then vouch for it.
+/// wait while a replicated partition has had no leader since this broker led it. Its log may have lost
+/// records before this start, and after a restart with the mark, the election would trust it.
 pub(super) async fn mark_intact_when_true(
     node_id: i32,
     (logs, replicas): (Arc<LogManager>, Weak<ReplicaManager>),
@@ -63,7 +65,8 @@ pub(super) async fn mark_intact_when_true(
                 .is_some_and(|it| is_leaderless_since_led_here(it))
         });
     }
-    // The same goes for a tiered log, of which remote storage may have more.
+    // It must also wait until each tiered log was compared with remote storage, which may have records that
+    // the log has lost.
     while replicas
         .upgrade()
         .is_some_and(|replicas| replicas.has_logs_to_compare_with_store())

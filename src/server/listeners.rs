@@ -41,8 +41,10 @@ impl NodeListeners {
         let broker = broker.collect::<Result<Vec<_>, _>>()?;
         let controller = config.controller_listeners().map(bind(ListenerScope::Controller));
         let controller = controller.collect::<Result<Vec<_>, _>>()?;
+        // `reserve` only binds. The controller's ports listen at once, the broker's in `listen_as_broker`.
         controller.iter().try_for_each(|bound| bound.listen(network))?;
         Ok(Self {
+            // `resolve` fills in an empty host, and the port that the system has picked for a port 0.
             advertised_broker: registration::resolve(&config.advertised_broker_listeners, &broker),
             advertised_controller: registration::resolve(
                 &config.advertised_controller_listeners,

@@ -207,7 +207,8 @@ impl<'a> FieldReader<'a> {
         Err(DecodeError::Length(i64::from(value)))
     }
 
-    /// The length of a string, bytes or array; `None` is null.
+    /// The length of a string, bytes or array; `None` is null. Outside of flexible versions, that of a string
+    /// has two bytes (`is_short`), and the others have four.
     fn length(&mut self, is_flexible: bool, is_short: bool) -> Result<Option<usize>, DecodeError> {
         let length = if is_flexible {
             i64::from(self.unsigned_varint()?) - 1

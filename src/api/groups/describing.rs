@@ -19,7 +19,8 @@ pub(in crate::api) trait Description: Clone {
     fn operations_mut(&mut self) -> Option<&mut i32>;
 }
 
-/// `ask` gets each group that the client may describe once.
+/// Describes the groups. `ask` gets the descriptions from the coordinator, and is given only the ids that the
+/// client may describe, without repeats. The denied groups come first in the result.
 pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec<T>>>(
     context: &RequestContext,
     mut group_ids: Vec<GroupId>,
@@ -40,6 +41,7 @@ pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec
             group_ids.into_iter().partition(|id| !id.is_empty());
         let nameless = nameless.into_iter().map(|id| id.0);
         let all = nameless.chain(context.broker.group_coordinator.in_response_order(named));
+        // This fails if the repeats would make the response too large.
         groups = as_named(groups, all, T::id, T::member_count)?;
     }
     let is_hidden = |topic: &str| !context.is_authorized(AclOperation::Describe, ResourceType::Topic, topic);

@@ -60,17 +60,17 @@ fn check_topics(context: &RequestContext, topology: &Topology) -> Result<(), Api
                 .map(|name| name.as_str()),
         );
     }
-    let those = |test: fn(&str) -> bool| {
+    let names_where = |test: fn(&str) -> bool| {
         let found: Vec<&str> = topics.iter().copied().filter(|topic| test(topic)).collect();
         (!found.is_empty()).then(|| found.join(","))
     };
     let invalid = |message: String| Err(ApiError::new(ErrorCode::StreamsInvalidTopology, message));
-    if let Some(names) = those(is_internal) {
+    if let Some(names) = names_where(is_internal) {
         return invalid(format!(
             "Use of Kafka internal topics {names} in a Kafka Streams topology is prohibited."
         ));
     }
-    if let Some(names) = those(|topic| topic_name::validate(topic).is_err()) {
+    if let Some(names) = names_where(|topic| topic_name::validate(topic).is_err()) {
         return invalid(format!("Topic names {names} are not valid topic names."));
     }
     let mut topics = topics.into_iter();
@@ -90,7 +90,8 @@ fn create_missing_topics(context: &RequestContext, result: &mut HeartbeatResult)
                 .explain_missing_topics(&format!("Unauthorized to CREATE on topics {}", names.join(", ")));
         }
     }
-    // As in Kafka, a failure is remembered long enough for each member to hear of it.
+    // This starts the creation, and returns the topics whose earlier attempt has failed. As in Kafka, a
+    // failure is remembered for two heartbeat intervals, so that each member hears of it.
     let failures =
         auto_topic_creation::create_whole(context, topics, 2 * i64::from(result.usual_interval_ms));
     if !failures.is_empty() {

@@ -37,7 +37,8 @@ pub async fn handle(
             .map(|asked| (asked.partition_index, asked.start_offset));
         (topic.topic_name.0.clone(), partitions.collect())
     });
-    // From now on, the share partitions of this broker cannot rule out that their offsets were reset.
+    // The only broker of a cluster knows that no group's offsets were reset, until it serves this request.
+    // Its share partitions rely on that when they rewind after a loss of records, so they are told first.
     context.broker.share_partitions.note_reset();
     let (coordinator, persister) = (&context.broker.group_coordinator, &context.broker.share_persister);
     let altered =

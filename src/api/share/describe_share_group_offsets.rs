@@ -44,7 +44,8 @@ pub async fn handle(
             groups.push(failed(&group_id, ErrorCode::GroupAuthorizationFailed));
             continue;
         }
-        // Only asking again for all topics of a group lets the response outgrow the request.
+        // A request fails if its repeats make the response too large. Only asking again for all topics of a
+        // group counts, because nothing else lets the response outgrow the request.
         let is_repeated = topics.is_none() && !seen.insert(group_id.clone());
         let describer = GroupDescriber {
             context,

@@ -37,6 +37,7 @@ pub async fn handle(
         described.topics.retain(|topic| {
             context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, &topic.topic)
         });
+        // A request may name one id many times. It fails if the repeats would make the response too large.
         if !is_first {
             let topics = described.topics.iter();
             repeats.add(topics.map(|topic| 1 + topic.partitions.len()).sum())?;

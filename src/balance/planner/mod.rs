@@ -124,6 +124,8 @@ pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -
     let mut state = State::new(layout, wishes);
     state.has_time = has_time;
     let before = state.loads();
+    // Bytes alone start a plan only beyond their thresholds (`Loose`). Once anything has moved, they are
+    // evened out to half of those (`Tight`), so that the next plan does not find one crossed again.
     let mut strictness = Strictness::Loose;
     while has_time() {
         let has_moved = [
@@ -133,6 +135,7 @@ pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -
             counts::even_out_topics(&mut state),
             counts::even_out_brokers(&mut state),
         ];
+        // Bytes get a step only in a round in which no earlier goal has had one.
         if !has_moved.contains(&true) && !swaps::even_out_bytes(&mut state, strictness) {
             break;
         }

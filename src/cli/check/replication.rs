@@ -3,6 +3,8 @@
 use super::report::{Report, Subject, some_of};
 use crate::cluster_client::admin::replica_sets::ReplicaSet;
 
+/// A set is the replicas of a partition, or the voters of the quorum. It `needs` a node if too few would be
+/// in sync without it now, and it `has_spare` if it could do without one once all are in sync.
 pub(super) struct ReplicaSets(pub Vec<ReplicaSet>);
 
 impl ReplicaSets {

@@ -70,7 +70,8 @@ pub(super) fn uses_sasl(node: &Settings) -> bool {
         .any(|protocol| protocol.uses_sasl())
 }
 
-/// Returns the node's keys, and adds those of a client to `client`.
+/// Returns the SASL keys for the node, and adds those that a client needs to `client`. It changes `node` only
+/// by a warning of a default password.
 pub(super) fn properties(
     container: &Container,
     node: &mut Description,
@@ -109,6 +110,7 @@ pub(super) fn properties(
             (mechanisms, own, users) = (vec![mechanism], Some(logins.controller), Vec::new());
         }
         users.extend(own);
+        // Each mechanism gets a JAAS entry, unless a mounted file or a given key provides it.
         for mechanism in mechanisms.iter().filter(|_| !has_jaas_file) {
             let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
             if let Some(entry) = jaas_entry(mechanism, own, &users).filter(|_| !given.contains_key(&key)) {
@@ -152,7 +154,9 @@ fn add_client_login(
     }
 }
 
-/// `own` logs in to others. Of two `users` with one name, the later counts.
+/// A value of `sasl.jaas.config`, or `None` for a mechanism other than PLAIN and SCRAM. `own` is the login
+/// that its holder presents, and `users` are those that it accepts with PLAIN. Of two with one name, the
+/// later counts.
 fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<String> {
     let (module, users) = match mechanism {
         "PLAIN" => ("plain.PlainLoginModule", users),
@@ -211,6 +215,7 @@ fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>,
             .filter_map(|name| ScramMechanism::from_name(name))
         {
             for (name, password) in &logins {
+                // A later login replaces an earlier one of the same name and mechanism.
                 users.retain(|user| user.mechanism != mechanism || user.name != *name);
                 users.push(ScramUser {
                     mechanism,

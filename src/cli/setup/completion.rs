@@ -78,7 +78,8 @@ async fn run(call: &Call) -> ToolResult {
             let script = with_topics(&generated(Shell::Zsh), "--topic=[", |line| {
                 line.replace(":_default'", ":_kavka_topic_names'")
             });
-            // The first line must stay first, and the last lines already complete.
+            // The function goes behind the first line, which must stay `#compdef`. It cannot go last, because
+            // the script's last lines already run the completion.
             script.replacen('\n', &format!("\n{ZSH_TOPICS}"), 1)
         }
         _ => {
@@ -90,6 +91,7 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
+/// Applies `change` to each line that holds `mark`, which are those that complete `--topic`.
 fn with_topics(script: &str, mark: &str, change: impl Fn(&str) -> String) -> String {
     let changed = |line: &str| match line.contains(mark) {
         true => change(line) + "\n",

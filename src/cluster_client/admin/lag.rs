@@ -107,12 +107,13 @@ impl Cluster {
         result
     }
 
-    /// The groups with the most lag come first. Only leaders for which `answers` is true are asked.
+    /// The groups with the most lag come first. `is_reachable` gets the id of a leader, and says whether to
+    /// ask it for the ends of its partitions.
     pub(crate) async fn lags(
         &self,
         commits: &Commits,
         metadata: &Metadata,
-        answers: impl Fn(i32) -> bool,
+        is_reachable: impl Fn(i32) -> bool,
     ) -> ClusterResult<Vec<GroupLag>> {
         let committed = commits.groups.values().flat_map(|group| &group.offsets);
         let mut partitions: BTreeSet<_> = committed
@@ -121,7 +122,7 @@ impl Cluster {
         partitions.retain(|it| {
             metadata
                 .partition(it)
-                .is_ok_and(|it| it.leader.is_some_and(&answers))
+                .is_ok_and(|it| it.leader.is_some_and(&is_reachable))
         });
         let ends = self
             .list_offsets(partitions, LATEST, IsolationLevel::ReadUncommitted)

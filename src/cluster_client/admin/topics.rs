@@ -206,6 +206,7 @@ impl Cluster {
         names: &[&str],
         partitions_per_response: i32,
     ) -> ClusterResult<ByTopic<TopicDescription>> {
+        // A cluster without DescribeTopicPartitions is asked by Metadata.
         match self.describe_in_pages(names, partitions_per_response).await {
             Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
                 let topics = self.metadata(Some(names)).await?.topics.into_iter();

@@ -1,4 +1,10 @@
 //! Gathers the batches that are due into requests for their leaders, and hands the responses to the queues.
+//!
+//! Each partition has a queue of batches. Each broker has a *link*, a task that owns the connection, gets the
+//! contents of each request as a *shipment*, and reports back to the `on_` methods here.
+//!
+//! With `acks=0` there is no response, so written batches are *unconfirmed* until the link has had a response
+//! to a later request of another kind. If the connection ends before that, they may be lost.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -36,6 +42,7 @@ impl Producer {
             due_ms = due_ms.min(queue.expiry_ms(&self.settings).unwrap_or(i64::MAX));
         }
         if lacks_leader {
+            // This asks for fresh metadata.
             self.distrust_metadata();
         }
         for (leader, partitions) in by_leader {
@@ -107,7 +114,8 @@ impl Producer {
                 partitions.split_at(partitions.partition_point(|it| *it < broker.first_partition));
             let (mut batches, mut request_size) = (Vec::new(), 0);
             for &partition in later.iter().chain(earlier) {
-                // A batch that still lingers travels along.
+                // A request leaves anyway, so `false` lets a batch travel along that would still wait for
+                // `linger.ms`.
                 let next = queues[partition].next(settings, now_ms, false);
                 let Some((_, size)) = next.filter(|(due_ms, _)| *due_ms <= now_ms) else {
                     continue;
@@ -212,6 +220,7 @@ impl Producer {
             self.queues[partition].answer(Err(error.clone()), &self.settings, now_ms);
         }
         for queue in self.queues.iter_mut().filter(|queue| queue.leader() == Some(id)) {
+            // This is the reason that its batches give if they expire.
             queue.obstacle = Some(error.clone());
             if is_final {
                 queue.refuse(error);

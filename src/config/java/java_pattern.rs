@@ -98,8 +98,8 @@ pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
     build(&format!(r"\A(?:{expression})\z"))
 }
 
-/// Like [`compile`], but it takes look-around too. The expression ignores that, so it may match too much. If
-/// there is any, the second part is the exact expression, for the crate `fancy-regex`.
+/// Like [`compile`], but it takes look-around too. The returned `Regex` ignores look-around, so it may match
+/// too much. If the pattern has any, the string is the exact expression, for the crate `fancy-regex`.
 pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<String>)> {
     let (exact, _) = translate_with(pattern, true)?;
     // `(?=x)` becomes `(?:|x)`, which may match nothing and keeps the numbers of the groups within it.
@@ -360,6 +360,7 @@ impl<'a> PatternTranslator<'a> {
         (!operands.is_empty()).then(|| format!("[{negation}{}]", operands.join("&&")))
     }
 
+    /// Translates one member of a class: a letter, a range such as `a-z`, or a class such as `\d`.
     fn member(&mut self, letter: char) -> Option<String> {
         let first = match self.atom(letter)? {
             PatternAtom::Letter(first) => first,
@@ -376,8 +377,9 @@ impl<'a> PatternTranslator<'a> {
         }
     }
 
-    /// Returns the members of a class. The flag `i` concerns only ASCII, unless `u` or `U` is set too, for
-    /// which the crate is built without tables.
+    /// Returns the range as members of a class, with both cases under the flag `i`. That concerns only ASCII,
+    /// unless `u` or `U` is set too. The crate is built without tables of cases, so a range beyond ASCII is
+    /// then refused.
     fn range(&self, first: char, last: char) -> Option<String> {
         let mut members = format!("{}-{}", escaped(first), escaped(last));
         if self.has('i') {

@@ -14,6 +14,7 @@ const PAGE: &str = "page";
 pub(crate) struct Listing {
     here: Link,
     typed: Option<String>,
+    /// `typed`, the searched text, in lower case.
     wanted: String,
     /// The first is 1.
     page: usize,
@@ -50,7 +51,8 @@ impl Listing {
         self.page.clamp(1, count.div_ceil(ROWS).max(1))
     }
 
-    /// The form keeps the rest of the address, apart from the fields that `more` holds and `names` lists.
+    /// `more` holds further fields of the form, and `names` are their names. All other parameters of the
+    /// address are kept as hidden fields, except the search and the page.
     pub(crate) fn search_form(&self, label: &str, names: &[&str], more: Markup) -> Markup {
         let is_kept = |key: &str| ![SEARCH, PAGE].contains(&key) && !names.contains(&key);
         html! {

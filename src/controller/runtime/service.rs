@@ -1,6 +1,6 @@
 //! The handle through which requests reach the controller, and the task that feeds its worker.
 //!
-//! The task takes raft's events first, then timers, then requests.
+//! The task takes raft's events first, then timers, then requests. Handling one of them is a *turn*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -116,8 +116,10 @@ struct Contacts {
 pub(in crate::controller) struct ControllerStatus {
     /// The committed image.
     pub image: Arc<MetadataImage>,
+    /// The brokers that have a session, but no connection to this controller.
     pub disconnected_brokers: Vec<BrokerIdAndEpoch>,
-    /// The fencing of a dead broker waits for others to show life.
+    /// True while a broker was found dead but is not fenced yet. Its fencing waits until other brokers show
+    /// by a heartbeat or a fetch that they live.
     pub awaits_life: bool,
     pub latest_offset: i64,
     pub committed_offset: i64,
@@ -353,6 +355,8 @@ impl ControllerService {
         request: BrokerRegistrationRequest,
     ) -> Result<BrokerRegistrationResponse, ApiError> {
         let response = self.try_to_register_broker(context, request.clone()).await;
+        // A restarted broker is refused while its old session lasts. If the old process is provably gone,
+        // that session is ended early and the registration is tried again.
         let is_duplicate = |error: &ApiError| error.code == ErrorCode::DuplicateBrokerRegistration;
         if response.as_ref().is_err_and(is_duplicate) && self.end_session_for(&request).await {
             return self.try_to_register_broker(context, request).await;
@@ -388,6 +392,7 @@ impl ControllerService {
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         let now_ms = self.clock.monotonic_ms();
         let broker = (request.broker_id.0, request.broker_epoch);
+        // The closing of this connection is a sign that the broker has died, so it remembers whose it is.
         let connection = connection.get_or_init(|| HeartbeatConnection {
             last_heartbeat: Mutex::default(),
             events: self.requests.clone(),
@@ -399,6 +404,7 @@ impl ControllerService {
                 times.insert(broker, now_ms);
             }
         }
+        // A kavka broker adds reports on its logs of partitions without a leader, for their elections.
         let reports = request.unknown_tagged_fields.get(&LOG_REPORTS_TAG).cloned();
         let response = self
             .submit(context, move |state, _| state.broker_heartbeat(&request))
@@ -465,6 +471,7 @@ impl ControllerService {
             .await
     }
 
+    /// Like `alter_configs`. `route` says whether a broker has checked and forwarded the request.
     pub(crate) async fn alter_configs_by(
         &self,
         route: RequestRoute,

@@ -110,9 +110,9 @@ fn validate(
     }
 }
 
-fn validate_value(is_of_address: bool, key: &str, value: f64) -> Result<(), ApiError> {
+fn validate_value(is_ip_entity: bool, key: &str, value: f64) -> Result<(), ApiError> {
     // For a key that takes whole numbers, this is the largest one and the name of its type in messages.
-    let integer_type = match (is_of_address, key) {
+    let integer_type = match (is_ip_entity, key) {
         (true, CONNECTION_CREATION_RATE) => Some((f64::from(i32::MAX), "an INT")),
         (false, PRODUCER_BYTE_RATE | CONSUMER_BYTE_RATE) => Some((i64::MAX as f64, "a LONG")),
         (false, REQUEST_PERCENTAGE | CONTROLLER_MUTATION_RATE) => None,

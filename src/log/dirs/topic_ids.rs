@@ -21,8 +21,10 @@ const GROWTH_MIN: u64 = 4096;
 #[derive(Debug, Default)]
 pub(super) struct TopicIds {
     ids: BTreeMap<String, Uuid>,
-    /// It is `None` until this process has written the file. What a killed one wrote may not be durable.
+    /// The file's length. It is `None` until this process has written the file, because what a killed one
+    /// wrote may not be durable.
     length: Option<u64>,
+    /// From this length on, the file is rewritten instead of appended to.
     rewrite_at: u64,
 }
 
@@ -60,6 +62,7 @@ impl LogDir {
             if noted.length.is_some() && noted.ids.get(topic) == Some(&id) {
                 return Ok(());
             }
+            // The logs of a former topic of this name must be gone for good before the name gets another id.
             self.sync_deletions()?;
             let line = line_of(topic, id);
             // After a failure the length stays unknown, so the next attempt rewrites the file.

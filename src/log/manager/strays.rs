@@ -2,6 +2,8 @@
 //!
 //! It is deleted only if its removal is proven. Otherwise it may be the last copy of records whose metadata
 //! was lost, so it stays for ever as a `-stray` folder, and a metric shows its size.
+//!
+//! `set_aside_without_sync` is the deletion: it renames the folder to `-delete`, and the files go later.
 
 use std::path::{Path, PathBuf};
 
@@ -23,8 +25,9 @@ impl LogManager {
     pub(crate) fn is_only_folder(&self, log: &UnifiedLog) -> bool {
         let name = log.topic_partition().to_string();
         let mut others = self.log_dirs().iter().filter(|dir| **dir != *log.parent_dir());
-        // The directories are loaded side by side. A folder enters `dismissed` before it is renamed, so a
-        // look at the disk and then at that set cannot miss it.
+        // The directories are loaded side by side, so another one may just be renaming its folder of this
+        // partition to delete it or make it a stray. Loading enters such a partition in `dismissed` before
+        // the rename, so a look at the disk and then at that set cannot miss it.
         others.all(|dir| self.is_log_dir_online(dir) && !self.disk().exists(&dir.join(&name)))
             && !self.dismissed.lock().contains(log.topic_partition())
     }
@@ -37,7 +40,8 @@ impl LogManager {
         self.set_aside_without_sync(log)
     }
 
-    /// Makes the coming deletion of this log keep its records.
+    /// Marks a log as *spared*: its coming deletion makes it a stray instead. That is for a topic that a
+    /// snapshot of the metadata lacks, which does not prove that it was deleted.
     pub(crate) fn spare(&self, log: &UnifiedLog) {
         self.spared.lock().insert(log.dir());
     }
@@ -50,6 +54,7 @@ impl LogManager {
         }
     }
 
+    /// Renames the log's folder to `-stray`, and warns the operator.
     pub(super) fn keep_as_stray(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let folder = log.dir();
         let renamed = self.rename_to_stray(log)?;

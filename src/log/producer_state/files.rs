@@ -3,6 +3,8 @@
 //!
 //! Snapshots are written without a sync. One that a crash has torn fails its checksum, and an older one is
 //! used instead.
+//!
+//! The state's *map end offset* is, as in Kafka, the offset up to which it has seen the log.
 
 use std::io;
 use std::ops::Range;
@@ -44,6 +46,7 @@ impl PartitionFiles {
             let path = self.path_of(offset, FileKind::ProducerSnapshot);
             let reason = match self.disk().read(&path).map(|bytes| decode_snapshot(&bytes)) {
                 Ok(Ok(entries)) => {
+                    // A jump ahead of the wall clock is left out of the time, so that it expires no producer.
                     state.load_snapshot(offset, entries, self.context.without_jump(self.now_ms()));
                     return Ok(());
                 }
@@ -81,6 +84,8 @@ impl PartitionFiles {
             }
             return snapshot_at(state, offsets.end);
         }
+        // Snapshots outside of the log are void. The state goes back to the newest other one, unless it
+        // already stands at the log's end.
         for offset in state.snapshots().clone() {
             if offset > offsets.end || offset <= offsets.start {
                 self.remove_snapshot(state, offset)?;
@@ -91,8 +96,8 @@ impl PartitionFiles {
         } else {
             self.load_latest_snapshot(state, offsets.start)?;
         }
-        // Kafka skips the replay if the state was empty. But the producers may only have expired, and their
-        // transactions can be open at the snapshot or at the new end.
+        // The batches from there on are replayed. Kafka skips that if the state was empty. But the producers
+        // may only have expired, and their transactions can be open at the snapshot or at the new end.
         let first = floor_segment(segments, state.map_end_offset()).unwrap_or(0);
         for (index, segment) in segments.iter().enumerate().skip(first) {
             let start = segment.base_offset().max(state.map_end_offset());
@@ -107,7 +112,8 @@ impl PartitionFiles {
         snapshot_at(state, offsets.end)
     }
 
-    /// Brings a state of its own to `end_offset`, where `segments` end. It writes no snapshot.
+    /// Brings a scratch state to `end_offset`, where `segments` end, without writing a snapshot. A copy of a
+    /// segment gets its producers this way.
     pub fn replay_producers(
         &self,
         state: &mut ProducerState,
@@ -132,7 +138,7 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Applies the segment's sound batches within `offsets` to the state.
+    /// Applies the segment's batches within `offsets` to the state, and skips damaged ones.
     fn replay_segment(
         &self,
         state: &mut ProducerState,
@@ -172,6 +178,7 @@ pub(crate) fn replay_batch(
     let header = Some(&batch.header).filter(|header| header.has_producer_id())?;
     let first_offset = segment.offset_at(header.base_offset, batch.position);
     let mut update = state.prepare_update(header.producer_id, AppendOrigin::Replication);
+    // The log does not hold the transaction version with which a marker was written, so it counts as 0.
     let completed = MarkerRecord::of(header, bytes, 0)
         .and_then(|marker| update.append(header, marker.as_ref(), first_offset));
     match &completed {

@@ -60,6 +60,7 @@ impl TimeIndex {
 
     /// The last entry whose timestamp is at or before `target`.
     pub fn lookup(&self, target: i64) -> io::Result<TimestampOffset> {
+        // The first closure guesses where the search should begin: in the middle.
         let found = self.file.find_around(
             |_, entries| entries / 2,
             |entry| self.parse(entry).timestamp <= target,
@@ -75,7 +76,8 @@ impl TimeIndex {
         entry.map_or(Ok(()), |entry| self.file.append(entry))
     }
 
-    /// Adds the segment's largest timestamp. Unlike other entries, this one must survive a full disk.
+    /// Adds the segment's largest timestamp. Unlike other entries, this one must survive a full disk, so
+    /// `push` adds it in memory only, and it is written later.
     pub fn append_last(&self, max: TimestampOffset) -> io::Result<()> {
         let entry = self.next_entry(max.timestamp, max.offset)?;
         entry.map_or(Ok(()), |entry| self.file.push(entry).map(drop))

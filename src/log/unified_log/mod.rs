@@ -30,10 +30,12 @@
 //! | 4 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
 //! | 5 `marking` | roll, cleaner's swap | the gap mark stays as it was read |
 //!
-//! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked
-//! only for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that
-//! is one append old. No lock is held while a batch is inflated, and `reading` and `writer` are never held
-//! for the files of more than `SEGMENTS_A_STEP` segments, except when a truncation sets them aside.
+//! The *gap mark* is an offset on disk: a start takes a gap between segments above it for a loss (`gaps`).
+//!
+//! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked only
+//! for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that is one
+//! append old. No lock is held while a batch is inflated, and `reading` and `writer` are never held for the
+//! files of more than `SEGMENTS_A_STEP` segments, except when a truncation renames them for deletion.
 //!
 //! The log knows only whether it follows, not whom. It never waits for replicas, and knows no error codes.
 
@@ -156,6 +158,7 @@ pub struct UnifiedLog {
     segments: ArcSwap<Segments>,
     log_end: Published<LogOffsetMetadata>,
     high_watermark: Published<LogOffsetMetadata>,
+    /// The first offset of the oldest transaction that is open, or whose end is not replicated yet.
     first_unstable: Published<Option<LogOffsetMetadata>>,
     log_start_offset: AtomicI64,
     tiers: TierState,
@@ -240,7 +243,8 @@ impl UnifiedLog {
         if loaded.epoch_file.is_stale {
             unless_disk_full(log.write_epochs(&mut log.writer.lock(), true))?;
         }
-        // After the next clean start only the scrub finds the damage again, and it skips the active segment.
+        // A damaged active segment is closed. After the next clean start only the scrub, the background check
+        // of checksums, finds the damage again, and it skips the active segment.
         if is_damaged(&active) {
             unless_disk_full(log.roll())?;
         }
@@ -278,7 +282,8 @@ impl UnifiedLog {
         }
     }
 
-    /// True if neither the log directory nor what a crash left of `partition.metadata` names another id.
+    /// For a log that has lost its topic id. True unless another id is named by the directory's list of topic
+    /// ids, or by what a crash left of `partition.metadata`. It is false if one of them cannot be read.
     pub fn could_have_topic_id(&self, topic_id: Uuid) -> bool {
         // A power loss can cut the file short or end it with zeros, so a beginning of the right text counts.
         let matches =
@@ -363,8 +368,9 @@ impl UnifiedLog {
         }
     }
 
-    /// While something is being written that appends have to wait for, returns offsets that change when it
-    /// gets ahead. This never waits itself.
+    /// `Some` while something is being written that appends have to wait for. The offsets change when the
+    /// write gets ahead, so a caller that keeps seeing the same ones has found a stalled disk. This never
+    /// waits itself.
     pub(crate) fn write_in_progress(&self) -> Option<[i64; 3]> {
         let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();
         (self.writer.is_locked() || is_syncing_append).then(|| {

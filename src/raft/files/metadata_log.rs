@@ -5,6 +5,10 @@
 //! ```
 //! A snapshot is deleted only if a later one exists, and the log then starts where the next one ends. Only
 //! the raft thread changes the log. One other thread may write snapshots.
+//!
+//! A snapshot's id is the offset and the epoch at which it ends. To *forget* one is to rename it to
+//! `.deleted`, and `clean` removes that file later. The *bootstrap checkpoint* is the snapshot that
+//! formatting writes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -141,7 +145,7 @@ impl MetadataLog {
 
     /// Empties the log, so that it starts where the snapshot ends.
     pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
-        // With this time, the next cleaning removes their files.
+        // `i64::MIN` makes the files of the older snapshots due at once, so the next `clean` removes them.
         self.forget_snapshots_before(id, i64::MIN)?;
         self.log
             .truncate_fully_and_start_at(id.offset, None)
@@ -180,7 +184,8 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Takes the log directory offline if raft has ended over one of its own files, as a log would.
+    /// Takes the log directory offline if `error` is an I/O error in one of raft's own files, as it would be
+    /// after one in a log. A full disk does not count.
     pub fn report_to_log_dir(&self, error: &RaftError) {
         if let RaftError::Io {
             operation,
@@ -328,8 +333,8 @@ impl MetadataLog {
             .collect()
     }
 
-    /// The batches are durable after [`MetadataLog::flush`]. On a full disk the reserve file is deleted to
-    /// make room.
+    /// The batches are durable after [`MetadataLog::flush`]. On a full disk it deletes the reserve file,
+    /// which holds space back for this log, and tries again.
     pub fn append(&self, batches: &Bytes) -> Result<(), RaftError> {
         let appended = match self.log.append_prepared(batches) {
             Err(error) if error.is_no_space() && self.log.give_up_reserve() => {
@@ -340,7 +345,7 @@ impl MetadataLog {
         appended.map(drop).map_err(log_error)
     }
 
-    /// Returns false if there is no reserve file left.
+    /// Deletes the reserve file to make room. Returns false if there is none left.
     pub fn give_up_reserve(&self) -> bool {
         self.log.give_up_reserve()
     }

@@ -83,6 +83,7 @@ impl RaftTransport {
             Ok(response) if response.error() == ErrorCode::UnknownTopicId => {
                 Some("this is the port of a broker, not of a controller".to_owned())
             }
+            // `broker_id` is set only on a node that cannot lead, so a leader with that id is another node.
             Ok(RaftResponse::Fetch(answer))
                 if self.broker_id.is_some() && answer.leader.leader_id == self.broker_id =>
             {
@@ -99,6 +100,8 @@ impl RaftTransport {
         })
     }
 
+    /// Keeps the connection for the next request. After a failure it closes all connections to that node
+    /// instead, and lets the next one try another address of the host first.
     fn release(&self, peer: Peer, failure: Option<String>) {
         let mut nodes = self.nodes.lock();
         if nodes.len() > NODES_MAX {

@@ -4,8 +4,9 @@ use crate::raft::files::metadata_log::MetadataLog;
 use crate::raft::machine::node::LogView;
 use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
 
-/// This must stay well below the length of the listeners' queues. The loader stands still while the broker
-/// recovers its logs, and a raft thread that waited for it would neither vote nor replicate.
+/// A listener with this many events in its queue is left out until it has fewer. This must stay well below
+/// the length of the queues: the metadata loader stands still while the broker recovers its logs, and a raft
+/// thread that waited for it would neither vote nor replicate.
 const BACKLOG_MAX: usize = 64;
 const BACKLOG_POLL_MS: i64 = 10;
 
@@ -47,6 +48,7 @@ impl CommitDelivery {
         self.epoch_start_offset = epoch_start_offset;
     }
 
+    /// Tells every listener that raft has ended, in order or by an error.
     pub(in crate::raft) fn end(&mut self, result: &Result<(), RaftError>) {
         for mut subscriber in self.subscribers.drain(..) {
             match result {
@@ -61,7 +63,8 @@ impl CommitDelivery {
         self.has_left_out_listener.then_some(now_ms + BACKLOG_POLL_MS)
     }
 
-    /// Gives one chunk of batches to each listener that is behind. Returns true if one is still behind.
+    /// Gives one chunk of batches to each listener that is behind, and then tells it of a new leader. Returns
+    /// true if one is still behind.
     pub(in crate::raft) fn advance(
         &mut self,
         log: &MetadataLog,

@@ -28,6 +28,7 @@ pub(super) struct QuorumStatus {
     pub(in crate::raft) quorum: Arc<QuorumHistory>,
     /// On the leader: the voters that an upgrade of kraft.version would write.
     pub(in crate::raft) reported_voters: Option<Arc<VoterSet>>,
+    /// The snapshot that is being downloaded, and how many of its bytes have arrived.
     pub(in crate::raft) download: Option<(OffsetAndEpoch, i64)>,
     pub(in crate::raft) is_voter: bool,
     state: &'static str,
@@ -73,6 +74,8 @@ impl QuorumStatus {
         }
     }
 
+    /// `kind` is the type of the MBeans, and `state_label` the label that holds the role. Dashboards spell
+    /// both in two ways.
     pub(super) fn write_metrics(
         &self,
         (kind, state_label): (&str, &str),

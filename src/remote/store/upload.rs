@@ -39,6 +39,7 @@ impl Uploader {
         }
     }
 
+    /// Returns the segment's custom metadata (KIP-917), which can hold the key and the size of its objects.
     pub(super) async fn upload(
         &self,
         segment: &RemoteSegment,
@@ -57,11 +58,11 @@ impl Uploader {
             None => (None, None),
         };
         let first = source.next_piece().await?;
-        let is_worthwhile = |piece: &Bytes| {
+        let is_worth_compressing = |piece: &Bytes| {
             !settings.skips_compressed
                 || !BatchHeader::parse(piece).is_ok_and(|header| header.is_compressed())
         };
-        let compresses = settings.compresses && first.as_ref().is_some_and(is_worthwhile);
+        let compresses = settings.compresses && first.as_ref().is_some_and(is_worth_compressing);
         let writer = ChunkWriter::new(settings.chunk_bytes, segment.size_bytes, compresses, cipher)?;
 
         let mut log = self.create(&keys, Object::Log, segment.size_bytes).await?;
@@ -140,7 +141,9 @@ impl Writing<'_> {
         Ok(self.bytes)
     }
 
-    /// Pieces that are neither compressed nor encrypted go to the store without being copied.
+    /// Uploads the segment's file, of which `next` is the first piece and `source` has the rest. Returns the
+    /// writer, which then knows the stored chunks. If the object is neither compressed nor encrypted, the
+    /// pieces go to the store as they are, without a copy.
     async fn copy(
         &mut self,
         mut next: Option<Bytes>,
@@ -148,7 +151,8 @@ impl Writing<'_> {
         mut writer: ChunkWriter,
     ) -> StoreResult<ChunkWriter> {
         let (chunk_bytes, file_bytes) = (writer.index.chunk_bytes, writer.index.file_bytes);
-        // Other pieces are gathered and encoded a step at a time: the whole chunks in a block, at least one.
+        // To compress or encrypt, pieces are gathered and encoded `step` bytes at a time: the whole chunks in
+        // a block, at least one.
         let step = ((BLOCK_BYTES / chunk_bytes).max(1) * chunk_bytes).min(file_bytes) as usize;
         let (mut read, mut gathered) = (0, Vec::new());
         while let Some(mut piece) = next {
@@ -156,6 +160,7 @@ impl Writing<'_> {
             if read > file_bytes {
                 break;
             }
+            // Taking the piece leaves it empty, so the loop below then has nothing to encode.
             if !writer.index.needs_decoding() {
                 self.write(std::mem::take(&mut piece)).await?;
             }
@@ -182,7 +187,8 @@ impl Writing<'_> {
     }
 }
 
-/// Each part is encrypted as one chunk, and an empty part stays empty.
+/// Returns the indexes object, and where each part lies in it. Each part is encrypted as one chunk, and an
+/// empty part stays empty.
 fn join_indexes(
     indexes: &SegmentIndexes,
     cipher: Option<&Cipher>,

@@ -32,8 +32,9 @@ const FIRST_BACKOFF_MS: i64 = 5;
 const FAILURES_TO_REPORT: u32 = 10;
 /// While the leader refuses every partition, the fetcher connects anew this often.
 const RECONNECT_INTERVAL_MS: i64 = 5_000;
-/// Partitions tend to be added in bursts. For `BURST_MS` after one, a fetch waits only `SHORT_WAIT_MS` on the
-/// leader and is never abandoned.
+/// A fetch that waits on the leader is *abandoned* when a partition is added, so that the next one can
+/// include it. But partitions tend to be added in bursts. So for `BURST_MS` after one, a fetch waits only
+/// `SHORT_WAIT_MS` and is never abandoned.
 const BURST_MS: i64 = 500;
 const SHORT_WAIT_MS: i64 = 25;
 const THROTTLE_PAUSE_MS: i64 = 100;
@@ -120,7 +121,8 @@ pub struct ReplicaFetcher {
     node_id: i32,
     config: FetcherConfig,
     partitions: BTreeMap<PartitionKey, FollowedPartition>,
-    // These five index `partitions` by phase, so that no step has to visit all partitions.
+    // These five index `partitions` by phase, so that no step has to visit all partitions. `session` holds
+    // those that are fetching, and `throttled` those among them that the follower throttle applies to.
     updates: BTreeMap<PartitionKey, LogUpdate>,
     session: ClientSession,
     throttled: BTreeSet<PartitionKey>,
@@ -240,6 +242,7 @@ impl ReplicaFetcher {
             // A leader that was just elected is alive, whatever happened to earlier requests.
             (self.request_failures, self.no_request_before_ms) = (0, 0);
         }
+        // Pauses that are over end here. `queue_update` takes the partition out of `paused`.
         while let Some(&(until_ms, key)) = self.paused.first()
             && until_ms <= now_ms
         {
@@ -270,13 +273,15 @@ impl ReplicaFetcher {
         }
         let resume_ms = self.paused.first().map(|(until_ms, _)| *until_ms);
         if self.session.is_empty() {
-            // The leader would not repeat offsets that it has sent in this session and that were not applied.
+            // Nothing is left to fetch. The next request starts a new session, because in this one the leader
+            // would not repeat offsets that it has sent and that were not applied.
             self.session.reset();
             return FetcherAction::Wait { until_ms: resume_ms };
         }
         FetcherAction::Fetch(Box::new(self.fetch_request(now_ms, broker_epoch, resume_ms)))
     }
 
+    /// The fetch waits on the leader at most until `resume_ms`, when the next paused partition is due.
     fn fetch_request(&mut self, now_ms: i64, broker_epoch: i64, resume_ms: Option<i64>) -> FetchRequest {
         let limits = [
             resume_ms.map(|resume_ms| resume_ms - now_ms),

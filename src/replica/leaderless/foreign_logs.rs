@@ -1,4 +1,6 @@
 //! Reports the logs of the brokers that cannot do so themselves: Apache Kafka and earlier versions of kavka.
+//! A *report* tells the controller the offsets and last epochs of a replica, so that it can elect the best
+//! one. Reports wait on the *board*, `log_reports`, for this broker's next heartbeat.
 //!
 //! While a partition of this broker has no leader, it asks such replicas as a client would
 //! (`log_inquiry.rs`). Under ACLs that needs READ on the topic.
@@ -41,6 +43,7 @@ impl ReplicaManager {
                 let mut peer = links.connector.peer(address);
                 for page in wanted.chunks(PARTITIONS_PER_REQUEST) {
                     match inquire(&mut peer, &image, page.to_vec()).await {
+                        // They join this broker's own reports of the same partitions.
                         Ok(reports) => self.context.log_reports.put_beside(self.config.node_id, reports),
                         Err(error) => {
                             tracing::debug!(%error, "a broker cannot be asked for its logs");
@@ -52,7 +55,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns reports that name only the partition, the broker and their epochs.
+    /// For each such broker, the reports that are missing. They name only the partition, the broker and their
+    /// epochs, and `inquire` fills in the rest.
     fn unreported_foreign_logs(
         &self,
         image: &MetadataImage,
@@ -94,6 +98,8 @@ async fn inquire(
             ..report
         })
     };
+    // Each inquiry searches for a log's last epochs by one question after the other. A round asks the next
+    // question of all that are open, and drops those that get no answer.
     let mut open: Vec<_> = reports.into_iter().map(start).collect();
     let mut complete = Vec::new();
     loop {

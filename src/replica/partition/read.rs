@@ -1,4 +1,11 @@
 //! Reads one partition for a Fetch. A follower's fetch also tells the leader how far that follower is.
+//!
+//! A follower's fetch also *confirms* the leadership. A leader that must know that it was not replaced begins
+//! a numbered *round*, and answers the waiting fetches at once. A fetch that follows such an answer proves
+//! that its sender still followed (`confirmation.rs`).
+//!
+//! A fetch session *parks* a partition without news: it skips the read, and its requests count as *idle
+//! fetches*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,7 +45,8 @@ pub(crate) struct PartitionRead {
 }
 
 impl Partition {
-    /// A fetch that has waited reads again with `is_first_read` false: its position is old news by then.
+    /// A fetch that has waited reads again with `is_first_read` false. The follower's position was noted at
+    /// the first read, and is not noted again.
     pub(crate) fn fetch_records(
         &self,
         params: &FetchParams,
@@ -49,7 +57,8 @@ impl Partition {
         self.fetch_records_waking(params, request, limits, is_first_read, None)
     }
 
-    /// The end of a download wakes `waker`, or else the fetches that wait for this partition.
+    /// Like `fetch_records`. If records must first be downloaded from remote storage, the end of that wakes
+    /// `waker`, or without one the fetches that wait for this partition.
     pub(crate) fn fetch_records_waking(
         &self,
         params: &FetchParams,
@@ -147,6 +156,7 @@ impl Partition {
             self.look_for_damage(log, request.fetch_offset, 1);
         }
         let found = found?;
+        // A follower that keeps asking for the same records may be refusing them as damaged.
         if is_first_read && self.record_follower_fetch(params, request, &found, leader_end_offset)? {
             self.look_for_damage(log, request.fetch_offset, found.size_in_bytes());
         }
@@ -156,7 +166,8 @@ impl Partition {
         Ok(read)
     }
 
-    /// A leader sends its bytes unread, and a follower cannot tell it that their checksum is wrong.
+    /// Verifies these records in the log, and has the next periodic check look at the partition. A leader
+    /// sends its bytes unread, and a follower cannot tell it that their checksum is wrong.
     fn look_for_damage(&self, log: &UnifiedLog, offset: i64, max_bytes: usize) {
         if log.first_damaged_offset().is_none()
             && let Err(error) = log.look_for_damage(offset, max_bytes)
@@ -180,7 +191,8 @@ impl Partition {
         }
     }
 
-    /// Returns true if the follower keeps asking for the same records.
+    /// Notes the follower's position, proposes it for the ISR if it has caught up, and wakes whoever waits
+    /// for that. Returns true if the follower keeps asking for the same records.
     fn record_follower_fetch(
         &self,
         params: &FetchParams,
@@ -203,15 +215,16 @@ impl Partition {
         }
         let has_moved = follower.log_end.message_offset != position.message_offset;
         let starts_later = follower.log_start_offset < request.log_start_offset;
-        // A session that skips the partition as idle must state its position again, because this fetch may be
-        // a late one. And a follower's offsets decide whether consumers are sent to it.
-        let changes_answers = follower.is_parked()
+        // Other fetches of this partition must read again in two cases. If the follower's session has parked
+        // it, this fetch may be a late one, so the session must state its position anew. And with reads from
+        // followers, a follower's offsets decide whether consumers are sent to it.
+        let must_read_again = follower.is_parked()
             || self.context.config.has_follower_reads
                 && (has_moved || follower.log_start_offset != request.log_start_offset);
         follower.broker_epoch = params.replica_epoch;
         follower.log_start_offset = request.log_start_offset;
         follower.record_fetch(position, leader_end_offset, self.context.now_ms());
-        // A fetch that follows the response of a round proves that the follower still followed then.
+        // This fetch follows the last answer to the follower, so it confirms the round of that answer.
         let confirms = follower.confirmed_round < follower.answered_round;
         follower.confirmed_round = follower.answered_round;
         let is_stuck =
@@ -222,10 +235,11 @@ impl Partition {
         }
         drop(state);
 
+        // The periodic check, which shrinks the ISR, looks only at listed partitions.
         if has_moved {
             self.list_for_check();
         }
-        if changes_answers {
+        if must_read_again {
             self.waiters.on_minor_change();
         }
         if confirms {
@@ -241,10 +255,9 @@ impl Partition {
         Ok(is_stuck)
     }
 
-    /// Notes what the follower is told, and returns true if that is news which must not wait. A DeleteRecords
-    /// request waits until the followers have the new log start offset, and consumers that read from a
-    /// follower wait until it has the new high watermark. A confirmation of the leadership needs another
-    /// fetch.
+    /// Notes what the follower is told, and returns true if that is news which must not wait. There are three
+    /// kinds: a new round, which the follower's next fetch is to confirm; a new log start offset, for which a
+    /// DeleteRecords request waits; and a new high watermark, for which consumers of the follower wait.
     fn must_answer_at_once(&self, replica_id: i32, data: &FetchPartitionData) -> bool {
         let mut state = self.state();
         let round = state.confirmation_round();
@@ -277,7 +290,8 @@ impl Partition {
         }
     }
 
-    /// False if a read would find no records, no error and the offsets of `told`. This touches no file.
+    /// True unless a read would only repeat `told`, the last answer: no records, no error and the same
+    /// offsets. This touches no file.
     pub(crate) fn has_news(
         &self,
         params: &FetchParams,
@@ -294,6 +308,8 @@ impl Partition {
             FetchIsolation::HighWatermark => log.high_watermark(),
             FetchIsolation::TxnCommitted => log.last_stable_offset(),
         };
+        // In turn: an error or a redirection, a stopped partition, other offsets, records to read or an
+        // offset out of range, and a log that diverges.
         !is_served_here
             || self.stopped.get().is_some()
             || (told.high_watermark, told.log_start_offset) != (log.high_watermark(), log.log_start_offset())
@@ -301,8 +317,9 @@ impl Partition {
             || !matches!(self.diverging_epoch(&log, request), Ok(None))
     }
 
-    /// Lets the requests of `session` stand for reads of this fetch. Returns `None` unless such a read would
-    /// only note the time: the follower is in sync, has nothing to confirm, and is known to be where it says.
+    /// Lets each request of `session` count as this fetch, without a read. Returns `None` unless a read would
+    /// only note the time: the follower is in sync, has no round to confirm, and is known to be where it
+    /// says.
     pub(crate) fn begin_idle_fetches(
         &self,
         params: &FetchParams,

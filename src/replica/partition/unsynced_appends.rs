@@ -1,7 +1,8 @@
 //! The appends of a leader that `flush.messages` has yet to sync. No consumer may see their records, even if
 //! all followers have them. The threads that sync bound their number.
 //!
-//! A write and its sync can run on different threads, so `role` is free in between. Whoever takes it
+//! `role` is the partition's lock that appends share, and that a change of leadership takes exclusively. A
+//! write and its sync can run on different threads, so `role` is free in between. Whoever takes it
 //! exclusively syncs first. Otherwise a former leader could report unsynced records as replicated, or a
 //! position from before a truncation could become the high watermark.
 
@@ -60,14 +61,15 @@ impl Partition {
     /// The second half of an append, which waits for the disk.
     pub(crate) fn sync(&self, due: DueSync) -> Result<(), LogError> {
         let _role = self.role.read();
-        // The check must find this sync if it hangs.
+        // The periodic check of health looks only at listed partitions, and must find this sync if it hangs.
         self.list_for_check();
         let synced = due.log.flush_if_due();
         self.unsynced.remove(due.number);
         synced.inspect(|()| self.raise_and_announce_high_watermark())
     }
 
-    /// True if a write would have to wait for a sync: that of `lock_role`, or that of a future log.
+    /// True if a write may have to wait for a sync: that of `lock_role`, or that of the future log
+    /// (`mirror`), which gets each append too while the replica moves to another log directory.
     pub(crate) fn may_sync_in_write(&self) -> bool {
         self.role.try_read().is_none() || self.mirror.try_lock().is_none_or(|mirror| mirror.is_some())
     }

@@ -68,8 +68,8 @@ impl<'a> OpenFetch<'a> {
         self.session_id
     }
 
-    /// True if the request also stands for partitions that `open` has not returned, because the session has
-    /// parked them until they have news.
+    /// True if the request also covers *parked* partitions: the session skips those until they have news, so
+    /// `open` has not returned them.
     pub fn has_parked(&self) -> bool {
         self.session.as_ref().is_some_and(SessionFetch::has_parked)
     }
@@ -92,8 +92,8 @@ impl<'a> OpenFetch<'a> {
         Cow::Owned(shard.with_news(self.session_id, answers))
     }
 
-    /// Creates or updates the session. A response that is withheld is empty, and creates no session. The time
-    /// is that of the wall clock.
+    /// Creates or updates the session. With `is_withheld`, a quota holds the response back, so it is empty
+    /// and creates no session. The time is that of the wall clock.
     pub fn finish(self, mut answers: Vec<SessionResponse>, is_withheld: bool, now_ms: i64) -> FinishedFetch {
         let Self {
             manager,
@@ -104,6 +104,7 @@ impl<'a> OpenFetch<'a> {
         if is_withheld {
             answers.clear();
         } else if params.may_be_withheld {
+            // The read has not counted these bytes as sent, because a quota could still have withheld them.
             manager.record_sent(params, &answers);
         }
         if self.wants_new_session && !is_withheld {

@@ -6,6 +6,9 @@
 //!
 //! A batch is validated before any lock is taken. If that turns out to be long work, it begins again on the
 //! blocking pool. The request waits for it, so the batches of a connection keep their order.
+//!
+//! File work passes the *gate* (`disk_gate.rs`). It runs on this thread in one of a few *inline slots* while
+//! the disk makes progress, and otherwise in a *turn* on the blocking pool.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -131,7 +134,9 @@ fn omits_log_start_offset(error: &ReplicaError) -> bool {
     )
 }
 
+/// An append with `acks=all` that waits until the high watermark reaches `required_offset`.
 struct PendingAppend {
+    /// The position of its result in the request's results.
     index: usize,
     partition: Arc<Partition>,
     leader_epoch: i32,
@@ -202,6 +207,7 @@ impl Appended {
         self.results
     }
 
+    /// Fails the append if its sync has failed. `outcome` is `None` if the runtime has shut down.
     fn on_synced(&mut self, index: usize, outcome: Option<Result<(), LogError>>) {
         if let Err(error) = outcome.map_or(Err(ReplicaError::RequestTimedOut), |synced| Ok(synced?)) {
             self.results[index].1 = AppendResult::failed(error);
@@ -225,7 +231,8 @@ impl Appended {
         .await
     }
 
-    /// Records the result of each pending partition that is replicated or has failed.
+    /// Takes the outcome of each sync that has ended, and of each pending append that is replicated or has
+    /// failed. The others keep waiting.
     pub fn settle(&mut self) {
         for (index, mut job) in std::mem::take(&mut self.syncing) {
             match (&mut job).now_or_never() {
@@ -355,8 +362,8 @@ impl ReplicaManager {
         appended
     }
 
-    /// Notes a batch that is refused because its partition is unknown or not led here, so that no later batch
-    /// of its producer overtakes it. `id` needs only the topic's id or only its name.
+    /// Notes an *early* batch: one that is refused because its partition is not yet known or led here. No
+    /// later batch of its producer may overtake it. `id` needs only the topic's id or only its name.
     pub(crate) fn remember_early_batch(&self, id: &TopicIdPartition, records: &[u8]) {
         let Some(batch) = BatchHeader::parse(records)
             .ok()
@@ -404,7 +411,8 @@ impl ReplicaManager {
         });
         let mut syncing = None;
         let appended = match validated {
-            // Without a response, only the wait for the sync slows the producer down and reports a failure.
+            // The log syncs its appends, and the response will wait for that. So only the write is awaited
+            // here.
             Some(batch) if log.syncs_appends() && required_acks != 0 => {
                 let write = move |partition: &Partition| {
                     partition.write_validated(batch, required_acks, None, now_ms, &check)
@@ -418,12 +426,15 @@ impl ReplicaManager {
                     Ok(info)
                 })
             }
+            // Any sync is a part of this append. With `acks=0` there is no response, so only this wait slows
+            // the producer down and reports a failure.
             Some(batch) => {
                 let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
                 self.gate
                     .run(log.parent_path(), log.syncs_appends(), append)
                     .await
             }
+            // The validation was too long for this thread.
             None => {
                 let log_dir = log.parent_dir();
                 let clock = self.clock.clone();

@@ -73,7 +73,9 @@ fn resource_key(resource_type: i8, name: &str) -> impl Iterator<Item = u8> {
 /// Clones are cheap, and a change of one does not show in the other.
 #[derive(Debug, Clone, Default)]
 pub struct AclIndex {
+    /// The ACLs by their principal, and then by `resource_key`.
     by_principal: PrefixTree<AclsByResource>,
+    /// Counts the ACLs of all principals by `resource_key`, for `has_acls`.
     counts_by_resource: PrefixTree<PatternCounts>,
 }
 
@@ -177,6 +179,7 @@ impl AclIndex {
             || prefixes.any(|(counts, is_whole)| is_whole || counts.prefixed > 0)
     }
 
+    /// The ACLs of this principal, and those of `User:*`.
     fn acls_of(&self, principal: &Principal) -> impl Iterator<Item = &AclsByResource> {
         let key = principal
             .principal_type
@@ -196,6 +199,8 @@ impl AclIndex {
         resource_type: ResourceType,
         name: &str,
     ) -> impl Iterator<Item = &AccessControlEntry> {
+        // Three kinds apply: any ACL on the whole name, a PREFIXED one on a shorter prefix, and a LITERAL
+        // `*`.
         let of_resource = self.acls_of(client.principal).flat_map(move |acls| {
             let named =
                 acls.prefixes(resource_key(resource_type as i8, name))
@@ -215,9 +220,9 @@ impl AclIndex {
             .map(|acl| &*acl.entry)
     }
 
-    /// True if an ACL allows the operation, and no single ACL denies it on all the resources of that one. For
-    /// example, denying the prefix `a` overrules allowing the prefix `ab`, but denying the literal `ab` does
-    /// not.
+    /// True if some ACL allows the operation and is not overruled, which means that a single ACL denies it on
+    /// all the resources that the first one covers. For example, denying the prefix `a` overrules allowing
+    /// the prefix `ab`, but denying the literal `ab` does not.
     pub(super) fn allows_on_some_resource(
         &self,
         client: ClientIdentity<'_>,

@@ -1,4 +1,5 @@
-//! The TLS of a port that serves HTTP. It has the stores, the guards and the trust of a listener.
+//! The TLS of a port that serves HTTP. It is configured and restricted just as a Kafka listener is, and reads
+//! its stores again when their files change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,17 +15,19 @@ pub(crate) struct HttpsServerTls {
     options: TlsOptions,
     stores: StoreSettings,
     alias: Option<String>,
+    /// The sizes and times that the files had when they were last read, and the configuration in use.
     in_force: Mutex<(FileStamps, Arc<ServerConfig>)>,
 }
 
 impl HttpsServerTls {
-    /// `properties` has a listener's `ssl.` keys. With an `alias`, only that entry's key is shown.
+    /// `properties` has a listener's `ssl.` keys. With an `alias`, clients get only that entry's certificate.
     pub(crate) fn new(
         properties: &BTreeMap<String, String>,
         alias: Option<String>,
     ) -> Result<Self, ConfigError> {
         let config = KafkaConfig::of_client(properties)?;
         let settings = ListenerSettings::new(&config, "HTTPS");
+        // `false` says that the port has no SASL.
         let (options, stores) = (TlsOptions::new(&settings, false)?, StoreSettings::new(&settings)?);
         let in_force = Mutex::new((stores.stamps(), load(&options, &stores, alias.as_deref())?));
         Ok(Self {

@@ -12,20 +12,23 @@ use super::host_name::{alternative_names, common_name_for_host, is_for_host};
 /// The length of `255.255.255.255`.
 const IPV4_TEXT_BYTES_MAX: usize = 15;
 
-/// `host` is the host that the certificate is about to be accepted for.
+/// True if the constraints allow every name of the certificate. `host` is the host that it is about to be
+/// accepted for.
 pub(super) fn allow(
     constraints: &NameConstraints<'_>,
     certificate: &X509Certificate<'_>,
     host: Option<&str>,
 ) -> bool {
-    // A wildcard may lie outside of all excluded names, and still match an excluded host.
-    let is_named = |host: &&str| host.parse::<IpAddr>().is_err() && is_for_host(certificate, host);
-    if let Some(host) = host.filter(is_named) {
+    // The host itself is checked first, because a wildcard may lie outside of all excluded names and still
+    // match an excluded host.
+    let is_matched_dns_name = |host: &&str| host.parse::<IpAddr>().is_err() && is_for_host(certificate, host);
+    if let Some(host) = host.filter(is_matched_dns_name) {
         let host = GeneralName::DNSName(host.trim_end_matches('.'));
         if compare(&host, constraints.excluded_subtrees.as_deref(), is_within).contains(&Some(true)) {
             return false;
         }
     }
+    // Next, the names to check are gathered: the alternative names, and those that the subject holds.
     let (subject, alternatives) = (certificate.subject(), alternative_names(certificate));
     let common_name = common_name(subject).unwrap_or_default();
     let address = address_literal(&common_name);

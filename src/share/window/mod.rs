@@ -9,7 +9,8 @@
 //!     the session ends               at the delivery limit    is written
 //! ```
 //!
-//! A group without a dead-letter topic skips "archiving". An offset without a record is archived at once.
+//! A group without a dead-letter topic skips "archiving". An offset without a record is archived at once. A
+//! record is *given up* if it is finished although no member has accepted it.
 //!
 //! Acquiring is not stored. Every way out of "acquired" is, and until then the record cannot be acquired and
 //! the start does not pass it. So a delivery count is never more than one above the stored count. That
@@ -67,12 +68,13 @@ pub(super) struct Window {
     /// The status of each offset, as runs of equal neighbours. A status with `Storage::Due` waits for the
     /// next write, one with `Sent` is in the write in flight, and one with `Settled` needs none.
     runs: Runs,
-    /// What the last confirmed write has reported, or the load has found.
+    /// The start offset and the count of finished records that the share coordinator has stored.
     stored: Progress,
-    /// What the write in flight reports.
+    /// The same two numbers in the write in flight, if there is one.
     sent: Option<Progress>,
     /// An acknowledgement waits for the next write, even if that carries no batch.
     is_write_awaited: bool,
+    /// The given-up records that the node's log has yet to mention.
     given_up: Vec<GivenUp>,
 }
 
@@ -117,7 +119,8 @@ impl Window {
             } else if let Storage::Due(Some(lock)) | Storage::Sent(Some(lock)) = &mut status.storage
                 && lock.holder == holder
             {
-                // If the member's last acknowledgement fails, its lock comes back expired.
+                // The member has acknowledged this record, but that is not stored yet. If the write fails,
+                // the lock that is kept here comes back, and it must then be expired.
                 lock.deadline_ms = i64::MIN;
             }
         });

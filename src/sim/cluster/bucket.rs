@@ -39,6 +39,7 @@ pub struct Mood {
 struct State {
     mood: Mood,
     objects: BTreeMap<String, Bytes>,
+    /// The keys of the objects that `remove_objects` hides from brokers.
     lost: Vec<String>,
     /// The batches of each `.log` object, by its key without the suffix.
     batches: BTreeMap<String, (TopicPartition, Vec<StoredBatch>)>,
@@ -88,6 +89,7 @@ impl SimBucket {
         batches.map(|batch| (batch.id(), batch.clone())).collect()
     }
 
+    /// Runs `effect` as one request, with a delay and a chance of failure both before and after it.
     async fn request<T>(&self, effect: impl FnOnce(&mut State) -> StoreResult<T>) -> StoreResult<T> {
         let mood = self.0.lock().mood;
         let delay = |more_ms: i64| {

@@ -43,14 +43,17 @@ enum Fault {
     StalledThread,
     ClockJump,
     Cut,
+    /// Connections of a node are reset.
     Reset,
     SlowNetwork,
     Reassignment,
     DeletedRecords,
+    /// The store of tiered storage gets slow, fails or lies.
     BadStore,
     ChangedConfig,
     FailedLogDir,
     NewLogDir,
+    /// A replica moves to another log directory of its broker.
     Move,
 }
 
@@ -90,7 +93,7 @@ const FAULTS_AMID_MOVES: [Fault; 6] = [
     Fault::Move,
 ];
 
-/// What happens some time after a fault.
+/// What happens some time after a fault: mostly its end, and with `Strike` a further fault.
 enum Sequel {
     Mend(Vec<(HostId, HostId)>),
     FreeDisk(HostId),
@@ -128,7 +131,7 @@ pub fn inject(world: &mut World) {
         1 => kinds.extend((fastrand::u8(..4) == 0).then_some((Fault::FailedLogDir, 2))),
         _ => kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0)),
     }
-    // The ISR must remain able to do without a replica that is repaired.
+    // A replica with a flipped bit leaves the ISR for its repair, so `min.insync.replicas` must allow that.
     let spare_replicas = usize::from(kinds.iter().any(|(fault, _)| *fault == Fault::FlippedBit));
     let min_isr_max = world.setup.min_isr.max(world.setup.replicas - spare_replicas);
     let faults = Vec::from_iter(kinds.iter().flat_map(|(fault, weight)| vec![*fault; *weight]));
@@ -168,7 +171,8 @@ impl Injector<'_> {
             }
             let leaders = std::mem::take(&mut *self.uninformed_leaders.lock());
             for id in leaders.into_iter().filter(|_| fastrand::u8(..4) == 0) {
-                // The leader then learns of its change neither by the metadata nor by a follower's fetch.
+                // These leaders have missed the response to AlterPartition. Some are also kept from learning
+                // of their change by the metadata or by a follower's fetch.
                 self.world.stall_thread(id, "metadata-loader", 1500);
                 self.cut(vec![(pick(&self.world.setup.brokers), id)], 1500);
             }
@@ -290,7 +294,8 @@ impl Injector<'_> {
             .after(fastrand::i64(0..=duration_ms), Sequel::PowerOn(id));
     }
 
-    /// A rolled segment is flushed at once, so chance alone would hardly ever leave a hole.
+    /// Aims at a hole in a log: a rolled segment loses its end, while the next one survives. Such a segment
+    /// is normally flushed at once, so the flushing thread is stalled until a roll has come.
     fn cut_power_after_roll(&mut self) {
         let brokers = shuffled(&self.world.setup.brokers);
         for id in &brokers {
@@ -504,7 +509,8 @@ impl Injector<'_> {
         self.world.network.set_delays(Delays::default());
         self.world.network.set_response_filter(None);
         self.world.bucket.set_mood(Mood::default());
-        // From here on nobody loses patience, so a shutdown must end by itself.
+        // The sequels that end a fault run now, and those that do new harm are dropped. So nobody kills a
+        // node that is stopping, and its shutdown must end by itself.
         while let Some(sequel) = self.sequels.next_until(i64::MAX) {
             if !matches!(
                 sequel,

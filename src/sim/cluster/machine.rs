@@ -103,7 +103,8 @@ impl Machine {
         });
     }
 
-    /// Runs the node if it has something to do. Returns true if it ran.
+    /// Runs the node if packets have arrived or its clock lags behind, unless it is paused. Returns true if
+    /// it ran.
     pub fn run(&mut self, network: &SimNetwork, has_packets: bool) -> bool {
         match &mut self.node {
             Some(node) if node.paused_until_ms > now_ms() => node.process.skip_turn(),
@@ -118,12 +119,14 @@ impl Machine {
             _ => {}
         }
         if has_packets {
+            // The node is paused or gone, but its machine still receives.
             network.deliver(self.host);
         }
         false
     }
 
-    /// `remains` is what the invariants hold of the node.
+    /// Ends the node as a kill would. `remains` are the references that the invariants hold into the node.
+    /// They are dropped with it, while the disk refuses all changes.
     pub fn end_process<T>(&mut self, remains: T) {
         if let Some(RunningNode { process, link, .. }) = self.node.take() {
             // The destructors of a killed process must not get anything onto the disk.

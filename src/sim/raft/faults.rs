@@ -66,6 +66,8 @@ fn restart_within(quorum: &mut SimQuorum, id: i32, max_ms: i64) {
         .after(quorum.random.i64(1..=max_ms), QuorumEvent::Start(id));
 }
 
+/// One ordinary action: a snapshot, a change of voters, an upgrade of `kraft.version`, a mended network, or
+/// an append.
 fn do_work(quorum: &mut SimQuorum) {
     let id = any_node(quorum);
     match (quorum.random.u32(..20), quorum.leader()) {
@@ -77,6 +79,7 @@ fn do_work(quorum: &mut SimQuorum) {
         (7, Some(leader)) => {
             let client = &quorum.process(leader).unwrap().client;
             // The leader refuses until all voters have reported their directories.
+            // The new level is 1, and `false` says that this is no mere validation.
             let _ = client.upgrade_kraft_version(client.leader_and_epoch().epoch, 1, false);
             quorum.wake(leader);
         }
@@ -119,6 +122,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
         6 => process.client.resign(process.client.leader_and_epoch().epoch),
         // One of the next writes is torn.
         7 => {
+            // Only with this flag may raft end with an error.
             replica.is_disk_doomed = true;
             replica
                 .disk
@@ -145,6 +149,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
     restart_within(quorum, id, 1500);
 }
 
+/// May crash nodes right after a milestone. The array holds the chance in percent for each kind.
 fn strike_after(quorum: &mut SimQuorum, milestone: Milestone, [voted, elected, committed]: [u32; 3]) {
     let roll = quorum.random.u32(..100);
     match milestone {

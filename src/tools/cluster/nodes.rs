@@ -78,7 +78,8 @@ async fn run(call: &Call) -> ToolResult {
 async fn unregister(call: &Call, cluster: &Cluster, is_broker: bool) -> ToolResult {
     let id = required_number(call, "id")?;
     cluster.make_first_contact().await?;
-    // The controllers do not list the brokers.
+    // This is only for the warning below. A client of the controllers cannot tell, because they list no
+    // brokers.
     let is_running = is_broker
         && !cluster.settings().uses_controllers
         && cluster
@@ -98,6 +99,7 @@ async fn unregister(call: &Call, cluster: &Cluster, is_broker: bool) -> ToolResu
                      again."
                 ));
             }
+            // This waits until the nodes have applied the change.
             cluster.settle().await;
         }
         Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
@@ -140,6 +142,7 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
             .json(&json!({ "endpoints": Value::from_iter(endpoints) }));
         return Ok(());
     }
+    // The order and the widths are those of Kafka's tool, which prints a hash map by id.
     sort_by_hash(&mut nodes, DEFAULT_CAPACITY, |it| it.node.id.cast_unsigned());
     let hosts = nodes.iter().map(|it| it.node.address.host.chars().count());
     let racks = nodes

@@ -68,7 +68,9 @@ impl Failure {
         Self::BadValue(error.to_string())
     }
 
-    /// The message of the exception that Kafka's tool prints to stdout. Other failures belong on stderr.
+    /// The message of the exception that Kafka's tool prints to stdout, or `None` if the failure belongs on
+    /// stderr. By the tool and the stage, that is the error's bare message, the message behind its Java class
+    /// (`java_text`), or that within an `ExecutionException`.
     pub(super) fn exception(&self, kind: Kind) -> Option<String> {
         let wrapped = |inner: String| format!("java.util.concurrent.ExecutionException: {inner}");
         Some(match self {

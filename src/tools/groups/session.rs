@@ -77,7 +77,8 @@ pub(super) struct Session<'a> {
     pub(super) kind: Kind,
 }
 
-/// Only the tool for streams groups exits with 1 after it has printed a failure to stdout.
+/// Runs `work`, which returns the exit code, and reports its failure as Kafka's tool does. After a failure
+/// that is printed to stdout, only the tool for streams groups exits with 1.
 pub(super) async fn run_session(
     call: &Call,
     kind: Kind,

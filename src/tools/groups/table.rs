@@ -26,7 +26,7 @@ pub(super) const CLIENT_ID: Column = growing("CLIENT-ID", "client_id", 15);
 pub(super) const COORDINATOR: Column =
     growing("COORDINATOR (ID)", "coordinator", 25).shown_as(|node| coordinator_text(node, "  "));
 pub(super) const MEMBER_COUNT: Column = fixed("#MEMBERS", "member_count", 0);
-/// Ends each line with a space.
+/// An empty last column. It ends each line with a space, as some tables of Kafka's tools do.
 pub(super) const TRAILING_SPACE: Column = fixed("", "", 0).shown_as(or_blank);
 
 /// A longer value pushes the rest of its line to the right.

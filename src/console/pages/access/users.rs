@@ -41,7 +41,7 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
     let names = quotas
         .iter()
         .flat_map(|it| it.entity.values().filter_map(Option::as_deref));
-    let limited = HashSet::<&str>::from_iter(names);
+    let with_quotas = HashSet::<&str>::from_iter(names);
     let listing = Listing::of(&visit.here, &visit.query);
     users.retain(|it| listing.matches(&it.name));
     users.stable_sort_by(|a, b| a.name.cmp(&b.name));
@@ -54,7 +54,7 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
                 tr {
                     td.wide {
                         (text::name(&user.name))
-                        @if limited.contains(user.name.as_str()) {
+                        @if with_quotas.contains(user.name.as_str()) {
                             " · " a href=(Link::to("quotas").with("q", &user.name)) { "has quotas" }
                         }
                     }
@@ -76,6 +76,7 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
         (listing.search_form("Search users", &[], html! {}))
         .card {
             @if !users.is_empty() {
+                // A `#` in front of a title marks a column that is aligned like numbers.
                 (widgets::table(&["User", "Mechanism", "#Iterations", "#"], rows))
                 (listing.pager(users.len()))
             } @else if listing.is_searching() {
@@ -102,6 +103,8 @@ pub(super) async fn form(visit: &Visit) -> ConsoleResult {
 }
 
 fn page(visit: &Visit) -> Page {
+    // After a failed attempt the form keeps what was typed. With a user in the address, it sets that user's
+    // password, and otherwise it adds a user.
     let typed = |name| visit.form.exact(name).or(visit.query.exact(name));
     let user = visit.query.exact("user");
     let action = user
@@ -166,6 +169,7 @@ pub(super) async fn set(visit: &Visit) -> ConsoleResult {
         .or_else(|problem| Ok(page(visit).failed(problem).into()))
 }
 
+/// Asks whether a password is really to be deleted, and says what follows from that.
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
     let found = visit.cluster.describe_scram_users(Some(user)).await?.pop();

@@ -1,4 +1,9 @@
 //! The list of records, and the piece of it that the script asks for while it follows a topic.
+//!
+//! A page is one search: from a *start* in each partition, towards older or newer records, until it has
+//! `ROWS` matches or reaches a *bound* on time or bytes. A *cursor* in the address holds the starts of a
+//! later page. The search has one *lane* for each partition, whose `left` are the offsets that it has not
+//! dealt with.
 
 use maud::{Markup, html};
 
@@ -74,6 +79,7 @@ fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
             .chain((0..count).map(|it| it.to_string())),
     );
     let all = (count <= PARTITIONS_MAX).then_some(("", "All"));
+    // A choice that the address holds and the list lacks is offered too, so that the form keeps it.
     let other = chosen.filter(|chosen| !names.iter().any(|name| name == chosen));
     let partitions = Vec::from_iter(
         all.into_iter()
@@ -114,7 +120,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
         rows.reverse();
     }
     let first_page = first_page_of(visit.here.clone());
-    let (began, left) = (found.began(), found.search.offsets_left());
+    let (start_cursor, left) = (found.began(), found.search.offsets_left());
     let (onward, backward) = (
         found.onward(choice, &first_page),
         found.backward(choice, &first_page),
@@ -125,13 +131,13 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     } else {
         (&backward, &onward)
     };
-    let mut turns = [(older, "Older"), (newer, "Newer")];
+    let mut page_links = [(older, "Older"), (newer, "Newer")];
     if is_newest_first {
-        turns.reverse();
+        page_links.reverse();
     }
     let live = Link::to("records-live")
         .with_all(first_page.query().iter().cloned())
-        .with(AFTER, &began);
+        .with(AFTER, &start_cursor);
     let passed = text::counted(found.search.offsets_passed(), "offset");
     let aside = html! {
         @if is_newest_first && choice.cursor.is_none() {
@@ -153,7 +159,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
                 (text::counted(rows.len(), "record"))
                 @if choice.filter.is_some() { " in " (passed) }
             }
-            @for ((link, label), relation) in turns.into_iter().zip(["prev", "next"]) {
+            @for ((link, label), relation) in page_links.into_iter().zip(["prev", "next"]) {
                 @if let Some(link) = link { a.button rel=(relation) href=(link) { (label) } }
             }
         }
@@ -174,10 +180,11 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     }
 }
 
+/// What a page without rows says. `has_passed_some` is true if there is a page to go back to.
 fn nothing(choice: &Choice, found: &Found, has_passed_some: bool) -> Markup {
-    let is_whole = found.search.offsets_left() == 0 && found.starts.iter().all(|it| it.span.is_some());
+    let has_read_all = found.search.offsets_left() == 0 && found.starts.iter().all(|it| it.span.is_some());
     let (title, advice) = match choice.filter {
-        _ if !is_whole => ("No record was found so far", "Not all offsets were read."),
+        _ if !has_read_all => ("No record was found so far", "Not all offsets were read."),
         Some(_) => (
             "No record holds this text",
             "The filter looks at keys, values and headers, from the start on.",
@@ -212,6 +219,7 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
         &Bounds::OF_A_POLL,
     )
     .await?;
+    // `next` becomes the cursor of the next poll, and `skipped` counts the offsets that no poll will show.
     let (mut next, mut skipped) = (Vec::new(), 0_i64);
     for (start, lane) in starts.iter().zip(&search.lanes) {
         let range = start.towards(Direction::Newer);

@@ -19,6 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 type Partitions<'a> = [(TopicPartition, &'a Partition)];
 
+/// The client of this page request, with calls that give up after `PATIENCE`.
 pub(in crate::console::pages) fn impatient(visit: &Visit) -> Cluster {
     visit.cluster.with_timeouts(PATIENCE, PATIENCE)
 }

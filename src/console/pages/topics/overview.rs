@@ -78,6 +78,7 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
                     }
                 }
                 td.nowrap {
+                    // The closure picks the brokers that are marked as in trouble.
                     (widgets::brokers(&partition.replicas, |broker| !partition.isr.contains(&broker)))
                     @if partition.isr.len() < partition.replicas.len() {
                         span.muted { " (" (partition.isr.len()) " in sync)" }
@@ -89,6 +90,7 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
             }
         }
     };
+    // A `#` marks a column of numbers.
     let columns = [
         "Partition",
         "Leader",

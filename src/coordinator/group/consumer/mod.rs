@@ -44,6 +44,7 @@ pub struct ConsumerOperation<'a> {
     settings: GroupSettings,
     hashes: &'a mut TopicHashes,
     assignor_slot: &'a mut AssignorSlot,
+    /// The metadata offset of the latest topic creation. Patterns that were resolved before it are stale.
     new_topics_version: i64,
     now_ms: i64,
     records: Vec<GroupRecord>,
@@ -76,9 +77,12 @@ impl GroupShard {
             None if is_joining => Ok(GroupOutcome::of(Some(ConsumerGroup::new(group_id.clone())))),
             Some(Group::Classic(classic)) if is_joining => {
                 validate_upgrade(classic, &self.config)?;
-                // As in Kafka, parked requests are told to join again even if the upgrade then fails.
+                // The JoinGroup and SyncGroup requests that wait in the classic group are told to join again.
+                // As in Kafka, that holds even if the upgrade then fails.
                 replies = fail_parked_requests(classic, ErrorCode::RebalanceInProgress);
-                // The classic group has changed now. Its timers would remove those members while a job ran.
+                // A large assignment normally runs as a job outside the shard, and the heartbeat is then
+                // repeated. But the classic group has changed now, and its timers would remove the answered
+                // members meanwhile. So the assignor must run at once.
                 if !replies.is_empty() {
                     self.assignor_slot = AssignorSlot::Inline;
                 }

@@ -57,6 +57,7 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> i64 {
         let replicas = registration.replicas.iter();
         let racks = replicas.filter_map(|id| image.cluster.broker(*id)?.rack.as_deref());
         for rack in racks.collect_by_insert::<BTreeSet<_>>() {
+            // Kafka writes a rack's length in front of it, although the string ends with its length too.
             let length = rack.encode_utf16().count() as i32;
             bytes.extend_from_slice(&length.to_le_bytes());
             put_string(&mut bytes, rack);

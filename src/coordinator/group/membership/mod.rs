@@ -71,7 +71,8 @@ pub enum MembershipChange<M: GroupMember> {
     TargetMetadata(i32, i64),
 }
 
-/// Apart from `refresh`, it changes only through [`Membership::swap`].
+/// The epochs, members and targets of a group. Apart from `refresh`, it changes only through
+/// [`Membership::swap`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Membership<M: GroupMember> {
     group_id: StrBytes,
@@ -211,6 +212,8 @@ impl<M: GroupMember> Membership<M> {
         self.assignment_epoch < group_epoch && (last_ms == 0 || !waits)
     }
 
+    /// True if the subscribed topics must be hashed again: a refresh is due, or the last hash was for a group
+    /// epoch that was never written.
     pub fn has_metadata_expired(&self, now_ms: i64) -> bool {
         let (deadline_ms, epoch) = self.refresh.get();
         now_ms >= deadline_ms || self.group_epoch < epoch
@@ -229,6 +232,7 @@ impl<M: GroupMember> Membership<M> {
 
     /// Requests a refresh if one of the group's `topics` is among the `changed` ones.
     pub fn refresh_if_subscribed<V>(&self, topics: &BTreeMap<StrBytes, V>, changed: &HashSet<&str>) {
+        // Both arms ask the same. Each walks the smaller collection.
         let is_concerned = match changed.len() < topics.len() {
             true => changed.iter().any(|name| topics.contains_key(name.as_bytes())),
             false => topics.keys().any(|topic| changed.contains(&**topic)),

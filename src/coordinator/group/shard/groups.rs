@@ -24,7 +24,8 @@ pub trait GroupVariant: Into<Group> {
     fn of_mut(group: &mut Group) -> Option<&mut Self>;
 }
 
-/// Declares [`Group`] and all that depends on the list of its kinds.
+/// Declares [`Group`] and all that depends on the list of its kinds. A call enters at the second rule, with
+/// the kinds other than classic. That adds the classic kind and passes the whole list to the rule `@all`.
 macro_rules! group_kinds {
     (@all $($variant:ident($kind:ty) $name:literal,)*) => {
         #[derive(Debug, Clone, PartialEq)]
@@ -74,7 +75,8 @@ macro_rules! group_kinds {
         group_kinds!(@all Classic(ClassicGroup) "classic", $($variant($kind) $name,)*);
 
         impl GroupShard {
-            /// Returns false if the record is of a classic group or an offset.
+            /// Replays the record as the first kind that knows its key. Returns false, and does nothing, if
+            /// the record is of a classic group or an offset.
             pub(super) fn replay_by_kind(&mut self, offset: i64, record: &GroupRecord) -> bool {
                 $(self.replay_in::<$kind>(offset, record))||*
             }
@@ -163,6 +165,7 @@ impl GroupShard {
         self.set_group(offset, group_id, Some(group.into()));
     }
 
+    /// Undoes the changes of groups by the records from `offset` on, which could not be written.
     pub(super) fn revert_groups(&mut self, offset: i64) -> Vec<GroupEffect> {
         let mut effects = Vec::new();
         for (group_id, undo) in self.undo.revert(offset) {

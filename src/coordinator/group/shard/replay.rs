@@ -14,6 +14,7 @@ use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
 
 impl GroupShard {
     pub(super) fn replay_record(&mut self, offset: i64, producer_id: i64, record: GroupRecord) {
+        // This takes the records of consumer, share and streams groups. Offsets and classic groups remain.
         if self.replay_by_kind(offset, &record) {
             return;
         }
@@ -42,7 +43,8 @@ impl GroupShard {
         }
     }
 
-    /// Returns false if the record is of another kind than `K`.
+    /// Replays a record of a group of kind `K`, which the record may also create or remove. Returns false if
+    /// the record is of another kind.
     pub(super) fn replay_in<K: ReplayedKind + GroupVariant>(
         &mut self,
         offset: i64,
@@ -61,6 +63,7 @@ impl GroupShard {
         if let Some(group) = self.groups.get_mut(&group_id).and_then(K::of_mut)
             && let Some(change) = group.change_of(&record.key, value)
         {
+            // `apply` returns the change that undoes it, which is kept until the record is committed.
             let inverse = group.apply(change);
             if !self.undo.is_committed(offset) {
                 let undo = GroupUndo::Change(Box::new(move |group| {

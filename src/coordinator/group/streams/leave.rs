@@ -15,7 +15,8 @@ pub fn leave(
     group: &StreamsGroup,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<GroupOutcome<StreamsGroupHeartbeatResponse>, ApiError> {
-    // As in Kafka, the request also counts if its member was expelled.
+    // The wish to shut the application down is noted before the sender is looked up. So, as in Kafka, it also
+    // counts if the member is no longer in the group.
     if request.shutdown_application && !group.is_empty() {
         let mut memory = group.memory.borrow_mut();
         memory
@@ -50,7 +51,8 @@ pub fn remove_member(group: &StreamsGroup, member_id: &StrBytes) -> GroupOutcome
         group.metadata_hash(),
         group.details(),
     ));
-    // An empty group needs no assignor. The timestamp 0 lets its next assignment follow at once.
+    // If this is the last member, the empty target is written here without an assignor. The timestamp 0 lets
+    // the next assignment follow at once.
     if group.len() == 1 {
         written.push(records::target_metadata(group_id, epoch, 0));
     }

@@ -118,7 +118,8 @@ fn check_subtopology_ids<'a>(mut ids: impl Iterator<Item = &'a StrBytes>) -> Res
 }
 
 fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
-    // Kafka throws an exception. An empty topology would count as stale, and bypass the ACLs of the topics.
+    // For a negative epoch Kafka throws an exception. If it passed, a member could join with an empty
+    // topology that counts as an older one, and so bypass the ACLs of the group's topics.
     if topology.epoch < 0 {
         return Err(ErrorCode::UnknownServerError.into());
     }

@@ -64,6 +64,7 @@ impl Recipe {
             .collect()
     }
 
+    /// The values of the variables that look like credentials, which no error message may show.
     pub(super) fn secrets(&self) -> Secrets {
         let mut secrets = Secrets::default();
         let is_secret = |name: &str| {

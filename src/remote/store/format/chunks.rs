@@ -37,6 +37,7 @@ impl ChunkIndex {
         !self.is_compressed && !self.is_encrypted
     }
 
+    /// The bytes that encryption adds to each chunk.
     pub(super) fn overhead(&self) -> u64 {
         if self.is_encrypted {
             OVERHEAD_BYTES as u64
@@ -185,7 +186,8 @@ impl ChunkWriter {
         is_compressed: bool,
         cipher: Option<Cipher>,
     ) -> StoreResult<Self> {
-        // A frame that is made in one call states its content size, which the plug-in needs.
+        // A frame that is made in one call states its content size. Aiven's plug-in for Kafka, whose format
+        // this is, needs that to read it.
         let compressor = is_compressed.then(|| Compressor::new(zstd::DEFAULT_COMPRESSION_LEVEL));
         Ok(Self {
             index: ChunkIndex {
@@ -223,7 +225,8 @@ impl ChunkWriter {
                     .push(before.saturating_add((stored.len() - start) as u32));
             }
         }
-        // A part of an upload holds many of these, and counts only their lengths.
+        // An upload buffers many of these results and counts only their lengths, so none may have spare
+        // capacity.
         stored.shrink_to_fit();
         Ok(stored.into())
     }

@@ -1,4 +1,6 @@
-//! One job for each thing that readers miss. A job wakes them when it has ended, and keeps its failure.
+//! Runs one download job for each thing that readers do not find in the cache. They wait on the job's
+//! *flight*, which wakes them when it has ended. A failed job stays for a while, so that further readers get
+//! its error without a new request to the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ struct Job {
 
 impl Job {
     /// True once a failure is old enough for another attempt. A job that succeeds is removed at once.
-    fn is_over(&self) -> bool {
+    fn may_be_retried(&self) -> bool {
         self.failed_at
             .is_some_and(|failed_at| failed_at.elapsed() >= FAILURE_TIME)
     }
@@ -38,13 +40,14 @@ impl Job {
 #[derive(Default)]
 pub(super) struct Jobs {
     all: BTreeMap<(SegmentKey, Need), Job>,
+    /// When a failure was last logged. `unlogged` counts the failures since.
     logged_at: Option<Instant>,
     unlogged: u64,
 }
 
 impl Jobs {
     pub(super) fn sweep(&mut self) {
-        self.all.retain(|_, job| !job.is_over());
+        self.all.retain(|_, job| !job.may_be_retried());
     }
 }
 
@@ -80,7 +83,7 @@ impl Reader {
         let key = (SegmentKey::of(segment), need);
         let flight = {
             let all = &mut self.jobs.lock().all;
-            if let Some(job) = all.get(&key).filter(|job| !job.is_over()) {
+            if let Some(job) = all.get(&key).filter(|job| !job.may_be_retried()) {
                 return (job.flight.clone(), false);
             }
             let flight = Flight::new(None);

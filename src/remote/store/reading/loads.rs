@@ -1,4 +1,9 @@
-//! Downloads and decodes manifests, indexes and blocks, each within room that its pool has given.
+//! Downloads and decodes a remote segment's manifest, its indexes, and blocks of its log of about a MiB.
+//!
+//! Each of the three kinds is cached in a pool of bounded memory. Claiming an entry gives a *flight*, on
+//! which all who want it wait. The first to claim also gets the *ticket*: the duty to load it, and the memory
+//! (*room*) for that. It ends the ticket with the value and the bytes that this takes from then on. A loaded
+//! entry is safe from eviction until it is used, for at most the caller's `patience`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,6 +41,7 @@ pub(super) struct Layout {
 /// What it takes to read the indexes object. A copy of it does not hold the manifest's room.
 #[derive(Clone)]
 struct Parts {
+    /// Where each part lies in the indexes object, in the order of `Part`.
     places: [Range<u64>; 5],
     cipher: Option<Arc<Cipher>>,
 }
@@ -82,8 +88,7 @@ impl Parts {
     }
 }
 
-/// Claims a segment's manifest or indexes. Their pools have one entry for each segment, at position 0. A
-/// claim has a ticket only if the caller has to load the entry.
+/// Claims a segment's manifest or indexes. Their pools have one entry for each segment, at position 0.
 async fn claim_one<V>(pool: &Arc<Pool<V>>, segment: &RemoteSegment, cost: usize) -> StoreResult<Claim<V>> {
     pool.claim(&[((SegmentKey::of(segment), 0), cost)])
         .await?
@@ -91,6 +96,7 @@ async fn claim_one<V>(pool: &Arc<Pool<V>>, segment: &RemoteSegment, cost: usize)
         .ok_or_else(interrupted)
 }
 
+/// The key of each block that holds these bytes of the segment, with the memory that loading it takes.
 fn block_costs(
     segment: &RemoteSegment,
     layout: &Layout,
@@ -182,7 +188,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Asks for the whole object beside the manifest. If it is larger than `guess`, it asks again by range.
+    /// Asks for the whole indexes object while the manifest loads. An object larger than `guess` is reported
+    /// as damaged, and then only the range of the wanted parts is asked for.
     async fn download_indexes(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,
@@ -229,7 +236,8 @@ impl Reader {
         }
     }
 
-    /// A follower needs this once, so it is not cached.
+    /// The leader epochs and the encoded producer snapshot at the segment's end. A follower needs them once,
+    /// so they are not cached.
     pub(crate) async fn state_at_end(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,
@@ -291,6 +299,7 @@ impl Reader {
         Ok(())
     }
 
+    /// Starts to download as many of these blocks as there is spare room for, and does not wait for them.
     pub(super) fn load_ahead(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,

@@ -36,7 +36,9 @@ pub enum JaasError {
 type JaasEntries = BTreeMap<String, Vec<LoginModule>>;
 type SystemProperties<'a> = &'a dyn Fn(&str) -> Option<String>;
 
+/// Parses the one login module of `sasl.jaas.config`.
 pub fn parse_line(text: &str) -> Result<LoginModule, JaasError> {
+    // The flag says whether the text is a file.
     let mut tokens = JaasTokenizer::new(text, false);
     let module = module(tokens.next_token(), &mut tokens)?;
     match tokens.next_token() {

@@ -37,6 +37,7 @@ pub struct ScramServer {
 struct SentChallenge {
     identity: ScramIdentity,
     nonce: String,
+    /// The client's and the server's first message, with which the signed `AuthMessage` of RFC 5802 begins.
     first_messages: String,
 }
 

@@ -18,6 +18,7 @@ pub(super) struct PssKey(Vec<PssSigner>);
 impl PssKey {
     /// `private` is PKCS#8 or PKCS#1. Returns `None` unless it belongs to `public`.
     pub(super) fn new(private: &[u8], public: &SubjectKey<'_>) -> Option<Self> {
+        // The third field of PKCS#8 is an octet string with the PKCS#1 key. In PKCS#1 itself it is a number.
         let [_version, _algorithm, wrapped] = der::fields(private)?;
         let pkcs1 = if wrapped.tag == der::OCTET_STRING {
             wrapped.content

@@ -54,8 +54,9 @@ impl PartitionInvariants {
         offsets.insert(id, log.local_log_start_offset()..log.log_end_offset());
     }
 
-    /// Fails if the start of a log that is or was tiered has risen without a reason, and otherwise takes note
-    /// of it in `deleted_below`.
+    /// `deleted_below` is the offset up to which a client or the retention has deleted records. A log that is
+    /// or was tiered may start above it only by retention or by switching tiering off. This panics otherwise,
+    /// and raises `deleted_below` to the start.
     pub(super) fn observe_log_start(&mut self, id: i32, log: &UnifiedLog) {
         let (name, start) = (&self.name, log.log_start_offset());
         if !self.configs.was_tiered || start <= self.deleted_below {
