@@ -124,9 +124,11 @@ pub struct ConnectionContext {
     pub principal: Principal,
     /// The first ApiVersions request that names the software sets it.
     pub client_information: OnceLock<ClientInformation>,
-    /// Set by a request that is above a quota. The network takes it before it reads the next request.
+    /// A pause in reading, set by a request that is above a quota. The network takes it before it reads the
+    /// next request.
     pub mute: Mutex<Option<Mute>>,
-    /// Set by the first BrokerHeartbeat request.
+    /// Set by the first BrokerHeartbeat request. Its drop tells the controller that the connection has
+    /// closed.
     pub heartbeats: OnceLock<HeartbeatConnection>,
     /// True if the last Fetch came from a replica. The request metrics and the quotas use it.
     pub is_follower: std::sync::atomic::AtomicBool,
@@ -137,7 +139,8 @@ pub struct ConnectionContext {
 pub(super) struct Charges {
     pub fetch: OnceLock<Throttle>,
     pub mutations: OnceLock<Arc<MutationQuota>>,
-    /// The error of the whole request, which decides whether it is exempt.
+    /// The error of the whole request. Requests between nodes are exempt from quotas, but not if this shows
+    /// that their sender may not act as a node.
     pub error: OnceLock<ErrorCode>,
 }
 
@@ -160,7 +163,8 @@ pub struct RequestContext {
     /// The wall clock when the request arrived.
     pub now_ms: i64,
     pub(super) charges: Charges,
-    /// With `None`, the records of a share fetch count as delivered when its handler returns.
+    /// Holds the records of a share fetch until its response is written, so that they can be taken back if it
+    /// never is. With `None`, they count as delivered when the handler returns.
     pub(super) unsent: Option<UnsentDeliveries>,
 }
 

@@ -113,6 +113,7 @@ pub(super) fn run(command: &str, flags: &Flags, out: &mut dyn Write) -> Result<(
         "random-uuid" => Ok(writeln!(out, "{}", random_uuid())?),
         "version-mapping" => {
             let release = flags.texts("release-version").last();
+            // This only refuses an unknown release.
             release.map(|text| parse_release(text)).transpose()?;
             Ok(version_mapping(release.map(String::as_str), out)?)
         }

@@ -116,7 +116,7 @@ impl Connection {
             api.api_key == ApiKey::ApiVersions.code()
                 && api.max_version >= FIRST_API_VERSIONS_VERSION_WITH_IDS
         });
-        let mut is_proven = false;
+        let mut has_right_ids = false;
         if let (Some(cluster_id), Some(node_id), true) =
             (&connector.cluster_id, connector.broker_id, checks_ids)
         {
@@ -129,18 +129,21 @@ impl Connection {
                     source: io::Error::other(format!("another node than broker {node_id} answers there")),
                 });
             }
-            is_proven = !code.is_error();
+            has_right_ids = !code.is_error();
         }
-        // The next connection begins at this address. If the ids were right, the name needs no more watching.
+        // A host name may have several addresses, and the next connection tries this one first. If the ids
+        // were right, the name needs no more watching.
         self.dialed.iter().for_each(DialedName::confirm);
-        self.dialed.take_if(|_| is_proven);
+        self.dialed.take_if(|_| has_right_ids);
         Ok(())
     }
 
+    /// Makes the next connection to this host name try the present address last.
     pub(super) fn distrust_address(&self) {
         self.dialed.iter().for_each(DialedName::distrust);
     }
 
+    /// `build` gets the highest version up to `max_version` that both sides know.
     pub(super) async fn send<R: Request>(
         &mut self,
         max_version: i16,
@@ -257,7 +260,8 @@ impl Connection {
     }
 }
 
-/// The error's kind is dropped. A node that breaks a handshake off is alive, and must not be taken for gone.
+/// The error's kind is dropped, because a reset would say that the node is gone, and one that breaks a
+/// handshake off is alive. `is_refusal` means that TLS itself said no, and not just the network.
 fn handshake_failed(error: impl ToString, is_refusal: bool) -> io::Error {
     io::Error::other(HandshakeFailed {
         reason: error.to_string(),
@@ -274,6 +278,7 @@ async fn connect(
     (stream, *dialed) = dial(address, connector.receive_buffer_bytes).await?;
     // With SASL and without TLS, the credentials go to whoever has this address now.
     if let (Some(dialed), Some(_), None) = (&dialed, &connector.sasl, &connector.tls) {
+        // So this fails if the address may no longer be that of the host name.
         dialed.check_is_current()?;
     }
     let mut socket = Socket::from(stream);

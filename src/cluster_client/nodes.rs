@@ -8,7 +8,7 @@ use crate::stable_sort::StableSort;
 
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
 /// `close_spare_connections` leaves this many for each node.
-const SPARING_IDLE_PEERS_MAX: usize = 2;
+const IDLE_PEERS_AFTER_BURST_MAX: usize = 2;
 const COORDINATORS_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
@@ -94,10 +94,11 @@ impl Nodes {
         }
     }
 
+    /// For a client that lives on after a burst of calls.
     pub(super) fn close_spare_connections(&mut self) {
         self.idle
             .values_mut()
-            .for_each(|idle| idle.truncate(SPARING_IDLE_PEERS_MAX));
+            .for_each(|idle| idle.truncate(IDLE_PEERS_AFTER_BURST_MAX));
     }
 }
 

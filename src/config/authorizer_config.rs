@@ -78,6 +78,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
             .map(|key| format!("{key} has no effect: without {CLASS_NAME} every request is allowed."))
             .collect();
     }
+    // A second `User:` in one entry shows that the list was not separated by semicolons.
     super_user_entries(config)
         .filter(|entry| !entry.starts_with("User:") || entry.matches("User:").count() > 1)
         .map(|entry| {

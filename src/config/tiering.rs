@@ -29,6 +29,7 @@ pub(crate) fn is_tiered(overrides: &BTreeMap<String, String>) -> bool {
 pub(crate) struct TierPolicy {
     pub(crate) local_retention_ms: i64,
     pub(crate) local_retention_bytes: i64,
+    /// By how much time, and by how many bytes, the copying to remote storage may stay behind the log's end.
     pub(crate) copy_lag_ms: i64,
     pub(crate) copy_lag_bytes: i64,
     /// It stops the copying and the local retention.

@@ -149,6 +149,7 @@ fn in_place_of_invalid(
         // An unlimited retention and an empty policy both delete nothing.
         ("retention.ms" | "retention.bytes", _) => Ok(ConfigValue::Long(-1)),
         ("cleanup.policy", _) => Ok(ConfigValue::List(Vec::new())),
+        // A list that begins with `*` and has further entries still throttles every replica.
         ("leader.replication.throttled.replicas" | "follower.replication.throttled.replicas", _)
             if text.split(',').next().map(str::trim) == Some("*") =>
         {

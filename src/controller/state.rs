@@ -141,6 +141,7 @@ pub struct Replayed {
     image: Arc<MetadataImage>,
     /// The offset of each broker's RegisterBroker record.
     register_offsets: Arc<BTreeMap<i32, i64>>,
+    /// Finds topics whose names differ only in `.` and `_`, which Kafka does not allow side by side.
     colliding_names: CollidingNames,
     /// The node's configuration with the image's dynamic configs applied.
     effective_config: Arc<KafkaConfig>,
@@ -158,6 +159,7 @@ pub struct ControllerState {
     uncommitted: VecDeque<Replayed>,
     /// `None` on a standby.
     pub(super) heartbeats: Option<Heartbeats>,
+    /// What brokers have reported of their logs of partitions without a leader, so that the best is elected.
     pub(super) log_reports: LogReports,
 }
 

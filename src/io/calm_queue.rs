@@ -6,6 +6,8 @@
 //! this queue, and each is reported when the one before it has been polled. tokio then runs it next on the
 //! same worker, up to four in a row.
 //!
+//! The *lookout* is a thread that watches the workers, and tells this queue whether the node is calm.
+//!
 //! A task is reported at once if the lookout finds the node busy or is asleep, if the queue is full, or if
 //! the round is older than [`ROUND_MAX`], for instance because a disk stalls. All that wait in an old round
 //! are reported when the current poll ends, or by the lookout. A wake-up must not report them: it may come
@@ -108,7 +110,8 @@ impl CalmQueue {
         task.waker.wake();
     }
 
-    /// If the caller's round has been ended meanwhile, a task of the next one merely gets its turn early.
+    /// Reports the next waiting task to tokio, or ends the round if none waits or the round is old. If the
+    /// caller's round has been ended meanwhile, a task of the next one merely gets its turn early.
     fn pass_turn(&self) {
         let mut round = self.round.lock();
         round.waiting.retain(|task| !task.has_ended.load(SeqCst));
@@ -129,6 +132,7 @@ struct Task {
     waker: AtomicWaker,
     /// Further wake-ups before the next poll change nothing.
     is_woken: AtomicBool,
+    /// This task was reported as part of a round, so the end of its next poll reports the next one.
     has_turn: AtomicBool,
     has_ended: AtomicBool,
 }

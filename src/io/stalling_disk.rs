@@ -44,7 +44,7 @@ impl Stall {
     }
 
     /// Blocks for as long as this call is stalled, and counts it if it is a sync.
-    fn pass(&self, path: &Path, call: StallingCall) {
+    fn wait_while_stalled(&self, path: &Path, call: StallingCall) {
         let mut state = self.state.lock();
         state.syncs += usize::from(call == StallingCall::Sync);
         state.hanging += 1;
@@ -100,17 +100,17 @@ struct StallingFile {
 
 impl DiskFile for StallingFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.stall.pass(&self.path, StallingCall::Read);
+        self.stall.wait_while_stalled(&self.path, StallingCall::Read);
         self.file.read_at(buffer, position)
     }
 
     fn write_all_at(&self, data: &[u8], position: u64) -> io::Result<()> {
-        self.stall.pass(&self.path, StallingCall::Write);
+        self.stall.wait_while_stalled(&self.path, StallingCall::Write);
         self.file.write_all_at(data, position)
     }
 
     fn write_all_vectored_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        self.stall.pass(&self.path, StallingCall::Write);
+        self.stall.wait_while_stalled(&self.path, StallingCall::Write);
         self.file.write_all_vectored_at(parts, position)
     }
 
@@ -123,7 +123,7 @@ impl DiskFile for StallingFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.stall.pass(&self.path, StallingCall::Sync);
+        self.stall.wait_while_stalled(&self.path, StallingCall::Sync);
         self.file.sync_data()
     }
 
@@ -170,19 +170,19 @@ impl Disk for StallingDisk {
     }
 
     fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        self.stall.pass(path, StallingCall::Write);
-        self.stall.pass(path, StallingCall::Sync);
+        self.stall.wait_while_stalled(path, StallingCall::Write);
+        self.stall.wait_while_stalled(path, StallingCall::Sync);
         self.disk.write_atomically(path, content)
     }
 
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        self.stall.pass(path, StallingCall::Write);
+        self.stall.wait_while_stalled(path, StallingCall::Write);
         self.disk.replace(path, content)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)?;
-        self.stall.pass(from, StallingCall::Rename);
+        self.stall.wait_while_stalled(from, StallingCall::Rename);
         Ok(())
     }
 

@@ -100,7 +100,8 @@ pub struct FrameBuffer {
     partial: Option<PartialFrame>,
     last_size: usize,
     buffers: BufferPool,
-    /// True once this connection has joined the buffer pool.
+    /// True once this connection has sent a large frame. The pool keeps buffers only while such a connection
+    /// is open, so it counts them with `join` and `leave`.
     has_joined_pool: bool,
 }
 
@@ -147,7 +148,8 @@ impl FrameBuffer {
         let arrived = self.ahead.len().min(size);
         let is_only_frame = arrived == self.ahead.len();
         let room = self.ahead.capacity();
-        // The bytes stay in the buffer that they were read into, unless it is much larger than needed.
+        // The bytes stay in the buffer that they were read into, unless it is much larger than needed: either
+        // they fill half of it already, or the whole frame will. Otherwise they are copied to a new buffer.
         let fills_buffer = arrived > SMALL_READ && arrived >= room / 2;
         let suits_buffer = is_only_frame && room >= size.min(FIRST_RESERVE) && size >= room / 2;
         let buffer = if is_only_frame && (fills_buffer || suits_buffer) {
@@ -155,6 +157,7 @@ impl FrameBuffer {
         } else if fills_buffer {
             self.ahead.split_to(arrived)
         } else {
+            // The pool adds `SLACK` bytes to the size that it is asked for.
             let mut buffer = self.buffers.take(size.min(FIRST_RESERVE - SLACK));
             buffer.extend_from_slice(&self.ahead[..arrived]);
             self.ahead.advance(arrived);
@@ -243,8 +246,8 @@ impl FrameReader {
         self.bytes_moved.clone()
     }
 
-    /// Returns the next frame, or `None` when the peer has closed, even within a frame. A large partial frame
-    /// is charged to `held`. Cancel-safe.
+    /// Returns the next frame, or `None` when the peer has closed, even within a frame. The bytes of a large
+    /// partial frame are counted in `held`, this connection's share of the memory for requests. Cancel-safe.
     pub async fn next(
         &mut self,
         stream: &Socket,

@@ -150,7 +150,8 @@ impl ClientQuotas {
         }
     }
 
-    /// A larger fetch would be throttled however long the client waited.
+    /// The bytes that the client's quota allows in one window. A larger fetch would be throttled however long
+    /// the client waited.
     pub fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<i32> {
         let (limit, _) = self.with(QuotaType::Fetch, |quota, _| quota.rules.find(client))??;
         Some((limit * self.window.shortest_ms() as f64 / 1000.0) as i32)
@@ -195,8 +196,10 @@ impl ClientQuotas {
         }
         let mut by_name: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (kind, resource, user, reading) in &by_client {
+            // `names` are the user and the client id.
             let (resource, user, client_id) = (resource.as_str(), user.as_str(), reading.names.1.as_str());
-            // The example rules turn the type of Kafka's MBean into a label.
+            // kavka's own page has the form that the JMX exporter's example rules give, in which the type of
+            // Kafka's MBean is a label. A page for an agent with its own rules gets the MBean as it is.
             let (mbean_type, labels) = match page.is_own() {
                 true => (
                     "quota",

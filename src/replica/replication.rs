@@ -1,5 +1,8 @@
 //! The background work of replication: the fetchers, AlterPartition, and a periodic check of the partitions.
 //!
+//! A *proposal* is a change of an ISR that a leader asks the controller for. A replica that cannot work
+//! *withdraws* by telling the controller that its directory is `LOST`, which takes it out of the ISR.
+//!
 //! The tasks only wait and send. Each step is a plain function, so a test can call it without them.
 
 use std::collections::BTreeSet;
@@ -63,6 +66,7 @@ impl ReplicaManager {
             Some(Err(error)) = checks.join_next() => if let Ok(panic) = error.try_into_panic() {
                 std::panic::resume_unwind(panic);
             },
+            // This reports to the controller for Apache Kafka brokers, which do not report their own logs.
             () = self.report_foreign_logs(&links) => {}
             () = self.run_tiering(&links) => {}
         }
@@ -91,6 +95,7 @@ impl ReplicaManager {
                 // Each has its own task, so that a stalled disk does not hold up the other partitions.
                 let (manager, log_dir) = (self.clone(), partition.log().parent_dir());
                 let work = move || partition.update_high_watermark();
+                // With `false`, the disk gate runs it inline unless the disk is stuck.
                 tokio::spawn(async move { manager.gate.run(&log_dir, false, work).await });
             }
         }
@@ -141,7 +146,9 @@ impl ReplicaManager {
             }
             let has_changed = active.has_changed().unwrap_or(true);
             let session = Duration::from_millis(self.context.session_timeout_ms().unsigned_abs());
-            // Only a controller that works fences the dead, so the silence of followers counts anew.
+            // A follower that stays silent and unfenced is taken to be alive, but only a controller that
+            // works fences the dead. So if the controller is missing, new or silent, the silence of followers
+            // counts anew.
             if active.borrow_and_update().is_none() || has_changed || controller.silence() > session {
                 self.note_lost_controller();
             }
@@ -161,6 +168,7 @@ impl ReplicaManager {
     pub(crate) fn check_partitions(&self) -> usize {
         let name_of = |partition: &Arc<Partition>| partition.topic_partition().clone();
         let all_names = || self.online_partitions().iter().map(name_of).collect();
+        // Partitions that may need a check put themselves on this list. It adds a few of the others in turn.
         let names = self.context.check_list.take(all_names);
         let online = |name: &TopicPartition| self.hosted_partition(name)?.online();
         let mut partitions = Vec::from_iter(names.iter().filter_map(online));
@@ -217,8 +225,7 @@ impl ReplicaManager {
         }
     }
 
-    /// A replica *withdraws* by telling the controller that its directory is `LOST`, which takes it out of
-    /// the ISR. That needs a metadata.version that records directories.
+    /// A withdrawal needs a metadata.version that records directories.
     fn can_withdraw(&self) -> bool {
         self.metadata
             .load()

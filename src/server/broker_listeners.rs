@@ -1,5 +1,9 @@
 //! Serves the broker's listeners, and opens and closes them as the stored `listeners` says.
 //!
+//! The *file* is the node's `server.properties`, and *stored* configs are the dynamic ones in the metadata
+//! log. A listener is *fixed* if the file advertises it or names it as a controller listener. No stored
+//! config changes a fixed one.
+//!
 //! A listener is served with all the protection that was asked for, or not at all. One that cannot be opened
 //! never stops the node, so that a request can correct it. Each change of the node's configs tries it again.
 
@@ -29,8 +33,9 @@ pub(super) struct BrokerListeners {
 }
 
 struct ListenerSet {
+    /// The file with the stored configs applied.
     config: Arc<KafkaConfig>,
-    /// All that is stored for this broker, including what `config` has left out.
+    /// All that is stored for this broker, including what could not be applied to `config`.
     stored: BTreeMap<String, String>,
     /// The listeners that are served. It is `None` until the broker is ready for clients.
     open: Option<Vec<Endpoint>>,
@@ -64,7 +69,8 @@ impl BrokerListeners {
         self.reconcile(&mut state, false);
     }
 
-    /// Gives up the sockets of the file that the stored configs have removed or replaced.
+    /// `bound` has the sockets that the start has bound for the file's listeners. This drops those that the
+    /// stored configs have removed or replaced.
     pub(super) fn drop_replaced(&self, bound: &mut Vec<BoundListener>) {
         self.retain_wanted(&self.state.lock(), bound);
     }
@@ -88,6 +94,7 @@ impl BrokerListeners {
             if listener_changes::is_fixed(&self.file, name) {
                 return true;
             }
+            // The protection is in doubt if a stored config that may concern it is not in force.
             let is_wanted = config.listeners.contains(endpoint)
                 && listener_changes::check_protection(&self.file, config, stored, endpoint).is_ok();
             if !is_wanted {
@@ -107,7 +114,7 @@ impl BrokerListeners {
     }
 
     /// Closes the listeners that are gone or have another protocol, and then opens those that are missing.
-    /// The fixed ones, which are advertised or belong to the quorum, stay as the file has them.
+    /// The fixed ones stay as the file has them. `is_start` is true only in the call from `start`.
     fn reconcile(&self, state: &mut ListenerSet, is_start: bool) {
         let ListenerSet { config, stored, open } = state;
         let (Some(open), Some(served)) = (open, self.served.upgrade()) else {

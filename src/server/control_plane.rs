@@ -40,7 +40,7 @@ impl ControlPlane {
         let log = logs.open_metadata_log(&config.metadata_log_dir, raft::metadata_log_config(config))?;
         let settings = RaftConfig {
             listeners: advertised.iter().map(registration::raft_endpoint).collect(),
-            // Only tests shorten this delay, and they want old metadata to be found as soon.
+            // Tests shorten the delay before old metadata is deleted, and the check must keep up with that.
             retention_check_interval_ms: config.internal_metadata_delete_delay_millis.clamp(1000, 60_000),
             ..RaftConfig::from_config(config, identities.metadata_directory_id, cluster_id.clone())
         };
@@ -52,6 +52,7 @@ impl ControlPlane {
         let mut controller = None;
         if config.is_controller() {
             let bootstrap_records = raft::storage::read_bootstrap_records(&**disk, &config.metadata_log_dir)?;
+            // The signature in the id tells other nodes that this one can compare the logs of replicas.
             let incarnation = incarnation::signed(Uuid::from_u128(fastrand::u128(..)));
             let settings = ControllerServiceConfig {
                 config: config.clone(),
@@ -75,6 +76,7 @@ impl ControlPlane {
                     .watch_brokers(config.clone(), connector.clone(), voters),
             );
             controller = Some(service);
+            // Once the metadata is loaded, this warns if the node has no vote, or is unexpectedly alone.
             let own = ReplicaKey::new(config.node_id, identities.metadata_directory_id);
             let (config, raft, published) = (config.clone(), raft.clone(), loader.published_offset());
             control.spawn(async move {
@@ -97,13 +99,13 @@ impl ControlPlane {
     pub(super) async fn wait_for_first_image(&self, config: &KafkaConfig) -> Result<(), ServerError> {
         let timeout = millis(config.initial_broker_registration_timeout_ms);
         let progress = || (self.raft.log_end_offset(), self.raft.snapshot_download());
-        let mut copied = progress();
+        let mut last_progress = progress();
         while tokio::time::timeout(timeout, first_image(self.loader.published_offset()))
             .await
             .is_err()
         {
             // A broker that is still copying a long metadata log or a large snapshot has found the quorum.
-            if std::mem::replace(&mut copied, progress()) != copied {
+            if std::mem::replace(&mut last_progress, progress()) != last_progress {
                 continue;
             }
             let reason = cluster_checks::no_quorum(config);
@@ -118,6 +120,8 @@ impl ControlPlane {
         Ok(())
     }
 
+    /// Refuses to start if metadata.version is too old, or if the cluster has finalized a feature level that
+    /// kavka does not implement ("unserved").
     pub(super) fn check_features(&self, config: &KafkaConfig) -> Result<(), ServerError> {
         let features = &self.loader.cache().load().features;
         let version = features.metadata_version_or_minimum();
@@ -136,6 +140,7 @@ impl ControlPlane {
         Ok(())
     }
 
+    /// Waits until all publishers, such as the replica manager, have seen this broker unfenced in this epoch.
     pub(super) async fn wait_until_unfencing_is_published(&self, config: &KafkaConfig, broker_epoch: i64) {
         let mut published = self.loader.published_offset();
         // The cache may be ahead of the publishers, so all of them must have seen this image.

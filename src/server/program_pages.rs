@@ -29,8 +29,10 @@ struct Mapping<'a> {
     is_unchanged: bool,
 }
 
-/// The read-only ranges of the file that is mapped at `address`, up to that code. The relocated data follows
-/// it, and an emulator does not report that as changed. The breakpoints of a debugger are in anonymous pages.
+/// The read-only, unchanged ranges of the file that is mapped at `address`, which is in the program's code.
+///
+/// Ranges after that code are left out: they hold data that the loader has relocated, and an emulator does
+/// not report those pages as changed. A debugger's breakpoint does show as a change, so it is not lost.
 fn unchanged_ranges(smaps: &str, address: usize) -> Vec<Range<usize>> {
     let (mut mappings, mut is_read_only) = (Vec::<Mapping<'_>>::new(), false);
     // Each mapping has a line with its addresses, and then lines of sizes. A page that was written to is

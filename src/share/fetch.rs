@@ -1,5 +1,9 @@
 //! A share fetch over several partitions: it acquires what is available, or waits for it.
 //!
+//! A *source* is one of its share partitions. The *window* of a source has the state of the records in
+//! flight, and must first be loaded from the share coordinator. A `Turn` is one attempt to acquire and read
+//! records of one source. It passes the disk gate, where `false` lets it run inline unless the disk is stuck.
+//!
 //! A fetch joins the wait lists of its partitions when it has found nothing, and then looks once more, so no
 //! wake-up is lost. It leaves all lists when it ends or is dropped, as it is when its connection closes.
 
@@ -161,6 +165,7 @@ impl ShareFetch<'_> {
                 .run(&log_dir, false, read)
                 .await
             {
+                // A read is urgent if waiting would not help, as when it ends with an older segment.
                 Some(Ok(read)) if !read.is_urgent && read.data.records_size() < missing => {
                     missing -= read.data.records_size();
                 }
@@ -196,13 +201,16 @@ impl ShareFetch<'_> {
                     left.max_records -= lengths.sum::<i64>();
                     left.max_bytes = left.max_bytes.saturating_sub(delivery.bytes);
                     let limit = self.settings.rules.delivery_count_limit;
-                    // A last delivery goes out alone, so the other partitions add nothing.
+                    // A record that has reached `share.delivery.count.limit` gets its last chance. It goes
+                    // out alone, so that no other record can spoil that, and the other partitions add
+                    // nothing.
                     if delivery.acquired[0].delivery_count >= limit {
                         left.max_records = 0;
                     }
                     verdict = Verdict::Answer;
                 }
-                // The client can do nothing about this error, and would only ask again at once.
+                // This error does not end the wait. The client can do nothing about it, and would only ask
+                // again at once.
                 Err(ErrorCode::UnknownServerError) => {}
                 Err(_) => verdict = Verdict::Answer,
             }

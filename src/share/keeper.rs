@@ -1,7 +1,12 @@
 //! The task of one share partition. It loads the window, writes its changes and lets its locks expire.
 //!
-//! It alone talks to the share coordinator about its partition, one request at a time. Its successor reads
-//! only after its last write, so that no delivery count is forgotten.
+//! The *window* has the state of each record in flight. A record is *given up* if the group is done with it
+//! although no member has accepted it, for example at the delivery limit. The group may want a copy of such a
+//! record in a topic: a *dead letter*.
+//!
+//! The keeper alone talks to the share coordinator about its partition, one request at a time. The next
+//! keeper of the same share partition reads only after this one's last write, so that no delivery count is
+//! forgotten.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +80,8 @@ struct Keeper {
 
 impl Keeper {
     async fn run(mut self, predecessor: Option<Arc<SharePartition>>) {
-        // Records that are produced while the coordinator is slow to answer must not be skipped.
+        // A new group may start at the log's end. That is noted first, so that records that are produced
+        // while the coordinator is slow to answer are not skipped.
         let latest = self.find_offset(OffsetSpec::Latest).await.ok().flatten();
         if let Some(predecessor) = predecessor {
             predecessor.close(ErrorCode::NotLeaderOrFollower);
@@ -135,11 +141,11 @@ impl Keeper {
         let stored = reader.read().await.map_err(for_client)?;
         self.state_epoch = stored.state_epoch;
         let settings = self.service.settings_of(&key.group_id);
-        // Without a stored start the group is new to this partition, and `share.auto.offset.reset` decides.
         if stored.start_offset >= 0 {
             let batches = merge_batches(&[], &stored.batches, stored.start_offset);
             return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
         }
+        // Without a stored start the group is new to this partition, and `share.auto.offset.reset` decides.
         let start_offset = match settings.auto_offset_reset(parts.clock.now_ms()) {
             OffsetSpec::Latest => None,
             spec => self.find_offset(spec).await?,
@@ -153,6 +159,7 @@ impl Keeper {
         let mut window = Window::starting_at(start_offset.ok_or(ErrorCode::OffsetNotAvailable)?);
         if let Some(write) = window.begin_write() {
             self.write(write).await?;
+            // `true` says that the write has succeeded.
             window.end_write(true);
         }
         Ok(window)
@@ -161,6 +168,7 @@ impl Keeper {
     async fn find_offset(&self, spec: OffsetSpec) -> Result<Option<i64>, ErrorCode> {
         let (name, epoch) = (self.shared.partition.topic_partition(), self.shared.leader_epoch);
         let (replicas, isolation) = (&self.service.parts.replicas, FetchIsolation::HighWatermark);
+        // With `true`, it fails unless this broker leads.
         let found = replicas.find_offset(name, spec, Some(isolation), Some(epoch), true);
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.map(|found| found.offset))
@@ -178,8 +186,9 @@ impl Keeper {
         written.await.map_err(for_client)
     }
 
-    /// Fails if the stored state is no longer this window's. The coordinator would not always fence a write,
-    /// because the state epochs of a new group with the same name begin again.
+    /// If `must_verify` is set, reads the stored state and fails if that is no longer this window's. The
+    /// coordinator would not always fence a write, because the state epochs of a new group with the same name
+    /// begin again.
     async fn verify(&self) -> Outcome {
         let is_due = std::mem::take(&mut self.shared.state.lock().must_verify);
         if !is_due {
@@ -202,7 +211,7 @@ impl Keeper {
     async fn serve(&self) -> Outcome {
         loop {
             let step = self.next_step();
-            // This comes before the write, so that a crash leaves no record given up without its line.
+            // This comes before the write, so that a crash leaves no record given up without a log line.
             self.log_given_up();
             match step {
                 Step::Write(write, unconfirmed, is_last) => {
@@ -229,7 +238,8 @@ impl Keeper {
                         .await
                         .is_err()
                     {
-                        // Nothing else tells an idle share partition of a new leader epoch.
+                        // This call closes the share partition if its leader epoch is over. Nothing else
+                        // tells an idle one of that.
                         let _ = self.shared.leader_offsets();
                     }
                 }
@@ -262,12 +272,14 @@ impl Keeper {
             return Step::End;
         };
         let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(i64::MAX);
+        // The alarm is the time of the next look for expired locks.
         state.alarm_ms = state.alarm_ms.min(next_expiry_ms(window));
         if now_ms >= state.alarm_ms {
             let rules = self.service.settings_of(&self.shared.key.group_id).rules;
             let expired = usize::try_from(window.expire(now_ms, &rules)).unwrap_or(0);
             self.shared.expired_locks.add(expired);
-            // Dead letters that cannot be written must not outlive their group.
+            // A retired share partition, whose group has no session left, lives on only for its dead letters.
+            // If they cannot be written, it must still notice when the group is deleted.
             state.must_verify |= state.is_retired && state.is_writing_letters;
             // A lock that is taken from now on ends after this time, so a fetch need not wake this task.
             state.alarm_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
@@ -277,7 +289,7 @@ impl Keeper {
             tokio::spawn(dead_letters::write_all(self.service.clone(), self.shared.clone()));
         }
         if let Some(write) = window.begin_write() {
-            // No member waits for this write, so the group may be gone.
+            // If no acknowledgement waits for this write, no member shows that the group still exists.
             state.must_verify |= state.unconfirmed.is_empty();
             return Step::Write(
                 write,
@@ -285,8 +297,7 @@ impl Keeper {
                 state.closed.is_some(),
             );
         }
-        // A retired share partition is one whose group has no session left. It still finishes its dead
-        // letters.
+        // A retired share partition first finishes its dead letters.
         if state.closed.is_some() || state.is_retired && !state.is_writing_letters {
             return Step::End;
         }

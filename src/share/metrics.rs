@@ -38,6 +38,7 @@ pub(super) struct Meters {
 }
 
 /// They live as long as the group has a share partition on this broker.
+/// A *letter* is the copy of a record that a group has given up, for its dead-letter topic.
 #[derive(Debug, Default)]
 pub(super) struct GroupMeters {
     pub letters: Meter,
@@ -134,6 +135,7 @@ fn collect_of_partitions(partitions: &[Arc<SharePartition>], page: &mut Page) {
             ("topic", topic),
             ("partition", index),
         ];
+        // The window holds the records in flight. A run is a range of them with the same state.
         let (offsets, runs) = shared
             .state
             .lock()
@@ -157,6 +159,7 @@ fn collect_of_partitions(partitions: &[Arc<SharePartition>], page: &mut Page) {
 
 fn collect_of_groups(partitions: &[Arc<SharePartition>], page: &mut Page) {
     let mut rows = Vec::new();
+    // The partitions are sorted by group, and those of one group share their meters.
     for of_group in partitions.chunk_by(|one, other| one.key.group_id == other.key.group_id) {
         let (group_id, meters) = (&*of_group[0].key.group_id, &of_group[0].group_meters);
         let requests = &meters.letter_requests;

@@ -4,7 +4,8 @@
 //! the fetch that has waited longest is woken. When that one ends, it wakes the next if records are left.
 //!
 //! The window has the state of each record in flight. The keeper is the task that loads it from the share
-//! coordinator, writes its changes there and lets its locks expire.
+//! coordinator, writes its changes there and lets its locks expire. A `Holder` stands for a member that holds
+//! locks on records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,13 +53,13 @@ impl Confirmation {
 
 pub(super) struct WaitingFetch {
     pub wake: Arc<Notify>,
-    /// It may leave the records where they are, so the next fetch is woken too.
+    /// A fetch that waits for `min_bytes` may leave the records where they are, so the next is woken too.
     pub has_min_bytes: bool,
 }
 
 /// Records that are acquired for an answer that is not written yet.
 pub(super) struct UnsentRange {
-    /// The number of their delivery.
+    /// Identifies the answer that they were acquired for. It is not their delivery count.
     pub delivery: u64,
     pub holder: Holder,
     pub lock_deadline_ms: i64,
@@ -75,10 +76,11 @@ pub(super) struct State {
     pub must_verify: bool,
     /// The error that requests get from now on.
     pub closed: Option<ErrorCode>,
-    /// The acknowledgements that the next write carries.
+    /// The acknowledgements that wait to hear whether the next write has stored them.
     pub unconfirmed: Vec<oneshot::Sender<Outcome>>,
     /// When the keeper looks for expired locks next.
     pub alarm_ms: i64,
+    /// A task is copying records that were given up to the group's dead-letter topic.
     pub is_writing_letters: bool,
     /// The fetches, by the order of their arrival.
     pub waiting: BTreeMap<u64, WaitingFetch>,
@@ -103,7 +105,8 @@ impl State {
     /// release of their locks, which would count the delivery.
     pub(super) fn take_back(&mut self, is_chosen: impl Fn(&UnsentRange) -> bool) {
         let mut chosen = Vec::from_iter(self.unsent.extract_if(.., |unsent| is_chosen(unsent)));
-        // The locks of a closed window still expire, and its last write stores their counts.
+        // This applies to a closed window too: its locks still expire, and its last write would store the
+        // counts.
         if let Some(window) = self.window.as_mut().filter(|_| !chosen.is_empty()) {
             chosen.sort_by_key(|unsent| unsent.delivery);
             for delivery in chosen.chunk_by(|one, next| one.delivery == next.delivery) {
@@ -129,6 +132,7 @@ pub(super) struct SharePartition {
     pub wake_keeper: Notify,
     /// Turns true when the keeper has made its last write.
     pub has_ended: watch::Sender<bool>,
+    /// An inflated batch from which fetches cut parts, kept so that it is not inflated for each of them.
     pub kept_batch: Mutex<Option<Arc<KeptBatch>>>,
     pub group_meters: Arc<GroupMeters>,
     pub expired_locks: Meter,
@@ -155,7 +159,7 @@ impl SharePartition {
         }
     }
 
-    /// False if the next fetch needs a successor.
+    /// False if the next fetch needs a new `SharePartition` in place of this one.
     pub(super) fn is_open(&self) -> bool {
         let state = self.state.lock();
         state.closed.is_none() && !state.is_retired

@@ -39,6 +39,7 @@ pub async fn handle(
     };
     match context.scope() {
         ListenerScope::Broker => {
+            // As in Kafka, clients are told that some broker is the controller. It forwards their requests.
             response.controller_id = BrokerId(view.random_alive_broker_id().unwrap_or(-1));
             response.brokers = brokers(view, context.api_version >= 2 && request.include_fenced_brokers);
         }

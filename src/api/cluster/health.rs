@@ -27,7 +27,8 @@ pub(in crate::api) fn answer(
 
 fn check(context: &RequestContext, question: HealthQuestion) -> Result<(), String> {
     let broker = &context.broker;
-    // A plain question judges only the role of the listener that it came on.
+    // `must_be_ready` asks whether the node has also caught up, so that a rolling restart may go on. A
+    // question with neither flag judges only the role of the listener that it came on.
     let is_judged = |scope| question.must_be_ready || question.covers_all_roles || context.scope() == scope;
     // A broker serves its clients without a quorum. But it is not ready, because its metadata may be old.
     if question.must_be_ready || (broker.config.is_controller() && is_judged(ListenerScope::Controller)) {
@@ -43,7 +44,7 @@ fn check(context: &RequestContext, question: HealthQuestion) -> Result<(), Strin
         return Err(format!("controller {} has no vote in the quorum", broker.node_id));
     }
     if broker.config.is_broker() && is_judged(ListenerScope::Broker) {
-        // Until then, the metadata may describe the previous process.
+        // Until the start is complete, the metadata may describe the previous process.
         if !broker.replica_manager.has_started() {
             return Err(format!("broker {} is still starting", broker.node_id));
         }

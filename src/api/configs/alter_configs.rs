@@ -9,7 +9,8 @@ use crate::protocol::messages::{
     incremental_alter_configs_request,
 };
 
-/// Copies resources into the types of the other request. The two requests name their fields alike.
+/// Copies resources between the types of AlterConfigs and of IncrementalAlterConfigs, in which
+/// `config_changes` works. The two requests name their fields alike.
 macro_rules! convert_resources {
     ($resources:expr, $target:ident) => {
         Vec::from_iter($resources.iter().map(|resource| {
@@ -46,6 +47,7 @@ pub async fn handle(
     Ok(Reply::Value(response(responses)))
 }
 
+/// `config_changes` calls this to pass changes on to the active controller, as AlterConfigs again.
 pub(super) async fn forward(
     context: &RequestContext,
     changes: ConfigChanges,

@@ -21,10 +21,12 @@ pub async fn handle(
         |id| id.as_str(),
     );
     let coordinator = &context.broker.group_coordinator;
+    // The flag says whether the client knows GROUP_ID_NOT_FOUND.
     let mut groups = coordinator
         .describe_groups(each_once(&request.groups), context.api_version >= 6)
         .await;
-    // A group that the request repeats was described once, and is now repeated in the response.
+    // A group that the request repeats was described once, and is now repeated in the response. `as_named`
+    // fails if the repetitions, measured in members, would make that too large.
     if groups.len() < request.groups.len() {
         let named = coordinator.in_response_order(request.groups);
         groups = as_named(

@@ -13,7 +13,8 @@ use crate::security::acl::{AclOperation, ResourceType};
 
 const HIDDEN_TOPICS_MESSAGE: &str =
     "The described group uses topics that the client is not authorized to describe.";
-/// A topology can be large in a group without members, so a repeated description is measured by its bytes.
+/// `as_named` limits how many entries a response may repeat. Other requests count members for that. But a
+/// topology can be large in a group without members, so here this many bytes count as one entry.
 const BYTES_PER_ENTRY: usize = 100;
 
 pub async fn handle(

@@ -84,7 +84,7 @@ pub async fn handle(
     Ok(Reply::Value(answers.into_response()))
 }
 
-/// The results by topic, in the order of the request.
+/// The results by topic, in the order in which they were added.
 #[derive(Default)]
 struct ResultsByTopic(IndexMap<Arc<str>, Vec<DeleteRecordsPartitionResult>>);
 

@@ -35,6 +35,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     mut request: ShareFetchRequest,
 ) -> Result<Reply<ShareFetchResponse>, ApiError> {
+    // This is the group id and the member id.
     let member = check_member(context, &request.group_id, &request.member_id)?;
     let limits_asked = [
         request.max_bytes,
@@ -79,7 +80,8 @@ pub(crate) async fn handle(
     if context.throttle_fetch(|| encode(context, &settings, &answers)) {
         answers.clear();
     }
-    // `must_list` also notes in the session whether the partition had an error, so it is called for each one.
+    // A partition without records is listed only if it is new in the session, has an error or just had one.
+    // `must_list` also notes the error in the session, so it comes first and is called for each partition.
     answers
         .retain(|key, answer| session.must_list(*key, answer.error.is_error()) || answer.delivery.is_some());
     for (key, outcome) in outcomes {

@@ -17,6 +17,7 @@ pub async fn handle(
     let denied = take_denied(context, &mut request);
     let asker = context.for_controller(request.timeout_ms);
     let mut response = context.controller()?.create_topics(&asker, request).await?;
+    // If this node is a broker too, a client can then use the new topics on it without a retry.
     context.broker.wait_until_logs_match().await;
     hide_configs(context, &mut response);
     response.topics.extend(denied);

@@ -2,6 +2,9 @@
 //!
 //! All traffic of a listed replica counts towards the rate, also that of a replica in sync. So a partition is
 //! listed only while it moves.
+//!
+//! Others may set the same configs. So the journal, which outlives a killed run, keeps a `Claim` for each:
+//! `ours` is what we have put in, and `earlier` is the value that the config would have without us.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +23,7 @@ pub(super) type Needs = BTreeMap<Key, BTreeSet<String>>;
 /// What the moves in the journal need, whether they run already or are about to.
 pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64) -> Needs {
     let mut configs = Needs::new();
+    // Each moving partition lists its old replicas as throttled leaders, and its new ones as followers.
     for (name, target) in &journal.started {
         let Some(partition) = layout.partition(name) else {
             continue;
@@ -41,6 +45,7 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
             );
         }
     }
+    // While anything moves, each live broker gets the rates.
     for broker in layout
         .brokers
         .iter()

@@ -2,6 +2,9 @@
 //!
 //! A broker may share no partition with one that leads too few, so a leadership is passed along a chain of
 //! brokers, each of which gives one and takes one. When no chain is left, no better order exists.
+//!
+//! `state.slots` has the replicas of each partition, the preferred leader first. A broker is *open* if it may
+//! receive replicas, and a *hold* is a reason to leave a replica alone.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +23,7 @@ pub(super) fn even_out(state: &mut State<'_>) {
     };
     let mut partitions: Vec<usize> = (0..state.slots.len()).filter(may_change).collect();
     // The order of a multiplicative hash takes leaderships from all topics alike. The lists are used from
-    // their ends, so partitions that change anyway are sorted last.
+    // their ends, so partitions with a replica that moves anyway (`has_left`) are sorted last.
     partitions.sort_by_cached_key(|it| {
         let scattered = (*it as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (state.slots[*it].iter().any(Slot::has_left), scattered)
@@ -49,6 +52,7 @@ pub(super) fn even_out(state: &mut State<'_>) {
     }
 }
 
+/// Notes that the partition's present leader could hand it to each of its followers on an open broker.
 fn offer(state: &State<'_>, handovers: &mut Handovers, partition: usize) {
     if let [leader, followers @ ..] = &state.slots[partition][..] {
         for follower in followers.iter().filter(|it| state.brokers[it.at.broker].is_open) {
@@ -72,7 +76,7 @@ fn find_chain(
     let mut links = vec![None; counts.len()];
     let mut queue = VecDeque::from([giver]);
     while let Some(from) = queue.pop_front() {
-        let reached = queue.len();
+        let first_new = queue.len();
         for (&to, partitions) in &mut handovers[from] {
             // This drops stale entries from the end of the list.
             while partitions
@@ -84,7 +88,7 @@ fn find_chain(
                 queue.push_back(to);
             }
         }
-        let taker = queue.range(reached..).min_by_key(|it| counts[**it]);
+        let taker = queue.range(first_new..).min_by_key(|it| counts[**it]);
         if let Some(taker) = taker.filter(|it| counts[**it] + 1 < counts[giver]) {
             return Some(std::iter::successors(links[*taker], |(_, from, _)| links[*from]).collect());
         }

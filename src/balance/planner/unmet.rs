@@ -1,4 +1,11 @@
 //! Explains the goals that a placement misses. Pure.
+//!
+//! Partitions, brokers and disks are named by their positions in the layout. A `Slot` is one replica, and
+//! `at` is where the plan puts it. It `is_drained` if it may not stay where it was. A broker is *open* if it
+//! may receive replicas, and a *hold* is the reason why a partition stays as it is.
+//!
+//! A disk above `FULL_PERCENT` gives replicas away. Moves fill one up to `FILL_PERCENT`, and a drain up to
+//! `BRIM_PERCENT`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -42,9 +49,11 @@ fn undrained<'a>(state: &'a State<'_>) -> impl Iterator<Item = usize> + 'a {
     (0..state.slots.len()).filter(|it| state.slots[*it].iter().any(Slot::must_leave))
 }
 
+/// Says why a drain is impossible, if a partition has more replicas than brokers would remain for it.
 pub(super) fn too_few_brokers(state: &State<'_>) -> Option<String> {
     undrained(state).find_map(|partition| {
         let slots = &state.slots[partition];
+        // A replica that stays on a broker that is down needs no open broker.
         let stays_down = |it: &&Slot| !it.is_drained && !state.layout.brokers[it.at.broker].is_live;
         // A broker whose disk has failed cannot take the replicas of that disk again.
         let is_lost =
@@ -103,6 +112,7 @@ fn disks(state: &State<'_>) -> Vec<String> {
             let percent = disk
                 .percent_with(state.brokers[index].disks[position].bytes)
                 .unwrap_or(0);
+            // The excess is the number of bytes by which the replicas alone exceed the limit.
             let cause = match placing::excess(state, index, position, FULL_PERCENT) {
                 0 if percent <= FULL_PERCENT => continue,
                 0 => "other files than its replicas fill it".to_owned(),
@@ -121,6 +131,7 @@ fn disks(state: &State<'_>) -> Vec<String> {
 
 fn uneven_counts(state: &State<'_>, partitions: &Range<usize>, what: &str) -> Option<String> {
     let [(from, most), (to, fewest)] = counts::uneven_pair(state, partitions)?;
+    // The partitions that could go from the fullest broker to the emptiest, and what stops each of them.
     let here = partitions
         .clone()
         .filter(|it| state.slot(*it, from).is_some() && state.slot(*it, to).is_none());
@@ -136,6 +147,7 @@ fn uneven_counts(state: &State<'_>, partitions: &Range<usize>, what: &str) -> Op
 }
 
 fn uneven_bytes(state: &State<'_>) -> Vec<String> {
+    // The range of bytes around the mean within which a broker counts as even.
     let band = Band::of(state, Strictness::Loose);
     let explain = |broker: &usize| {
         format!(

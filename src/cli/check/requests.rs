@@ -7,7 +7,8 @@ use crate::api::table;
 use crate::protocol::ApiKey;
 use crate::protocol::messages::api_versions_response::ApiVersion;
 
-/// Checks the versions that the running broker offers.
+/// Checks the versions that the running Apache Kafka broker offers. If the operator has passed its metrics
+/// (`has_metrics`), `check_counted` tells what is really used, so mere possibilities are not reported.
 pub(super) fn check_offered(offered: &[ApiVersion], has_metrics: bool, report: &mut Report) {
     let (mut too_old, mut absent) = (Vec::new(), Vec::new());
     for api in offered {
@@ -16,6 +17,7 @@ pub(super) fn check_offered(offered: &[ApiVersion], has_metrics: bool, report: &
         };
         match table::row(key) {
             None => absent.push(key.name()),
+            // For Produce, kavka advertises older versions than it accepts, as Apache Kafka 4 does.
             Some(row) if api.min_version < row.advertised_min_version => {
                 too_old.push(format!("{} below {}", key.name(), row.min_version));
             }
@@ -52,7 +54,7 @@ pub(super) fn check_counted(file: &str, text: &str, report: &mut Report) {
             "See `kavka check --help` for how to get them.",
         );
     }
-    // A client that has used a newer version falls back to the newest that kavka offers.
+    // Only versions that are too old matter. A client that has used a newer version than kavka's falls back.
     let refused = counted
         .iter()
         .filter(|(key, version)| table::row(*key).is_some_and(|row| *version < row.min_version));

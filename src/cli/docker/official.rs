@@ -34,6 +34,7 @@ const NOT_KEYS: &[&str] = &[
     "KAFKA_JMX_PORT",
 ];
 
+/// Fills in `node` from the container's variables and files. If a `file` is given, all keys come from it.
 pub(super) fn describe(
     container: &Container,
     file: Option<&Path>,

@@ -1,4 +1,4 @@
-//! Lists the topics for a command line that is still being typed.
+//! Lists the topics for a shell's tab completion, from the cluster that the unfinished command line names.
 
 use std::io::Read;
 use std::time::Duration;

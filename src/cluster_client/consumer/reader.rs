@@ -1,4 +1,8 @@
 //! The consumer: runs its parts side by side, and keeps its metadata and its positions current.
+//!
+//! The parts are the loops that `run` starts. They share `Progress`, and wait for each other's changes of it.
+//! A `Pace` adds a growing pause between rounds of a loop that follow each other closely. A partition's *end*
+//! is the offset at which reading stops, if the `Plan` has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -71,6 +75,7 @@ impl Consumer {
             self.progress.until(|progress| progress.needs_positions).await;
             pace.next_round().await;
             self.progress.update(|progress| progress.needs_positions = false);
+            // Each of the three flags is false after a transient error, which calls for another round.
             let has_committed = unless_transient(self.look_up_committed_offsets().await)?.is_some();
             let (began, open_before) = (Instant::now(), self.progress.get(open_count));
             let hasty = self.cluster.with_timeouts(patience, patience);
@@ -124,6 +129,7 @@ impl Consumer {
                 .await;
             pace.next_round().await;
             let partitions: Vec<TopicPartition> = ends.keys().cloned().collect();
+            // `true` waits for open transactions that commit offsets.
             let committed = self
                 .cluster
                 .committed_offsets(&group.id, Some(&partitions), true)
@@ -151,12 +157,14 @@ impl Consumer {
         let Some(group) = self.settings.group.as_ref().filter(|_| !partitions.is_empty()) else {
             return Ok(());
         };
+        // `true` waits for open transactions that commit offsets.
         let committed = self
             .cluster
             .committed_offsets(&group.id, Some(&partitions), true)
             .await;
         let committed = committed.map_err(|error| about_group(error, &group.id))?;
         self.progress.update(|progress| {
+            // If a partition or a topic was removed meanwhile, the answer may be outdated, so it asks again.
             if progress.removal_count != removal_count {
                 progress.needs_positions = true;
                 return Ok(());
@@ -301,6 +309,7 @@ impl RecordSource for Consumer {
         });
     }
 
+    /// Waits for records. Returns false if there will be none, because all ends are reached.
     async fn ready(&self) -> ClusterResult<bool> {
         let outcome = |progress: &Progress| match &progress.failure {
             _ if !progress.queue.is_empty() => Some(Ok(true)),
@@ -314,6 +323,7 @@ impl RecordSource for Consumer {
         self.progress.update(|progress| progress.read(visit));
     }
 
+    /// The caller says that the records that it has read are processed, so their offsets may be committed.
     fn confirm(&self) {
         self.progress.update(Progress::confirm);
     }

@@ -99,6 +99,7 @@ impl Slice {
         inflated_max: usize,
         mut visit: impl FnMut(&ConsumerRecord<'_>),
     ) -> ClusterResult<SliceReading> {
+        // The last argument has the checksums verified.
         let mut fetched = Fetched::new(partition, wanted.clone(), self.bytes, true)?;
         fetched.inflated_size_max = inflated_max;
         fetched.hide_aborted(self.aborted.into_iter());

@@ -54,6 +54,7 @@ pub(super) struct SizedRecord<'a> {
 
 impl<'a> NewRecord<'a> {
     pub(super) fn sized(self) -> SizedRecord<'a> {
+        // A null field takes one byte, for the length -1.
         let sized = |field: Option<&[u8]>| field.map_or(1, |it| size_of_varlong(it.len() as i64) + it.len());
         let headers = size_of_varlong(self.headers.count.into()) + self.headers.encoded.len();
         SizedRecord {
@@ -132,7 +133,8 @@ impl Batch {
         true
     }
 
-    /// Closes the batch, and returns it with this producer and base sequence.
+    /// Closes the batch and returns its bytes. `numbers` are the producer and the base sequence for its
+    /// header, and `None` leaves those fields as they are.
     pub(super) fn encode(&mut self, numbers: Option<(Identity, i32)>) -> Result<Bytes, RecordError> {
         let numbered = |header| match numbers {
             Some((identity, base_sequence)) => BatchHeader {
@@ -175,6 +177,7 @@ impl Batch {
                 headers: &headers,
             }
             .sized();
+            // A new piece takes any record, so this adds at most one.
             while !pieces
                 .last_mut()
                 .is_some_and(|it| it.try_append(&record, size_max))

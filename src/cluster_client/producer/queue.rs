@@ -7,8 +7,9 @@
 //! it. A broker cannot recognize a batch of the old epoch in the new one, so the epoch changes only when the
 //! oldest batch is known not to be stored. No later batch can be stored then either.
 //!
-//! A broker may read an abandoned connection at any time. If a batch on it was given up, the broker's denial
-//! of the next one on it proves nothing, so that one is given up too.
+//! A broker may still read a connection that the client has abandoned. Suppose that batches A and B got no
+//! response on one, A was given up, and the retry of B gets a sequence error. That does not prove that B will
+//! not be stored, because both may yet arrive. So B is given up too, and not sent in a new epoch.
 
 use std::collections::VecDeque;
 
@@ -196,7 +197,7 @@ impl Queue {
     }
 
     /// When the next batch may be sent, and its size. `None` if there is none, or if it must wait for a
-    /// response or a producer id.
+    /// response or a producer id. With `lingers`, a batch that can still grow waits for `linger.ms`.
     pub(super) fn next(
         &self,
         settings: &ProducerSettings,
@@ -206,6 +207,7 @@ impl Queue {
         let entry = self.entries.get(self.in_flight)?;
         let mut earlier = self.entries.iter().take(self.in_flight);
         let is_next = entry.stage == Stage::Waiting && earlier.all(|it| it.stage == Stage::InFlight);
+        // The broker knows this producer and expects these sequences, so a batch may follow others in flight.
         let is_known = !self.has_gap
             && self
                 .acknowledged_ms
@@ -343,6 +345,7 @@ impl Queue {
                 let message = "The broker may yet read these records from a connection that was given up.";
                 return Err(ClusterError::api(error.code(), message));
             }
+            // The broker lacks this batch, so `settle` can begin a new epoch and send it again.
             _ if is_sequence_error(&error) && settings.transactional_id.is_none() => {
                 (self.has_gap, oldest.may_be_stored) = (true, false);
             }
@@ -375,6 +378,7 @@ impl Queue {
                 ..Entry::new(piece, created_ms)
             });
         }
+        // Batches may have been growing beyond `batch.size`. That ends once a broker finds one too large.
         self.batch_size = settings.batch_size;
         Ok(())
     }

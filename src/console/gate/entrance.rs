@@ -23,6 +23,7 @@ pub(crate) const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-2
 const COOKIES_MAX: usize = 4;
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
 
+/// How a browser gets a session. "The client" is the console's own Kafka client.
 pub(crate) enum Entrance {
     /// The client has no login. All who reach the console share one session.
     Open,
@@ -83,6 +84,7 @@ pub(crate) async fn log_in_with_password(
     let mut settings = console.client.clone();
     settings.connector = settings.connector.with_sasl(Some(login));
     let session = new_session(console, Some(user.to_owned()), browser, settings)?;
+    // Only a few logins are tried at the brokers at a time.
     let _turn = console.logins.acquire().await;
     let cluster = console.sessions.cluster_of(&session, console.monotonic_ms());
     match cluster.make_first_contact().await {

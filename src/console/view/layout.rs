@@ -77,7 +77,8 @@ impl Page {
         }
     }
 
-    /// Says above the page what went wrong, and gives it that status. So a refused form keeps its input.
+    /// Says above the page what went wrong, and gives it that HTTP status. The body stays, so a refused form
+    /// keeps its input.
     pub(crate) fn failed(self, problem: Problem) -> Self {
         Self {
             problem: Some(problem),
@@ -85,6 +86,8 @@ impl Page {
         }
     }
 
+    /// A page that shows only the problem. If the cluster was unavailable, it reloads itself, unless the
+    /// request was a change.
     pub(crate) fn of_problem(problem: Problem, is_of_a_change: bool) -> Self {
         let advice = match problem.kind {
             ProblemKind::Unavailable => "The overview says which brokers are down.",
@@ -110,6 +113,7 @@ impl Page {
     }
 }
 
+/// What surrounds a page: the navigation, the user, and the `notice` of a change that has succeeded.
 pub(crate) struct Frame<'a> {
     pub(crate) section: Section,
     pub(crate) user: Option<&'a str>,
@@ -145,7 +149,8 @@ pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Markup {
     document(&page.title, body)
 }
 
-/// A page for a browser that is not inside yet. If it `waits`, the script loads it again until it changes.
+/// A page without navigation, for the login and for the time before the console is ready. If it `waits`, the
+/// script loads it again each second.
 pub(crate) fn porch(title: &str, content: Markup, waits: bool) -> Markup {
     let body = html! {
         main.porch data-refresh=[waits.then_some(1)] data-failed[waits] {

@@ -12,8 +12,9 @@
 //! The registration of a new process takes the place of the third sign, if the old listeners refuse.
 //!
 //! A broker that is found dead may still be alive, and it leaves the ISR earlier than in Apache Kafka. That
-//! is safe only with the comparison of logs, so the broker and all voters must know it. `early_fencing.rs`
-//! decides what follows from the evidence.
+//! is safe only if the controller compares the replicas' logs when none is known to be complete. So the
+//! broker and all voters must support that, which a node shows by a *signed* incarnation id.
+//! `early_fencing.rs` decides what follows from the evidence.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -41,6 +42,7 @@ use crate::stable_sort::StableSort;
 
 /// Once one listener has accepted, the others are tried this often in all.
 const LEARNING_ROUNDS: usize = 8;
+/// A witness is the other node of the third sign.
 const WITNESSES_MAX: usize = 3;
 /// A registration waits this long for the fencing of the old process. After that, the broker asks again.
 const FENCING_PATIENCE: Duration = Duration::from_millis(500);
@@ -105,6 +107,7 @@ impl Liveness {
         self.reached.lock().get(&broker).cloned().unwrap_or_default()
     }
 
+    /// Probes the broker's listeners while it is alive, and notes in `reached` those that accept.
     async fn learn_addresses(&self, broker: &BrokerRegistration) {
         let key = (broker.id, broker.epoch);
         let mut untried = listeners_of(broker);
@@ -303,6 +306,7 @@ impl ControllerService {
         if !is_own && liveness.do_all_fail(addresses).await != Some(true) {
             return false;
         }
+        // `true` says that its listeners have refused, and were not merely silent.
         self.tell(move |worker| worker.note_death(key, true)).await;
         let mut status = self.status.clone();
         let fenced = status.wait_for(|status| status.image.cluster.alive_broker(old.id).is_none());

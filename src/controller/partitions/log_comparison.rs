@@ -15,7 +15,9 @@ pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>)
     let prefix = of_last_leader.filter(|_| !is_off(Rule::ContinueLastLeader));
     let mut candidates = logs.to_vec();
     candidates.retain(|log| prefix.is_none_or(|prefix| continues(log, prefix)));
-    // A log that was emptied may not know its epoch. It is still ahead of all that end before it.
+    // A log whose records were all deleted may not know its epoch, and would then rank last. But it is ahead
+    // of all logs that end before it, so those drop out. Without such a log, `reached` is `None` and all
+    // stay.
     let emptied = candidates
         .iter()
         .filter(|log| log.is_empty() && log.epochs.is_empty());

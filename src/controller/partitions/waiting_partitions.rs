@@ -9,7 +9,10 @@ use crate::metadata::{MetadataImage, PartitionRegistration};
 /// A wait is named again after this long, and whenever the missing brokers change.
 const REPEAT_MS: i64 = 60_000;
 
-/// True if logs have to be compared, or if a replica runs but only an absent one is eligible.
+/// True if a partition without a leader waits in one of two ways. Either no replica is known to have all
+/// committed records, so the brokers must report their logs for a comparison. Or a replica runs, but only an
+/// absent one is eligible. A partition whose replicas cannot report (`is_comparable`) follows Apache Kafka's
+/// rules and is left out.
 pub(in crate::controller) fn is_waiting(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     let has_live_replica = || partition.replicas.iter().any(|id| image.cluster.is_active(*id));
     !partition.has_leader()
@@ -24,7 +27,8 @@ pub(in crate::controller) struct WaitWarnings {
 }
 
 impl WaitWarnings {
-    /// Returns the warning that is due. While no replica is back, the fenced brokers say enough.
+    /// Returns the warning that is due. There is none until some broker has reported a log: while all
+    /// replicas are down, the cause is plain.
     pub fn next(&mut self, now_ms: i64, state: &ControllerState) -> Option<String> {
         let (mut missing, mut count, mut example) = (BTreeSet::new(), 0, None);
         if !state.log_reports.is_empty() {

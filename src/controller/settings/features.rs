@@ -99,12 +99,13 @@ impl ControllerState {
             .get(ELIGIBLE_LEADER_REPLICAS_VERSION)
             .is_some_and(|level| *level > 0)
         {
-            records.splice(0..0, self.one_min_insync_replicas());
+            records.splice(0..0, self.unify_min_insync_replicas());
         }
         ControllerResult::atomic(records, response)
     }
 
-    /// Returns the records of one update, or the reason to refuse it.
+    /// Returns the records of one update, or the reason to refuse it. `proposed` has the levels of the whole
+    /// request, because one feature may depend on another.
     fn update_feature(
         &self,
         inputs: &Inputs<'_>,
@@ -202,7 +203,7 @@ impl ControllerState {
 
     /// Eligible leader replicas need one `min.insync.replicas` for the whole cluster. Returns the records
     /// that set it as the cluster's default, if there is none, and remove it from single brokers.
-    fn one_min_insync_replicas(&self) -> Vec<VersionedRecord> {
+    fn unify_min_insync_replicas(&self) -> Vec<VersionedRecord> {
         const KEY: &str = "min.insync.replicas";
         let record = |resource: &ConfigResource, value: Option<String>| -> VersionedRecord {
             let record = ConfigRecord {

@@ -58,7 +58,7 @@ impl GroupCoordinatorService {
         let (counts, offsets) = self.executor.block_on(self.count_groups());
         let count =
             |kind: &'static str, state: &'static str| counts.get(&(kind, state)).copied().unwrap_or(0) as f64;
-        let of_manager = |name: &str, count: f64, page: &mut Page| {
+        let write_of_manager = |name: &str, count: f64, page: &mut Page| {
             page.value(
                 (
                     "kafka.coordinator.group",
@@ -68,14 +68,14 @@ impl GroupCoordinatorService {
                 count,
             );
         };
-        of_manager("Offsets", offsets as f64, page);
-        of_manager(
+        write_of_manager("Offsets", offsets as f64, page);
+        write_of_manager(
             "Groups",
             CLASSIC_STATES.iter().map(|state| count("classic", state)).sum(),
             page,
         );
         for state in CLASSIC_STATES {
-            of_manager(&format!("Groups{state}"), count("classic", state), page);
+            write_of_manager(&format!("Groups{state}"), count("classic", state), page);
         }
         let mut write = |name: &str, samples: Vec<(Vec<(&str, &str)>, f64)>| {
             let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
@@ -158,6 +158,7 @@ impl GroupCoordinatorService {
             let (mut all, mut unread) = (Vec::new(), 0);
             let responsive = self.responsive_shards().await;
             let deadline = tokio::time::Instant::now() + SHARDS_TIMEOUT;
+            // Each shard is read in slices, each of which begins after the `last` key of the one before.
             for (partition, mut total) in responsive {
                 let (before, mut last) = (all.len(), None);
                 loop {

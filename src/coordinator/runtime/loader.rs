@@ -109,6 +109,7 @@ fn replay_batch<S: CoordinatorShard>(
         rest = &rest[size..];
         let offset = header.base_offset.wrapping_add(i64::from(record.offset_delta));
         let key = record.key.ok_or(LoadError::NoKey(offset))?;
+        // `replay_raw` is the shard's fast path, which returns false for a record that must be decoded.
         if !shard.replay_raw(offset, producer_id, key, record.value) {
             let value = record.value.map(|value| batch.slice_ref(value));
             replay_record(shard, offset, producer_id, batch.slice_ref(key), value)?;

@@ -40,6 +40,7 @@ impl LatestOffsets {
             return answer.ok_or(ErrorCode::NetworkException)?;
         }
         let isolation = Some(FetchIsolation::HighWatermark);
+        // In any leader epoch (`None`), but only as the leader (`true`).
         let found = self
             .replica_manager
             .find_offset(&partition, OffsetSpec::Latest, isolation, None, true);

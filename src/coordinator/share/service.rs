@@ -130,7 +130,8 @@ impl ShareCoordinatorService {
             )
         };
         let (has_written, result) = decided.map_err(|error| unable(error.code))?;
-        // A coordinator that has been replaced would let a leader deliver acknowledged records again.
+        // Without a write, nothing has shown that this node is still the coordinator, so the followers must
+        // confirm it. Old state would let a partition's leader deliver acknowledged records again.
         if !has_written && !is_summary {
             self.runtime.confirm_leadership(partition).await.map_err(unable)?;
         }

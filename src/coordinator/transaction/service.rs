@@ -32,6 +32,7 @@ use crate::replica::ProducerIdManager;
 /// Kafka's default. It is used only until the topic exists, when no broker coordinates anything.
 const DEFAULT_PARTITIONS: i32 = 50;
 
+/// The `Attempt` is either the response, or says that the operation needs a new producer id.
 type Attempted<T> = Result<TransactionOutcome<Attempt<T>>, ApiError>;
 
 pub struct TransactionCoordinatorService {
@@ -42,9 +43,12 @@ pub struct TransactionCoordinatorService {
     clock: Arc<dyn Clock>,
     producer_ids: Arc<ProducerIdManager>,
     runtime: Arc<CoordinatorRuntime<TransactionShard>>,
+    /// The transactions whose markers are being written.
     ending: Arc<EndingTransactions>,
+    /// For each partition that this node has just taken over, its *predecessor*: the former coordinator,
+    /// which may not know yet that it was replaced. It has *resigned* once it knows, or after a time limit.
     succession: Mutex<Succession>,
-    /// Without it, a former coordinator cannot be asked and is given its full time to resign.
+    /// The channel on which predecessors are asked. Without it, only the time limit applies.
     predecessors: OnceLock<BrokerChannel<VerificationEntry>>,
 }
 
@@ -201,7 +205,7 @@ impl TransactionCoordinatorService {
         let written = self.write_with_producer_id(partition, move |shard, context, new_id| {
             shard.init_producer_id(context, &transactional_id, timeout_ms, expected, new_id, version)
         });
-        self.confirm_refusal(partition, written.await.and_then(|result| result))
+        self.refuse_only_as_leader(partition, written.await.and_then(|result| result))
             .await
     }
 
@@ -225,7 +229,7 @@ impl TransactionCoordinatorService {
             shard.add_partitions(context, id, producer, &partitions, client_version, version)
         });
         let added = added.await.map_err(|error| coordinator_error(error.code));
-        self.confirm_refusal(partition, added).await
+        self.refuse_only_as_leader(partition, added).await
     }
 
     /// In version 2 a transaction could begin here while its producer still knows the former coordinator,
@@ -263,8 +267,14 @@ impl TransactionCoordinatorService {
         has_resigned
     }
 
-    /// A refusal writes nothing, so a coordinator that has been replaced could give it from its old state.
-    async fn confirm_refusal<T>(&self, partition: i32, result: Result<T, ErrorCode>) -> Result<T, ErrorCode> {
+    /// A refusal writes nothing, so a coordinator that has been replaced could give it from its old state. So
+    /// before one that ends a transaction, the partition's followers must confirm that this node still leads.
+    /// If they do not, the result is NOT_COORDINATOR.
+    async fn refuse_only_as_leader<T>(
+        &self,
+        partition: i32,
+        result: Result<T, ErrorCode>,
+    ) -> Result<T, ErrorCode> {
         if result.as_ref().is_err_and(|error| ends_transaction(*error)) {
             self.runtime.confirm_leadership(partition).await?;
         }
@@ -282,7 +292,8 @@ impl TransactionCoordinatorService {
             shard.verify_partitions(&transaction.transactional_id, transaction.producer, &partitions)
         });
         let verified = verified.await.map_err(|error| coordinator_error(error.code));
-        let verified = self.confirm_refusal(partition, verified).await?;
+        let verified = self.refuse_only_as_leader(partition, verified).await?;
+        // The same holds for the refusal of a single partition.
         if verified.iter().any(|(_, error)| ends_transaction(*error)) {
             self.runtime.confirm_leadership(partition).await?;
         }
@@ -302,7 +313,7 @@ impl TransactionCoordinatorService {
             let (id, producer) = (&transaction.transactional_id, transaction.producer);
             shard.end(context, id, producer, commit, client_version, new_id, version)
         });
-        self.confirm_refusal(partition, written.await).await
+        self.refuse_only_as_leader(partition, written.await).await
     }
 
     /// If this id's markers are being written, returns a channel that closes when its transaction is

@@ -41,6 +41,7 @@ const WRITE_PARTS_MAX: usize = 512;
 pub(crate) struct LogToClean {
     pub log: Arc<UnifiedLog>,
     pub segments: Arc<Segments>,
+    /// How often the log had been truncated. Another count later means that `segments` is outdated.
     pub truncations: u64,
     pub first_dirty_offset: i64,
     pub first_uncleanable_offset: i64,
@@ -89,9 +90,11 @@ pub(crate) struct CleanerPass<'a> {
     target: &'a LogToClean,
     settings: PassSettings,
     now_ms: i64,
+    /// The throttle. It gets a number of bytes, may sleep, and returns false if the cleaning must stop.
     pace: Pace<'a>,
     /// The bytes that were read or written since `pace` was last called.
     uncharged: std::cell::Cell<u64>,
+    /// True if a transactional batch was among those that were read for the offset map.
     has_mapped_transaction: bool,
     pub stats: PassStats,
 }
@@ -133,7 +136,8 @@ impl<'a> CleanerPass<'a> {
         Ok(end_offset)
     }
 
-    /// Finds the batches that keep the active producers known.
+    /// Finds the last batch of each active producer. It must stay even without records, or a replica that
+    /// reads the cleaned log would not know the producer's sequence.
     fn find_last_records(&self) -> Result<HashMap<i64, LastRecord>, CleanError> {
         let (target, end_offset) = (self.target, self.target.first_uncleanable_offset);
         // The producer state names most of these batches. The others are searched for, newest segment first.
@@ -166,7 +170,8 @@ impl<'a> CleanerPass<'a> {
     }
 
     /// If a power loss took a newer value after the cleaning, its key would have no value at all. The records
-    /// of a transaction replace older ones only by its commit marker, which can lie in the active segment.
+    /// of a transaction replace older ones only by its commit marker, which can lie in the active segment. So
+    /// with a transaction that segment is flushed too.
     fn make_mapped_records_durable(&self) -> Result<(), CleanError> {
         let flushed = match self.has_mapped_transaction {
             true => self.target.log.flush(),
@@ -256,10 +261,10 @@ impl<'a> CleanerPass<'a> {
             transactions.add_aborted(aborted.map_err(self.failed(segment))?);
         }
         for (index, segment) in dirty.iter().enumerate() {
-            if self.map_segment(segment, &mut map, &mut transactions)? {
+            if self.map_segment_until_full(segment, &mut map, &mut transactions)? {
                 break;
             }
-            // Offsets at the segment's end may be missing.
+            // The map now covers the whole segment, also offsets at its end that have no record.
             let next = dirty.get(index + 1).map_or(end, |next| next.base_offset());
             map.update_latest_offset(next - 1);
         }
@@ -267,7 +272,7 @@ impl<'a> CleanerPass<'a> {
     }
 
     /// Adds the segment's keys to the map. Returns true if the map is full.
-    fn map_segment(
+    fn map_segment_until_full(
         &mut self,
         segment: &LogSegment,
         map: &mut OffsetMap,
@@ -495,6 +500,7 @@ fn map_batch(
         transactions.on_control_batch(header, batch)?;
         true
     } else {
+        // This is true for a batch of an aborted transaction.
         transactions.on_data_batch(header)
     };
     if header.last_offset() < start_offset {

@@ -201,6 +201,7 @@ impl PartitionFiles {
     /// Renames a segment's files to `.deleted`. Readers can use them for `file.delete.delay.ms` more.
     pub fn delete_segment(&self, segment: &Arc<LogSegment>, config: &LogConfig) -> Result<(), LogError> {
         let renamed = match segment.change_suffix(DELETED_SUFFIX) {
+            // A full disk may have no room for the longer names, so the files are removed at once.
             Err(error) if is_no_space(&error) => segment.handles().try_for_each(FileHandle::unlink),
             result => result,
         };

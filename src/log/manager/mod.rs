@@ -3,6 +3,10 @@
 //! This file locks the directories, and creates, finds and deletes logs. A directory with an I/O error is
 //! offline until the next start, and the others go on.
 //!
+//! A partition's *current* log is the one that is served. During a move it also has a *future* log, the copy
+//! in another directory. A *stray* is a log that does not belong on this node, but whose removal is not
+//! proven. It is kept in a `-stray` folder.
+//!
 //! Invariants: a partition has one current log, and that log is in `logs` only when it is fully loaded. The
 //! manager's locks are taken in the order `loading`, `changes`, and before any lock of a log.
 
@@ -96,6 +100,7 @@ pub(super) struct ManagedDir {
     loaded: AtomicBool,
     /// The number of the manager's `logs` that are in this directory.
     log_count: AtomicUsize,
+    /// The logs that were deleted or moved away, and that the checkpoints may still name.
     departures: Mutex<Departures>,
     /// The offsets to which logs are about to be truncated.
     expected_truncations: Mutex<checkpoint::PartitionOffsets>,
@@ -122,17 +127,19 @@ pub struct LogManager {
     cordoned_dirs: Mutex<Vec<PathBuf>>,
     /// During loading, this decides between two logs of one partition.
     is_assigned: Mutex<Option<IsAssigned>>,
-    /// During loading, the partitions of which a folder has been set aside.
+    /// During loading, the partitions of which a folder was not assigned here, and so was deleted or made a
+    /// stray.
     dismissed: Mutex<BTreeSet<TopicPartition>>,
     /// The `-stray` folders and their sizes.
     strays: Mutex<BTreeMap<PathBuf, u64>>,
-    /// The folders that become strays when their logs are deleted.
+    /// The folders whose records must be kept. When such a log is deleted, it becomes a stray instead.
     spared: Mutex<BTreeSet<PathBuf>>,
     /// Held while logs are created, deleted or moved.
     changes: Mutex<()>,
     /// Held while the logs are loaded, so that a shutdown can wait for that.
     loading: Mutex<()>,
     pub(super) is_stopping: AtomicBool,
+    /// Records are missing, and the controller may still believe that the last shutdown was clean.
     has_unreported_loss: AtomicBool,
     background: Mutex<Vec<Thread>>,
     pub(super) cleaner: Arc<Cleaner>,
@@ -297,6 +304,7 @@ impl LogManager {
         };
         self.prepare_for_new_log(&dir, topic_partition)?;
         let name = topic_partition.to_string();
+        // The last argument says that the log is new.
         let log = self.open_log(&dir, &name, topic_partition.clone(), topic_id, config, true)?;
         self.set_current(topic_partition, Some(&log));
         Ok(log)
@@ -344,7 +352,7 @@ impl LogManager {
 
     /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. A log in an offline
     /// directory is only forgotten, and a later start finds it again. Call [`Self::forget_deletions`]
-    /// after the last deletion of a series.
+    /// after the last deletion of a series, to take the logs out of the checkpoints.
     pub fn async_delete(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let deleted = self.delete_in_series(topic_partition);
         let synced = self.online_dirs().map(|dir| dir.dir.sync_deletions());
@@ -446,6 +454,8 @@ impl LogManager {
             .collect()
     }
 
+    /// The reserve is a file that holds disk space for the metadata log, and is deleted when the disk is
+    /// full.
     pub fn set_reserve(&self, reserve: Reserve) {
         for dir in &self.dirs {
             dir.dir.set_reserve(&reserve);
@@ -462,7 +472,7 @@ impl LogManager {
     }
 
     /// Measures the free space of every directory, and releases preallocated space in a full one. The server
-    /// calls this regularly, so that appends need not measure.
+    /// calls this regularly, so that appends need not measure. It also creates a deleted reserve again.
     pub fn check_room(&self) {
         for dir in self.online_dirs() {
             dir.dir.probe_space();

@@ -11,6 +11,10 @@
 //! The replica layer copies the records and decides when to swap. The future log is durable before step 2.
 //! Kafka does not sync it, and refuses to start at step 2.
 //!
+//! A log is *assigned* if the metadata places the replica in the directory where that log lies. A `-stray`
+//! folder is not served, but is kept until the operator removes it. `changes` is the manager's lock for
+//! creating, deleting and moving logs.
+//!
 //! Invariants: a partition has at most one future log, and is not compacted while it has one.
 
 use std::fmt;
@@ -127,6 +131,7 @@ impl LogManager {
         self.prepare_for_new_log(&dir, topic_partition)?;
         let name = Folder::future_name(topic_partition, self.random_id());
         let config = (*current.config()).clone();
+        // The last argument says that the log is new.
         let future = self.open_log(
             &dir,
             &name,
@@ -135,6 +140,7 @@ impl LogManager {
             config,
             true,
         )?;
+        // The empty copy begins where the segments of the current log do.
         future.restart_like(current)?;
         set_log(&self.future_logs, topic_partition, Some(&future));
         Ok(future)
@@ -192,13 +198,14 @@ impl LogManager {
         set_log(&self.future_logs, topic_partition, None)
     }
 
+    /// Deletes the log as `set_aside_without_sync` does, and makes that durable.
     pub(super) fn set_aside_for_deletion(&self, log: &UnifiedLog) -> Result<(), LogError> {
         self.set_aside_without_sync(log)?;
         log.log_dir().sync_deletions()
     }
 
-    /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. If the disk is too full
-    /// for the rename, it is removed at once, and its readers are told that the log is closed.
+    /// Closes and deletes the log: its folder is renamed to `-delete`, and removed after
+    /// `file.delete.delay.ms`. If the disk is too full for the rename, it is removed at once.
     pub(super) fn set_aside_without_sync(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let delay_ms = log.config().file_delete_delay_ms;
         let name = Folder::deleted_name(log.topic_partition(), self.random_id());
@@ -243,7 +250,8 @@ impl LogManager {
         }
         future.flush()?;
         future.without_flushes(|| self.move_folder(&future, &topic_partition.to_string()))?;
-        // This is read first, because the old directory's checkpoint forgets the log once it has left.
+        // The offset up to which the log is compacted is read first, because the old directory's checkpoint
+        // forgets the log once it has left.
         let cleaned_to = match &current {
             Some(current) => current.log_dir().cleaned_to(current.topic_partition()),
             None => Ok(None),
@@ -259,6 +267,8 @@ impl LogManager {
         Ok(future)
     }
 
+    /// Carries the log's checkpoint entries from the old directory to the new one, and deletes the old log.
+    /// Each step is tried even if an earlier one has failed.
     fn finish_replacement(
         &self,
         current: Option<&UnifiedLog>,

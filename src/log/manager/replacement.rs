@@ -8,6 +8,8 @@
 //!  4  t-0.<id>-delete t-0                 removes what is left
 //! ```
 //!
+//! A follower fetches its log anew if, for example, it is damaged.
+//!
 //! The replacement is durable and at least as long as the old log before step 2, so the checkpoints hold for
 //! both. It must not be called `-future` earlier, because Apache Kafka's start would adopt it.
 
@@ -33,6 +35,7 @@ impl LogManager {
             .check_space_for(current.size_in_bytes(), "fetching a log anew in")?;
         let name = Folder::deleted_name(partition, self.random_id());
         let config = (*current.config()).clone();
+        // The last argument says that the log is new.
         let log = self.open_log(&dir, &name, partition.clone(), current.topic_id(), config, true)?;
         log.set_follower(true);
         log.truncate_fully_and_start_at(current.log_start_offset(), None)
@@ -52,7 +55,8 @@ impl LogManager {
         }
     }
 
-    /// Nobody may append meanwhile. With `keeps_old`, the old log becomes a stray and is not deleted.
+    /// Takes steps 2 to 4. Nobody may append meanwhile. With `keeps_old`, the old log is not deleted, but
+    /// kept in a `-stray` folder for the operator.
     pub(crate) fn swap_in_replacement(
         &self,
         current: &UnifiedLog,
@@ -75,11 +79,13 @@ impl LogManager {
                 self.set_aside_for_deletion(&future)?;
             }
         }
-        // The leader may have cleaned less. A tombstone would then be dropped while its value is still there.
+        // The cleaner must begin anew, because the leader may have compacted less than the old log was. With
+        // the old checkpoint, a tombstone could be dropped while its value is still there.
         let forget_cleanings = || dir.update_cleaner_checkpoint(|offsets| _ = offsets.remove(partition));
         forget_cleanings()?;
         let rename = |name: &str| replacement.without_flushes(|| self.move_folder(replacement, name));
-        // With one of the longest topic names, a crash between the renames loses this replica's copy.
+        // With one of the longest topic names the suffix does not fit, and step 2 is skipped. A crash between
+        // the other two renames then loses this replica's copy.
         let complete = format!("{partition}{COMPLETE_SUFFIX}");
         if complete.len() <= NAME_LENGTH_MAX {
             rename(&complete)?;

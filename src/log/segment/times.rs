@@ -34,9 +34,9 @@ impl LogSegment {
         }
         let none = self.time_index.no_entry();
         let mut max = self.confirmed_entry(|| self.time_index.last_entry())?;
-        // The index has no entry to go by. The batches are read, unless they have no timestamps anyway.
+        // If the index has no entry to go by, the batches are read, unless they have no timestamps anyway.
         if max == none && (self.has_unusable_indexes() || self.first_batch_timestamp()? >= Some(0)) {
-            // An append that ran meanwhile explains an empty index.
+            // Such an index must be rebuilt, unless an append that ran meanwhile explains why it was empty.
             if self.state.lock().max_timestamp.is_none() {
                 self.mark_indexes_unusable();
             }
@@ -64,7 +64,8 @@ impl LogSegment {
         }
     }
 
-    /// Returns the entry of the time index that `lookup` finds, or `no_entry` if its batch contradicts it.
+    /// Returns the entry of the time index that `lookup` finds. If its batch contradicts it, this marks the
+    /// indexes for a rebuild and returns `no_entry`.
     fn confirmed_entry(
         &self,
         lookup: impl FnOnce() -> io::Result<TimestampOffset>,
@@ -86,7 +87,7 @@ impl LogSegment {
         Ok(none)
     }
 
-    /// Raises `max` by the sound batches that follow it.
+    /// Raises `max` by the undamaged batches that follow it.
     fn max_timestamp_after(&self, mut max: TimestampOffset) -> io::Result<TimestampOffset> {
         let mut scanner = self.check_from(self.scan_towards(max.offset)?.position(), i64::MAX)?;
         while let Some((batch, _)) = scanner.next_sound()? {
@@ -121,6 +122,7 @@ impl LogSegment {
                 scanner.next_header()?;
                 continue;
             }
+            // This fails if the caller does not allow so much memory.
             allowance.hold(header.size_in_bytes())?;
             if let Some((_, batch)) = scanner.next_batch()?
                 && let ControlFlow::Break(found) = visit(&header, &batch)?

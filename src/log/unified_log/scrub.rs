@@ -3,6 +3,8 @@
 //! A fetch sends bytes without looking at them, as in Kafka. The scrub reads the closed segments again, so
 //! that damage is noticed while other replicas still have the records. An I/O error in the scrub takes no
 //! directory offline, because no client needs those bytes at that moment.
+//!
+//! Holding the log's lock `reading` keeps truncations out.
 
 use std::io;
 use std::sync::Arc;
@@ -49,8 +51,8 @@ impl UnifiedLog {
         segment.report_damage(range)
     }
 
-    /// Checks the closed segments that were not checked within `interval_ms`. Returns false if `pace` stopped
-    /// it.
+    /// Checks the closed segments that were not checked within `interval_ms`. `pace` is the throttle, which
+    /// may also stop the scrub. Then this returns false.
     pub(crate) fn scrub(&self, interval_ms: i64, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
         let (truncations, segments) = self.settled_segments();
         let now_ms = self.files.context.clock.monotonic_ms();
@@ -61,6 +63,7 @@ impl UnifiedLog {
             stats.segments += 1;
             let mut damage = Vec::new();
             let checked = check_segment(segment, next.base_offset(), pace, stats, &mut damage);
+            // The check ran without the lock, so after a truncation its findings mean nothing.
             let _reading = self.reading.read();
             if self.truncations() != truncations {
                 break;
@@ -83,8 +86,9 @@ impl UnifiedLog {
     pub(crate) fn look_for_damage(&self, offset: i64, max_bytes: usize) -> Result<(), LogError> {
         let mut is_active_damaged = false;
         let checked = self.report_damage_from(offset, max_bytes, &mut is_active_damaged);
-        // After a restart only the scrub finds it again, and it skips the active segment. A roll may wait for
-        // a truncation, so it must not hold `reading`.
+        // A damaged active segment is rolled, because after a restart only the scrub finds the damage again,
+        // and it skips the active segment. That happens out here: a roll may wait for a truncation, so it
+        // must not hold `reading`.
         if is_active_damaged {
             self.roll()?;
         }

@@ -7,6 +7,8 @@
 //!
 //! A log start offset that is too low is harmless, and its leader corrects it. One that is too high spreads
 //! to all replicas and has remote segments deleted. So it is never derived from the first local segment.
+//!
+//! Of the log's locks, `reading` keeps truncations out, and `removal` keeps any segment from being removed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,9 +47,12 @@ pub(crate) struct LogOutline {
     pub(crate) epochs: Vec<EpochEntry>,
     /// The last is the active one.
     pub(crate) segments: Vec<LocalSegment>,
+    /// How often the log has been truncated. Another count later shows that the outline is outdated.
     pub(crate) truncations: u64,
+    /// The moment since which the log counts as tiered. While it is `None`, no segment leaves the disk
+    /// because of its copy.
     pub(crate) tiered_since: Option<u64>,
-    /// It is 0 unless the leader had to be asked.
+    /// Where the leader's local segments begin, or 0 if the leader was not asked.
     pub(crate) leader_local_start: i64,
 }
 
@@ -70,7 +75,7 @@ impl UnifiedLog {
     }
 
     pub(crate) fn has_remote_part(&self) -> bool {
-        // The start of a log that is not tiered rises before its segments go.
+        // This never holds for a log that is not tiered, because its start rises before its segments go.
         self.segments.load()[0].base_offset() > self.log_start_offset()
     }
 
@@ -105,7 +110,8 @@ impl UnifiedLog {
         Ok(outline)
     }
 
-    /// Adds the epochs of remote records, which the epoch file has lost.
+    /// Adds the epochs of remote records, which the epoch file has lost. It does nothing if the log has
+    /// changed since `outline`.
     pub(crate) fn prepend_epochs(
         &self,
         earlier: &[EpochEntry],
@@ -164,8 +170,9 @@ impl UnifiedLog {
         policy: TierPolicy,
         now_ms: i64,
     ) -> Result<usize, LogError> {
-        // A flush makes the epochs durable, which cannot be rebuilt later.
-        // It may not succeed on a full disk, which only this deletion can relieve.
+        // Only flushed segments go, because a flush also makes their epochs durable, which could not be
+        // rebuilt without them. A full disk is the exception: a flush may fail there, and only this deletion
+        // can help.
         let durable_end = if self.log_dir().is_full() {
             i64::MAX
         } else {
@@ -178,6 +185,7 @@ impl UnifiedLog {
             let end_offset = next_base.unwrap_or(self.log_end_offset());
             bytes_after -= segment.size() as i64;
             let is_expired = match next_base {
+                // The active segment is never copied, so only the log start can pass it.
                 None => segment.size() > 0 && end_offset <= self.log_start_offset(),
                 Some(_) if end_offset <= self.log_start_offset() => true,
                 Some(_) => {
@@ -221,6 +229,7 @@ impl UnifiedLog {
         }
     }
 
+    /// `bytes_after` is the size of the later segments, which would remain on disk without this one.
     fn is_past_local_retention(
         &self,
         segment: &LogSegment,

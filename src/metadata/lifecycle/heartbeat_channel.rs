@@ -42,6 +42,7 @@ impl LifecycleChannel for HeartbeatChannel {
         Box::pin(async move { Ok(self.channel.send(self.request_timeout, build).await?) })
     }
 
+    /// Completes when another controller becomes active or the connection closes.
     fn interrupted(&self) -> ChannelFuture<'_, ()> {
         let mut active = self.channel.active_controller();
         active.mark_unchanged();

@@ -146,6 +146,8 @@ impl ServedConnection {
         listener: Arc<ListenerLogin>,
         handshake: Option<Bytes>,
     ) -> Result<(), ConnectionEnd> {
+        // All unfinished logins of a listener share bounded memory. Above the limit the largest is evicted,
+        // which closes its connection.
         let mut share = listener.memory.admit();
         let (evicted, mut shutdown) = (share.evicted.clone(), self.shutdown.clone());
         let renewed_ms = handshake.is_some().then(|| listener.clock.monotonic_ms());
@@ -250,7 +252,8 @@ impl ServedConnection {
         session: SaslSession,
         renewed_ms: Option<i64>,
     ) -> Result<(), ConnectionEnd> {
-        // In a re-authentication they differ only if the client changes between a password and a token.
+        // The first login replaces the connection's principal. A re-authentication does so only if the client
+        // changes between a password and a token.
         if self.context.principal != session.principal {
             let in_use =
                 || ConnectionEnd::Login("a request of the previous session is still running".to_owned());

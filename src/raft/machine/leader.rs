@@ -70,6 +70,8 @@ impl RaftNode {
         }
         let voters = self.quorum.last_voters();
         let mut state = LeaderState::new(self.local, base_offset, voters, self.now.monotonic_ms);
+        // A later upgrade of kraft.version writes these voters. So far only this one has reported its
+        // details.
         state.reported_voters = Arc::new(voters.with_updated(self.local_voter()));
         #[cfg(test)]
         if self.config.planted_bug == Some(crate::raft::PlantedBug::OldEpochIsCommittedByCounting) {
@@ -112,6 +114,7 @@ impl RaftNode {
     }
 
     pub(super) fn on_flushed(&mut self, end_offset: i64, log: &dyn LogView) {
+        // `flushed` returns true if the high watermark has moved.
         if let QuorumRole::Leader(state) = &mut self.role
             && state.flushed(end_offset)
         {
@@ -152,16 +155,17 @@ impl RaftNode {
 
     pub(super) fn on_fetch(&mut self, token: ResponseToken, request: MetadataFetch, log: &dyn LogView) {
         let content = self.fetch_content(&request, log);
-        let mut has_committed = false;
+        let mut has_raised_high_watermark = false;
         // A negative id belongs to a tool that only reads.
         if let (QuorumRole::Leader(state), Ok(content), 0..) = (&mut self.role, &content, request.replica.id)
         {
             state.note_contact(request.replica, self.now.monotonic_ms);
             if let FetchContent::RecordsFrom(offset) = content {
-                has_committed = state.replica_fetched(request.replica, self.now.wall_ms, *offset);
+                has_raised_high_watermark = state.replica_fetched(request.replica, self.now.wall_ms, *offset);
             }
         }
-        let has_news = has_committed
+        // A fetch waits only if its replica has all records and knows the high watermark.
+        let has_news = has_raised_high_watermark
             || content != Ok(FetchContent::RecordsFrom(log.end_offset().offset))
             || Some(request.high_watermark) < self.leader_high_watermark();
         if has_news || request.max_wait_ms == 0 || self.parked.len() >= PARKED_FETCHES_MAX {
@@ -174,7 +178,7 @@ impl RaftNode {
                 deadline_ms,
             });
         }
-        if has_committed {
+        if has_raised_high_watermark {
             self.on_commit(log);
         }
     }

@@ -235,7 +235,8 @@ pub struct FetchAnswer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchContent {
     Nothing,
-    /// The state machine's form of `Records`. The driver reads the batches before it takes another input.
+    /// The state machine reads no files, so it only names the offset. The driver turns this into `Records`
+    /// before it takes another input.
     RecordsFrom(i64),
     /// The batches may be uncommitted, and the last one may be cut off.
     Records(Bytes),

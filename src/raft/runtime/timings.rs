@@ -84,6 +84,8 @@ impl QuorumTimings {
         }
     }
 
+    /// The driver calls this whenever it publishes the node's state. It takes the samples of commits and
+    /// elections.
     pub(super) fn note_turn(&mut self, node: &RaftNode) {
         let now_ms = node.now.monotonic_ms;
         // A write whose leadership has ended gives no sample.

@@ -1,6 +1,10 @@
 //! The entry points by which requests and coordinators reach the partitions that this broker hosts.
 //!
 //! `reconcile` fills their table from the metadata. The table is never locked during file work.
+//!
+//! File work passes the *gate*, which keeps a stalled disk from blocking the runtime's workers.
+//! `gate.run(log_dir, waits_for_disk, work)` runs it on the blocking pool if the flag is true, and otherwise
+//! inline unless the disk is stuck. It returns `None` if the runtime shuts down first.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -58,6 +62,7 @@ pub struct ReplicaManager {
     pub(crate) clock: Arc<dyn Clock>,
     log_manager: Arc<LogManager>,
     pub(crate) metadata: MetadataCache,
+    /// It is searched for proof that a log on disk was removed from this broker.
     pub(in crate::replica) metadata_log: std::sync::OnceLock<crate::raft::RaftClient>,
     pub(crate) directories: Arc<DirectoryAssignments>,
     pub(crate) moves: Moves,
@@ -65,7 +70,9 @@ pub struct ReplicaManager {
     pub(in crate::replica) context: Arc<ReplicationContext>,
     pub(in crate::replica) topic_log_config: TopicLogConfig,
     hosted: HostedPartitions,
-    /// Held while a partition enters `hosted`, so that no refusal gets lost in between.
+    /// The batches that were refused because their partition was not hosted yet. A producer's later batches
+    /// must not overtake them. The lock is held while a partition enters `hosted`, so that no refusal gets
+    /// lost in between.
     pub(in crate::replica) early_batches: Mutex<EarlyBatches>,
     pub(in crate::replica) reconcile_queues: ReconcileQueues,
     /// Counts the changes of log configs and is held during one, so that a log being created misses none.
@@ -270,7 +277,8 @@ impl ReplicaManager {
                 searched.list_offset_within(spec, isolation, epoch, needs_leader, allowance)
             })
         };
-        // Even a brief search runs on the pool, because it reads old parts of the log.
+        // A search by time is first tried with a small allowance of work and memory. Even that runs on the
+        // pool, because it reads old parts of the log.
         let brief = search.clone();
         let found = match self.gate.run(&log_dir, true, move || brief(Effort::Brief)).await {
             // The brief effort was not enough.
@@ -414,6 +422,7 @@ impl ReplicaManager {
         let partition = self.get_partition(topic_partition)?;
         // The load has to fail if the leadership has moved.
         partition.leader_offsets()?;
+        // The last argument asks for at least one batch.
         Ok(partition
             .log()
             .read_bytes(start_offset, max_bytes, FetchIsolation::LogEnd, true)?)

@@ -28,7 +28,9 @@ impl ReplicationContext {
             partition,
             leader_epoch: registration.leader_epoch,
             broker_id: self.node_id,
+            // The epoch of the heartbeat that carries the report counts instead.
             broker_epoch: -1,
+            // Intact means that nothing was lost, not even unflushed records.
             is_intact: log.is_directory_intact(),
             log_start_offset: match log.first_damaged_offset() {
                 Some(_) => START_OF_A_DAMAGED_LOG,
@@ -47,8 +49,11 @@ impl ReplicaManager {
         self.context.log_reports.clone()
     }
 
-    /// Must run after the logs are loaded and before empty ones take the place of those that are gone. The
-    /// metadata knows more than the checkpoints, which may have been removed with the logs.
+    /// Notes a loss if a log is gone that the controller relies on, so that the broker claims no clean
+    /// shutdown. One such log is enough. It goes by the metadata, because the checkpoints may have been
+    /// removed with the logs.
+    ///
+    /// Must run after the logs are loaded and before empty ones take the place of those that are gone.
     pub(in crate::replica) fn note_missing_logs(&self, image: &MetadataImage) {
         let node_id = self.config.node_id;
         for (topic, index, partition) in image.topics.partitions() {

@@ -11,6 +11,8 @@
 //! | a batch is large or inflates much | on the blocking pool, a few at a time |
 //! | a batch needs much memory | on the blocking pool, one at a time in each directory |
 //!
+//! A *slot* is the right to work inline, and a *turn* the right to run one job on the pool.
+//!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
 //! threads for bulky requests. The few syncs of a roll or of a new leader epoch can hold a slot.
@@ -285,7 +287,8 @@ impl DiskGate {
         }
     }
 
-    /// Returns `None` for a directory that the gate does not guard.
+    /// Returns `None` for a directory that the gate does not guard. Work that `waits_for_disk`, such as a
+    /// sync, always goes to the pool.
     pub async fn pass(&self, log_dir: &Path, waits_for_disk: bool) -> Option<Pass<'_>> {
         let dir = self.dir(log_dir)?;
         if !waits_for_disk
@@ -331,8 +334,9 @@ impl DiskGate {
             .await
     }
 
-    /// Runs work for which a brief effort was not enough. It is called once more if it returns `None` for a
-    /// long effort too. Returns `None` if the runtime shuts down first.
+    /// An `Effort` limits the work and the memory of an attempt, and `work` returns `None` if it needs more.
+    /// This is for work that has failed so with a brief effort. It gets a long one, and then an unlimited
+    /// one. Returns `None` if the runtime shuts down first.
     pub(crate) async fn run_long<T: Send + 'static>(
         &self,
         log_dir: &Path,

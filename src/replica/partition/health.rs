@@ -1,5 +1,12 @@
 //! Gathers the facts by which `handover` decides whether a replica that cannot work withdraws from its
 //! partition. Nothing here touches a file or waits for one.
+//!
+//! A replica *withdraws* by telling the controller that its directory is lost. It then leaves the ISR, and
+//! another replica takes over if it led.
+//!
+//! Each periodic check visits the partitions on a list, and only a few of the others. A partition is *at
+//! rest*, and leaves that list, if it has no write in progress, no damage, no follower to watch and no
+//! withdrawal under way.
 
 use std::sync::atomic::Ordering;
 
@@ -54,12 +61,16 @@ impl Partition {
             &context.metadata.load().cluster,
             context.now_ms(),
         );
-        // Without a quorum nobody is fenced, and a new controller gives the dead a new session.
+        // A follower that stays silent and unfenced for a whole session is taken to be alive. But without a
+        // quorum nobody is fenced, and a new controller gives the dead a new session. So the silence counts
+        // only since this broker last lacked a controller.
         let lost_ms = context.controller_lost_ms.load(Ordering::Relaxed);
         let silence_ms = silence_ms.map(|ms| ms.min(context.now_ms().saturating_sub(lost_ms)));
         SilentFollowers::after(silence_ms, context.lag_time_max_ms, context.session_timeout_ms())
     }
 
+    /// `is_stalled` means that a write hangs in the log's directory, and `is_unreachable` that the followers
+    /// are alive but cannot fetch from this leader.
     pub(crate) fn check_handover(&self, is_stalled: bool, is_unreachable: bool) -> Option<HandoverAction> {
         let (log, node_id) = (self.log.load(), self.context.node_id);
         let is_damaged = log.first_damaged_offset().is_some() || log.lacks_records();

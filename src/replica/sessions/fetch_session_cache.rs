@@ -30,7 +30,8 @@ impl FetchSessionCache {
         self.shards[shard_of(session_id)].lock()
     }
 
-    /// Returns the new session's id, or `INVALID_SESSION_ID` if the shard whose turn it is has no room.
+    /// Opens a session with the partitions that a full fetch has got `answers` for. Returns its id, or
+    /// `INVALID_SESSION_ID` if the shard whose turn it is has no room.
     pub fn maybe_create(
         &self,
         params: &FetchParams,
@@ -56,6 +57,7 @@ impl FetchSessionCache {
         })
     }
 
+    /// The partitions without news, which the session's fetches skip.
     pub fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
         self.shard_of(session_id).idle_partitions(session_id)
     }

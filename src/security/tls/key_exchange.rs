@@ -60,7 +60,8 @@ struct P521Exchange {
 impl ActiveKeyExchange for P521Exchange {
     fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
         let invalid = Error::from(PeerMisbehaved::InvalidKeyShare);
-        // TLS allows only uncompressed points. The library checks that the point is on the curve.
+        // TLS allows only uncompressed points, which begin with the byte 4. The library checks that the point
+        // is on the curve.
         if !peer.starts_with(&[4]) {
             return Err(invalid);
         }

@@ -23,7 +23,8 @@ use super::record::{
 };
 use super::{kernel, writer};
 
-/// A caller's buffer with less room would need a system call for each record.
+/// A read goes straight into a caller's buffer with this much room. A smaller one would need a system call
+/// for each record, so it gets copies from a read-ahead buffer.
 const IN_PLACE_FROM: usize = 2 * RECORD_BYTES_MAX;
 const READ_AHEAD_BYTES: usize = 4 * RECORD_BYTES_MAX;
 /// Java replaces a key of TLS 1.3 after as many bytes. RFC 8446 allows 2^38.5 for AES-GCM.
@@ -98,6 +99,7 @@ impl KeySchedule {
     }
 }
 
+/// Whether the kernel encrypts what is sent (kTLS), which lets sendfile work with TLS.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KernelUse {
     NotAsked,
@@ -145,6 +147,8 @@ impl SessionState {
             return read;
         }
         let records = &mut buffer[start..];
+        // This decrypts in place. It leaves `data_bytes` of plain data at the front, and an incomplete record
+        // from the position `rest` on.
         let (data_bytes, rest) = self
             .reader
             .open_all(records, &mut || self.schedule.next_read_key());

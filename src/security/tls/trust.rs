@@ -98,11 +98,14 @@ pub(super) struct TrustDemands<'a> {
     /// The host that a server's certificate must be for.
     pub host: Option<&'a str>,
     pub now_seconds: i64,
+    /// What Java's security settings forbid, such as certain algorithms and long chains.
     pub guards: &'a JvmGuards,
-    /// These stand for the authorities that come with Java, which the condition `jdkCA` asks about.
+    /// These stand for the authorities that come with Java. With the condition `jdkCA`, Java's settings
+    /// forbid an algorithm only in paths that end at one of them.
     pub public_anchors: Option<&'a TrustAnchors>,
 }
 
+/// The certificates of a trust store.
 #[derive(Debug, Default)]
 pub(super) struct TrustAnchors {
     /// Each certificate comes with its canonical subject.
@@ -277,6 +280,7 @@ impl<'a> PathSearch<'a> {
                 .is_some_and(|public| public.contains(anchor)),
             ..AlgorithmUse::default()
         };
+        // A `reason` names the setting that forbids the algorithm, and `None` allows it.
         let verdict = |reason: Option<String>, certificate: &X509Certificate<'_>| {
             reason.map_or(Ok(()), |reason| {
                 Err(CertificateFault::Forbidden(reason).of(certificate))

@@ -31,6 +31,7 @@ const RESTART_AFTER_FAILURE_MS: i64 = 500;
 pub struct World {
     pub setup: Rc<Setup>,
     pub network: SimNetwork,
+    /// The object store of tiered storage.
     pub bucket: SimBucket,
     pub machines: BTreeMap<HostId, Machine>,
     pub invariants: Rc<RefCell<Invariants>>,
@@ -54,6 +55,7 @@ impl World {
             bucket,
         };
         for machine in world.machines.values() {
+            // `true` formats for a new cluster. A disk that is replaced later gets `false`.
             world.setup.format(machine.host, &machine.disk, true);
         }
         world.run_until("all brokers are unfenced", Self::are_all_unfenced);
@@ -127,6 +129,8 @@ impl World {
         result.take().unwrap()
     }
 
+    /// Lets one millisecond pass: delivers packets, runs the clients and the nodes, and checks the invariants
+    /// on each node that has run.
     fn tick(&mut self) {
         let now_ms = now_ms() + 1;
         set_position(now_ms, CLIENTS);
@@ -171,6 +175,7 @@ impl World {
     }
 
     fn end_process(&mut self, id: HostId) {
+        // What the invariants hold of the node must be dropped together with its process.
         let remains = self.invariants.borrow_mut().forget_process(id);
         self.machine(id).end_process(remains);
     }
@@ -223,8 +228,9 @@ impl World {
         });
     }
 
-    /// One of three dynamic voters may lose its metadata too, and returns as an observer. Other voters keep
-    /// theirs, because the loss of metadata is the subject of another promise.
+    /// Empties the log directories. A node that is no voter loses its metadata too. So may one of three
+    /// dynamic voters, which returns as an observer. Other voters keep theirs, because the quorum does not
+    /// promise to survive that.
     pub fn replace_disk(&mut self, id: HostId) {
         let setup = self.setup.clone();
         // The first voter that comes this far is noted in `lost_voter`, and stays the only one of the run.

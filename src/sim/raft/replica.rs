@@ -34,6 +34,7 @@ pub fn directory_id(id: i32) -> Uuid {
     Uuid::from_u128(1000 + id as u128)
 }
 
+/// Any record with a number in it would do. The 0 is the record's version.
 pub fn record_of(value: i64) -> VersionedRecord {
     let mut record = ProducerIdsRecord::default();
     record.next_producer_id = value;
@@ -109,7 +110,9 @@ pub struct RaftProcess {
     pub applied: AppliedState,
     /// The states that the listener has reached since the invariants were last checked.
     pub unchecked: Arc<Mutex<Vec<AppliedState>>>,
+    /// The requests of other nodes that this one has not answered yet.
     pub open_calls: Vec<(Call, oneshot::Receiver<RaftResponse>)>,
+    /// When the driver runs next, or `i64::MAX` if that is not scheduled.
     pub next_turn_ms: i64,
     pub paused_until_ms: i64,
     _manager: LogManager,

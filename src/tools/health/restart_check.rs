@@ -61,11 +61,13 @@ async fn run(call: &Call) -> ToolResult {
         None if call.flags.has("wait") => Duration::MAX,
         seconds => Duration::from_secs(seconds.unwrap_or(0)),
     };
+    // The client gets short timeouts, because nodes may be down.
     let (cluster, began) = (impatient(call, &call.cluster()?)?, Instant::now());
     let mut last_told = String::new();
     let result = loop {
         let findings = investigate(&cluster, node).await;
         let result = findings.map(|it| Verdict::of(it, node, call.flags.has("accept-no-spare")));
+        // It asks again only while time is left and waiting can change the answer.
         let news = match &result {
             _ if began.elapsed() >= patience => break result,
             Ok(verdict) if !verdict.can_stop() && !verdict.needs_a_person() => verdict.lines().join("\n"),
@@ -103,6 +105,8 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
     let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
         ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))
     })?;
+    // Three things are asked at once: each broker's state, the voters if `node` is one, and the log
+    // directories of `node`.
     let committed = quorum.partition.high_watermark.saturating_sub(1);
     let probes = async { Ok(join_all(brokers.iter().map(|broker| probe(cluster, broker, committed))).await) };
     let voters = async {
@@ -146,12 +150,13 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
     let topics = metadata.known_topics().filter(|(_, topic)| counts_on_node(topic));
     let topics: Vec<&str> = topics.map(|(name, _)| name).collect();
     let min_isrs = highest_min_isrs(cluster, &sound, &topics).await?;
-    // The other topics, and those that were just deleted, need nothing.
+    // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always holds.
     findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
         min_isrs.get(topic).copied().unwrap_or(0)
     });
     findings.sets.extend(voters);
 
+    // ACLs may hide topics from the metadata. The log directories still show them.
     if metadata.brokers.iter().any(|broker| broker.id == node) {
         let log_dirs = match findings.sound_brokers.contains(&node) {
             true => own_log_dirs?,
@@ -231,6 +236,7 @@ async fn probe(cluster: &Cluster, broker: &Node, committed: i64) -> ClusterResul
 /// Nothing needs a node that does not exist, so a mistyped id would always be allowed to stop.
 async fn is_known(source: &Cluster, quorum: &Quorum, metadata: &Metadata, node: i32) -> ClusterResult<bool> {
     let mut partitions = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
+    // `registrations(true)` includes the fenced brokers.
     Ok(quorum.has_voter(node)
         || quorum
             .partition

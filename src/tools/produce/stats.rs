@@ -38,6 +38,7 @@ pub(super) struct Stats {
     total: Period,
     window: Period,
     interval_ms: i64,
+    /// True for the second set of figures, which leaves out the records of the warm-up.
     is_steady_state: bool,
     /// One record of this many is a sample for the percentiles.
     sampling: u64,

@@ -201,6 +201,8 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
 
 async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
     let selected = acl_selection::acls(&call.flags)?;
+    // Each resource pattern comes with the ACLs to remove. If no principal was named that set is empty, which
+    // means all.
     let narrowing = ["operation", "allow-host", "deny-host", "producer", "consumer"];
     let ignored = narrowing.into_iter().find(|flag| call.flags.has(flag));
     if let Some(flag) = ignored.filter(|_| selected.values().any(BTreeSet::is_empty)) {
@@ -251,6 +253,7 @@ fn is_confirmed(call: &Call, question: &str) -> ToolResult<bool> {
     Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
+/// Waits until the nodes know of the change. With JSON, it prints the changed ACLs under `key`.
 async fn finish(call: &Call, cluster: &Cluster, key: &str, changed: &[AccessControlEntry]) {
     if !changed.is_empty() {
         cluster.settle().await;

@@ -1,4 +1,6 @@
 //! `delegation-tokens` creates, renews, expires and describes delegation tokens.
+//!
+//! After a change, `settle_token` waits until each broker shows the token's new expiry, or no longer has it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -175,7 +177,8 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     Ok(())
 }
 
-/// With JSON this text would go to stderr, and so bring an HMAC into logs.
+/// Prints a line of progress, unless the output is JSON. It would then go to stderr, and so bring an HMAC
+/// into logs.
 fn narrate(call: &Call, text: &str) {
     if !call.out.is_json() {
         call.out.print(text);

@@ -34,6 +34,7 @@ const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 /// What an assignment rests on. If it changes, the member begins a rebalance.
 struct Basis {
+    /// How many metadata responses the consumer had received when `topics` was last compared.
     metadata_count: u64,
     topics: Vec<String>,
     /// Only the leader has these: the partition counts of all members' topics.
@@ -41,6 +42,8 @@ struct Basis {
 }
 
 impl Consumer {
+    /// Takes part in one generation after the other, until an error comes that a new join cannot cure. `Pace`
+    /// adds a growing pause between attempts that follow each other closely.
     pub(super) async fn stay_in_classic_group(&self, group: &GroupSettings) -> ClusterResult<()> {
         let mut pace = Pace::new();
         loop {
@@ -94,6 +97,7 @@ impl Consumer {
 
     async fn join(&self, group: &GroupSettings) -> ClusterResult<Basis> {
         let limit = milliseconds(group.rebalance_timeout_ms) + JOIN_GRACE;
+        // This is the same client, but with timeouts that outlast a rebalance.
         let patient = self.cluster.with_timeouts(limit, limit);
         let mut basis = self.progress.get(|progress| Basis {
             metadata_count: progress.metadata_count,
@@ -178,8 +182,9 @@ impl Consumer {
 
     /// Returns when the subscribed topics or their partition counts differ from `basis`.
     async fn wait_for_change(&self, mut basis: Basis) -> ClusterResult<()> {
-        // A topic with an error counts as 0 partitions. It may be another member's, for which nothing else
-        // would make us ask again.
+        // The loop normally waits for new metadata. But a topic with an error, which counts as 0 partitions,
+        // may be only another member's, and then nothing makes this consumer ask again. So then the loop
+        // polls.
         let lacks_topic = basis.partition_counts.values().any(|count| *count == 0);
         let mut pace = Pace::new();
         loop {

@@ -21,6 +21,8 @@ use crate::console::view::Section::Access;
 use crate::console::view::{Page, widgets};
 use crate::console::visit::Visit;
 
+/// `prepares` serves the form or the preview of a change, and `changes` carries it out. A read-only console
+/// serves only `shows`.
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("access", Access, |visit| Box::pin(acls::list(visit))),
     Route::prepares("acl-add", Access, |visit| Box::pin(acl_form::form(visit))),

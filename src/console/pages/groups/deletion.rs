@@ -1,4 +1,7 @@
 //! Deletes a group, or its offsets of one topic. It refuses if an offset has changed since the preview.
+//!
+//! For that, the preview's form carries a `fingerprint`: a hash of the offsets of the topics that a closure
+//! selects.
 
 use maud::{Markup, html};
 
@@ -14,7 +17,7 @@ use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::tools::groups::Kind;
 
-fn stored(group: &Group, topic: Option<&str>) -> Vec<TopicPartition> {
+fn partitions_with_offsets(group: &Group, topic: Option<&str>) -> Vec<TopicPartition> {
     let partitions = group.positions.iter().flatten().map(|(it, _)| it);
     partitions
         .filter(|it| topic.is_none_or(|topic| *it.topic == *topic))
@@ -55,7 +58,7 @@ fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Markup
 pub(super) async fn preview_group(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     group.require_inactive("be deleted")?;
-    let partitions = stored(&group, None);
+    let partitions = partitions_with_offsets(&group, None);
     let body = html! {
         @if let Err(error) = &group.positions { .card { (widgets::unread(error)) } }
         @else if partitions.is_empty() { p { "The group has no members, and no offsets that you may see." } }
@@ -86,6 +89,7 @@ pub(super) async fn delete_group(visit: &Visit) -> ConsoleResult {
 }
 
 fn deletable(group: &Group, topic: &str) -> ConsoleResult<Vec<TopicPartition>> {
+    // This fails if the offsets could not be read.
     group.positions.as_ref()?;
     if group.kind == Kind::Share {
         group.require_inactive("lose its start offsets")?;
@@ -100,7 +104,7 @@ fn deletable(group: &Group, topic: &str) -> ConsoleResult<Vec<TopicPartition>> {
             "Members of the group read {topic}. Stop them first."
         )));
     }
-    let partitions = Some(stored(group, Some(topic))).filter(|it| !it.is_empty());
+    let partitions = Some(partitions_with_offsets(group, Some(topic))).filter(|it| !it.is_empty());
     partitions.ok_or_else(|| Problem::not_found(format!("The group has no offsets of {topic}.")))
 }
 

@@ -41,6 +41,7 @@ async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
     let planned = planning
         .await
         .map_err(|_| Problem::unavailable("The planner has failed."))?;
+    // There is no plan if the time has run out.
     let (layout, plan) = planned.ok_or_else(too_large)?;
     match &plan.refusal {
         Some(refusal) => Err(Problem::invalid(format!("{refusal}. Add a broker first."))),
@@ -161,6 +162,7 @@ fn loads(layout: &Layout, plan: &Plan) -> Markup {
 }
 
 fn moves(visit: &Visit, plan: &Plan) -> Markup {
+    // A row without a `Move` only reorders the replicas, for another preferred leader.
     let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan).map(|(it, a)| (it, Some(a))).collect();
     all.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     all.extend(report::reorders(plan).map(|change| (change, None)));

@@ -14,6 +14,7 @@ use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::protocol::murmur2::partition_of_key;
 
+/// The value and the label of each option. With the first, an empty field stands for a null key.
 const KEY_FORMATS: [(&str, &str); 5] = [
     ("", "Text or null"),
     ("text", "Text"),
@@ -95,8 +96,8 @@ async fn produce(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult {
         .await
         .map_err(|error| {
             let code = error.code();
-            // These two errors are retriable, but come before the append. After the others it may have
-            // happened.
+            // After a retriable or an unknown error the record may have been appended all the same. The
+            // exceptions are these two, which are retriable but come before the append.
             let is_refusal = matches!(code, ErrorCode::NotEnoughReplicas | ErrorCode::CorruptMessage);
             match (code.is_retriable() && !is_refusal) || code == ErrorCode::UnknownServerError {
                 true => Problem::unavailable(format!(

@@ -47,7 +47,7 @@ pub(super) struct Lane {
     /// The highest rank of time among its matches so far. A match is sorted into the page by this and not by
     /// its own time, so those of one lane keep the order of their offsets.
     match_rank: i64,
-    /// The rank of the time of the record that it has passed last.
+    /// The rank of the time of the last record that it has moved past, whether that matched or not.
     seen_rank: i64,
     /// A log can only be fetched forwards, so older records are read in windows of this many offsets.
     window: i64,
@@ -56,8 +56,9 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    /// Passes the offsets that were read from `start` on, in `size` bytes, and plans the next fetch.
-    /// Returns false if it stays where it is, in which case the matches must be dropped.
+    /// Moves the lane past the offsets that a fetch of `size` bytes has brought from `start` on, and plans
+    /// the next fetch. Returns false if the lane stays where it is, in which case the matches must be
+    /// dropped.
     fn advance(
         &mut self,
         direction: Direction,
@@ -76,7 +77,8 @@ impl Lane {
         }
         match direction {
             Direction::Newer => self.left.start = reading.reached,
-            // The newest records of the window are missing, so the others must wait for a later one.
+            // The fetch did not reach the newest records of the window, which must come first. So the lane
+            // tries again with a smaller window.
             Direction::Older if reading.reached < self.left.end => {
                 let half = (self.left.end - step.offset) / 2;
                 self.window = half.min(reading.reached - step.offset).max(1);
@@ -235,6 +237,8 @@ impl Search {
             start..lane.left.end,
             INFLATED_BATCH_MAX,
             |record| {
+                // Records arrive oldest first. So a search for older ones gets furthest with the first, and
+                // its nearest matches come last and push earlier ones out.
                 if direction == Direction::Newer || seen_rank.is_none() {
                     seen_rank = Some(direction.rank(record.timestamp));
                 }

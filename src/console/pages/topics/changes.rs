@@ -1,4 +1,8 @@
 //! Adds partitions to a topic, and deletes a topic.
+//!
+//! The `Subject` is the topic that the address names. Each form carries its id in a hidden field, so that a
+//! topic that was created again since is not changed. After a change, `settle` waits until the brokers know
+//! of it, so that the next page shows it.
 
 use std::collections::BTreeMap;
 
@@ -77,6 +81,7 @@ pub(super) async fn deletion_preview(visit: &Visit) -> ConsoleResult {
 
 async fn deletion_page(visit: &Visit, subject: &Subject<'_>) -> Page {
     let all = subject.partitions();
+    // The readers are the groups of the topic. They are searched from the id "" on, which is the first.
     let (measures, readers) = tokio::join!(
         Measures::of(visit, &subject.brokers, &all),
         Readers::of(visit, subject, "")

@@ -43,7 +43,9 @@ fn form_page(visit: &Visit, subject: &Subject<'_>) -> Page {
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     Ok(match plan(visit, &subject).await {
-        Ok((doomed, unread)) => subject.form_page(TITLE, confirmation(visit, &subject, &doomed, unread)),
+        Ok((to_delete, unread)) => {
+            subject.form_page(TITLE, confirmation(visit, &subject, &to_delete, unread))
+        }
         Err(problem) => form_page(visit, &subject).failed(problem),
     }
     .into())
@@ -60,9 +62,10 @@ async fn plan(
         partitions.retain(|(id, _)| id.partition == index);
     }
     let offset = visit.query.number::<i64>("offset")?;
-    let mut doomed = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
-    let unread = partitions.len().saturating_sub(doomed.len());
-    for (id, span) in &mut doomed {
+    // A span reaches from a partition's first offset to its end. Partitions that cannot be read have none.
+    let mut to_delete = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
+    let unread = partitions.len().saturating_sub(to_delete.len());
+    for (id, span) in &mut to_delete {
         if offset.is_some_and(|offset| !(0..=span.end).contains(&offset)) {
             let (index, end) = (id.partition, text::number(span.end));
             return Err(Problem::invalid(format!(
@@ -71,32 +74,32 @@ async fn plan(
         }
         span.end = offset.unwrap_or(span.end);
     }
-    doomed.retain(|_, span| !span.is_empty());
-    match (doomed.len(), unread) {
+    to_delete.retain(|_, span| !span.is_empty());
+    match (to_delete.len(), unread) {
         (0, 0) => Err(Problem::invalid(
             "There are no such records, so there is nothing to delete.",
         )),
         (0, _) => Err(Problem::unavailable(
             "The offsets cannot be read, because a leader does not answer.",
         )),
-        _ => Ok((doomed, unread)),
+        _ => Ok((to_delete, unread)),
     }
 }
 
 fn confirmation(
     visit: &Visit,
     subject: &Subject<'_>,
-    doomed: &BTreeMap<TopicPartition, Range<i64>>,
+    to_delete: &BTreeMap<TopicPartition, Range<i64>>,
     unread: usize,
 ) -> Markup {
-    let total = Total::from_iter(doomed.values().map(|it| Some(it.end - it.start)));
+    let total = Total::from_iter(to_delete.values().map(|it| Some(it.end - it.start)));
     let offsets = Vec::from_iter(
-        doomed
+        to_delete
             .iter()
             .map(|(id, span)| format!("{}:{}", id.partition, span.end)),
     );
     let rows = html! {
-        @for (id, span) in doomed {
+        @for (id, span) in to_delete {
             tr {
                 td { (id.partition) }
                 td.number { (text::number(span.start)) }
@@ -110,7 +113,7 @@ fn confirmation(
         input type="hidden" name="offsets" value=(offsets.join(","));
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." } " Up to " (text::counted(total.sum, "record")) " in "
-            (text::counted(doomed.len(), "partition")) " will go, whether groups have read them or not. "
+            (text::counted(to_delete.len(), "partition")) " will go, whether groups have read them or not. "
             "Records that arrive from now on stay."
             @if unread > 0 {
                 p { (text::counted(unread, "partition")) " could not be read, and will be left alone." }
@@ -134,6 +137,7 @@ fn parse_offsets(topic: &str, text: &str) -> Option<BTreeMap<TopicPartition, i64
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
+    // This fails if the topic was created again since the preview.
     subject.check_id_field(visit)?;
     let offsets = parse_offsets(subject.name, visit.form.required("offsets")?);
     let offsets =

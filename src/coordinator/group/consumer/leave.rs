@@ -72,6 +72,7 @@ impl ConsumerOperation<'_> {
         let mut remaining = group.subscribed_regexes().clone();
         for member in members {
             self.remove_member(&member.member_id);
+            // `false` counts the member's pattern down.
             count_names(&mut remaining, member.regex(), false);
         }
         let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect_by_insert();

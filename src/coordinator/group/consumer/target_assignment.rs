@@ -57,6 +57,7 @@ impl ConsumerOperation<'_> {
         updated: &ConsumerMember,
     ) -> Result<Arc<TopicPartitions>, ApiError> {
         let (group, group_id) = (self.group, self.group.group_id());
+        // A group is homogeneous if all its members subscribe to the same topics.
         let is_homogeneous = change.is_homogeneous.unwrap_or_else(|| group.is_homogeneous());
         let spec = group_spec(group, updated, is_homogeneous, self.image);
         let assignment = self.assignor_slot.assign((assignor, spec))?;

@@ -58,6 +58,7 @@ impl GroupShard {
         deadline: MemberDeadline,
     ) -> Option<GroupOutcome<()>> {
         let member_epoch = self.group::<K>(group_id)?.member_epoch(member_id)?;
+        // A member that has reached another epoch has revoked in time.
         if matches!(deadline, MemberDeadline::Revocation(epoch) if epoch != member_epoch) {
             return None;
         }

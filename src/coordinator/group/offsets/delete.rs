@@ -40,6 +40,7 @@ impl GroupShard {
             }
             response.topics.push(results);
         }
+        // The tombstones may be too many for one batch, and need not be written atomically.
         Ok(GroupOutcome::splittable(records).map(|()| response))
     }
 

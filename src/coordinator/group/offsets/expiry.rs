@@ -57,9 +57,11 @@ impl GroupShard {
                 return (records, Some(keys.start));
             }
             examined += 1;
+            // The group can go only if all its offsets do.
             let mut all_expired = !self.offsets.has_open_transaction(group_id);
             if *group_id == from.group {
-                // An earlier slice may have kept some offsets, and others may have been committed since.
+                // The previous slice ended within this group. Any offset before `from` was kept by it or has
+                // been committed since, and so keeps the group.
                 all_expired &= self
                     .offsets
                     .of_group(group_id)

@@ -1,6 +1,9 @@
 //! A share group and its members, and the group as the shard sees it. Pure.
 //!
 //! The group is Empty or Stable. It never expires, and its name is free only once it has been deleted.
+//!
+//! A member's *target* is the set of partitions that the assignor has chosen for it. A partition *has state*
+//! once a share coordinator has initialized its record of the group's progress there.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Deref;
@@ -102,7 +105,7 @@ impl ShareGroup {
         topic_ids.any(|topic_id| assigned(topic_id) < self.state_partitions.initialized_count(topic_id))
     }
 
-    /// Counts what a change puts in place, or takes out of the counts what it has replaced.
+    /// Adds the subscription or the target in `change` to the counts, or without `add` takes it out of them.
     fn count(&mut self, change: &MembershipChange<ShareMember>, add: bool) {
         match change {
             MembershipChange::Member(_, Some(member)) => {
@@ -218,6 +221,7 @@ impl ReplayedKind for ShareGroup {
         records::change_of(self, key, value)
     }
 
+    /// Returns the change that undoes this one.
     fn apply(&mut self, mut change: ShareGroupChange) -> ShareGroupChange {
         match &mut change {
             ShareGroupChange::StatePartitions(partitions) => {

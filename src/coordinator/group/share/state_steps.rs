@@ -1,5 +1,7 @@
 //! The steps on a shard before and after the share coordinators initialize or delete a group's state. Pure.
 //!
+//! One record of the group has three *lists* of topics: `initializing`, `initialized` and `deleting`.
+//!
 //! A `begin` step writes the intent and returns the work. An `end` step writes what has succeeded. What has
 //! failed stays listed, so that it is repeated or deleted later.
 
@@ -82,7 +84,8 @@ impl GroupShard {
                 }
             }
         });
-        // The earlier request may still be on its way. In the same epoch, it would undo the group's progress.
+        // A repetition raises the epoch, because the earlier request may still be on its way. Arriving late
+        // in the same epoch, it would undo the group's progress.
         let state_epoch = group.group_epoch().saturating_add(is_repeated.into());
         if is_repeated {
             records.push(records::group_epoch(group_id, state_epoch, group.metadata_hash()));
@@ -191,7 +194,8 @@ impl GroupShard {
         }
         let records = group.change_state_partitions(|state| {
             for (topic_id, name) in listed {
-                // The share coordinators delete the state of a deleted topic by themselves.
+                // A deleted topic gets 0 partitions here, because the share coordinators delete its state by
+                // themselves.
                 let partitions = self
                     .image
                     .topics

@@ -114,6 +114,7 @@ impl<'a> PartitionCounts<'a> {
         self.existing(topic).or_else(decided).unwrap_or(0)
     }
 
+    /// Takes the three steps of this file's header, and then compares the result with the topics that exist.
     fn configure(&mut self, topology: &StreamsTopology) -> Result<ConfiguredTopology, Unfit> {
         let groups = self.copartition_groups().ok_or_else(malformed)?;
         let sources = self.all().flat_map(|subtopology| &subtopology.source_topics);

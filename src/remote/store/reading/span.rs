@@ -24,11 +24,13 @@ impl Block {
 
 #[derive(Default)]
 pub(super) struct Span {
+    /// `Held` keeps a block counted as used memory of the cache for as long as the span lives.
     pub(super) blocks: Vec<Arc<Held<Block>>>,
 }
 
 impl Span {
-    /// Adds blocks until it has these bytes, which must not begin behind its end.
+    /// Adds blocks until it has these bytes, which must not begin after its end. Returns false if `block_at`
+    /// lacks the block at a position.
     pub(super) fn cover(
         &mut self,
         bytes: &Range<u64>,

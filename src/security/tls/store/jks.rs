@@ -66,6 +66,7 @@ fn read_entries(rest: &mut &[u8]) -> Option<Vec<StoreEntry>> {
     Some(entries)
 }
 
+/// Reads a length of `size_bytes` bytes, and then as many bytes as that says.
 fn read_sized<'a>(rest: &mut &'a [u8], size_bytes: usize) -> Option<&'a [u8]> {
     let size = usize::try_from(rest.try_get_uint(size_bytes).ok()?).ok()?;
     rest.split_off(..size)

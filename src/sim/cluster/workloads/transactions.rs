@@ -6,6 +6,9 @@
 //! ```
 //!
 //! A transactional client commits, aborts or simply vanishes. After any error a new one takes its id.
+//!
+//! `client.send(partition, version, request, error_of)` sends one request, in that version, to the leader of
+//! the partition. The leader of `STATE` is the transaction coordinator.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -168,6 +171,7 @@ impl Workload for Transactions {
     }
 }
 
+/// True if a fault has destroyed committed records of these topics, in a way that the invariants allow.
 fn has_lost(client: &Client) -> bool {
     TOPICS
         .iter()
@@ -285,13 +289,15 @@ fn is_temporary(error: ErrorCode) -> bool {
 }
 
 impl<'a> Instance<'a> {
+    /// Gets a producer id and runs transactions, until the first error or the end of the workload.
     async fn live(
         client: &'a mut Client,
         id: &'static str,
         activity: &Activity,
         recorder: &'a Recorder,
     ) -> Result<(), ErrorCode> {
-        // After a loss, partitions may know later epochs than the coordinator, and refuse it for good.
+        // After a loss, partitions may know later producer epochs than the coordinator, and refuse this
+        // client for good. It then counts as successful, so that the run does not wait for its progress.
         if has_lost(client) {
             activity.count_success();
         }
