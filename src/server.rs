@@ -1,7 +1,8 @@
 //! Runs a node: creates its threads, builds its parts by `process.roles`, and waits for a signal.
 //!
-//! The control plane (raft, loader, controller, heartbeats) has threads of its own, so that neither clients
-//! nor a slow disk delay a heartbeat.
+//! A node has three runtimes. `data` serves clients and replication. `bulk` takes large requests and remote
+//! storage. `control` has the controller and the heartbeats, so that neither clients nor a slow disk delay
+//! those. Raft and the loader have a thread each.
 
 mod broker_listeners;
 mod claims;
@@ -91,8 +92,9 @@ const CONTROL_THREADS: usize = 3;
 const BULK_THREADS: RangeInclusive<usize> = 2..=4;
 /// These threads do work that may hang in a file. `disk_gate.rs` takes up to 16 for each stalled disk.
 const BLOCKING_THREADS_MAX: usize = 128;
-/// The pool gives jobs to its idle threads in turn, so one job for each thread in this time keeps them all,
-/// with their stacks and buffers. With a longer time, a few jobs a second would keep the threads of a burst.
+/// A thread of the blocking pool ends after this long without a job. The pool gives jobs to its idle threads
+/// in turn, so with a longer time a few jobs a second would keep all threads of a burst alive, with their
+/// stacks and buffers.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_millis(100);
 
 /// The things from which every part of the node is built.
@@ -105,6 +107,7 @@ struct NodeEnvironment {
     control: Handle,
     data: Handle,
     bulk: Handle,
+    /// Any part of the node can end it through this, with a reason.
     fatal: Fatal,
     broker_incarnation: Uuid,
     /// The Prometheus JMX agents for which the node stands in.
@@ -145,6 +148,7 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
 
 /// Like [`run`]. With an `observer`, the node measures its requests.
 pub(crate) fn run_observed(config: KafkaConfig, observer: Option<Observer>) -> Result<(), ServerError> {
+    // A thread gives the free memory of the heap back to the system.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     let _trimming = heap::start_trimming();
     run_on_own_threads(config, async |mut environment| {
@@ -239,6 +243,8 @@ fn runtime(name: &'static str, threads: usize, uses_calm_queue: bool) -> Result<
         .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
         .thread_name(format!("kavka-{name}"))
         .enable_all();
+    // A further thread, the lookout, sees to it that sockets are polled while a worker is busy. With the calm
+    // queue, tasks take turns on one worker while one processor is enough.
     lookout::watched_runtime(&mut builder, threads, uses_calm_queue)
         .map_err(ServerError::system("start its threads"))
 }

@@ -3,6 +3,8 @@
 //! `slice::sort_by` is compiled anew for each call, which adds about 7 kB to the program. These methods sort
 //! the indexes instead and then move the items. That takes one allocation, so code that runs for each request
 //! keeps the standard sort.
+//!
+//! `collect_by_insert` avoids the copy of the sort that collecting into a `BTreeMap` or a `BTreeSet` brings.
 
 use std::cmp::Ordering;
 

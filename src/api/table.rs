@@ -9,8 +9,11 @@ use super::pipeline::dispatch::{answer, decode_for, refuse_for};
 pub use super::row::{ApiRow, Check, Handler, Handling, Refuse};
 use crate::protocol::ApiKey;
 
-/// A row reads `Name min to max [advertised from n] on listeners => folder::file`. With `on forwarded`,
-/// the handler runs only on controllers, and a broker passes the request to the active controller unchanged.
+/// A row reads `Name min to max [advertised from n] on listeners => folder::file`. With `on forwarded`, the
+/// handler runs only on controllers, and a broker passes the request to the active controller unchanged.
+///
+/// From the types of that file's `handle`, a row also gets `check`, which only decodes a request, and
+/// `refuse`, which answers it with an error.
 macro_rules! table {
     // A scope gives three flags: on brokers, on controllers, and forwarded by brokers.
     (@scope broker) => { (true, false, false) };

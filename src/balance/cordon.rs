@@ -1,6 +1,7 @@
 //! Cordons what is drained, so that it gets no new replicas, and lifts that again.
 //!
-//! The journal has the directories that we have added. The cordons of others are never lifted.
+//! The executor keeps a journal, which outlasts this process. It has the directories that we have added to a
+//! broker's `cordoned.log.dirs`. The cordons of others are never lifted.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -92,6 +93,7 @@ pub(super) async fn set(
     if wanted == cordons.cordoned {
         return Ok(true);
     }
+    // `ours` are the cordons in the journal that are still in force.
     let ours = &executor.cordons(broker) & &cordons.cordoned;
     // The journal is written first, so that `--cancel` can lift the cordon even after a kill.
     executor.save_cordons(broker, &ours | &(&wanted - &cordons.cordoned))?;
@@ -104,10 +106,11 @@ pub(super) async fn set(
     let result = cluster
         .alter_configs_of(&ConfigResource::broker(broker), vec![change])
         .await;
-    // Only a refusal takes the entry back. After a timeout the cordon may be there all the same.
+    // Only a refusal takes the new cordons out of the journal. After a timeout they may be set all the same.
     if matches!(&result, Err(error @ ClusterError::Api(_)) if error.code() != ErrorCode::RequestTimedOut) {
         executor.save_cordons(broker, ours)?;
     }
+    // An old `metadata.version` shows only in the message. `settle` waits until the nodes have the change.
     match result {
         Err(error)
             if error.code() == ErrorCode::InvalidConfig && error.to_string().contains("metadata.version") =>
@@ -124,6 +127,8 @@ pub(super) async fn set(
     Ok(true)
 }
 
+/// Lifts those cordons of the drained directories that are in the journal, and tells the user of any that
+/// stay.
 pub(super) async fn lift(
     call: &Call,
     cluster: &Cluster,
@@ -157,6 +162,7 @@ pub(super) async fn lift(
         .await?;
     executor.save_cordons(broker, still_ours)?;
     cluster.settle().await;
+    // Once the dynamic config is deleted, a value in the broker's properties file applies again.
     match Cordons::of(cluster, broker)
         .await?
         .is_some_and(|now| now.cordoned != wanted)

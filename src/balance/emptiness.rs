@@ -1,4 +1,5 @@
-//! Decides whether what was drained is empty. People remove a disk on its word, so a doubt counts. Pure.
+//! Decides whether the drained brokers or directories are empty. People remove a disk when they are told so,
+//! and therefore any doubt counts as not empty. Pure.
 
 use super::layout::{Disk, Drain, Layout};
 use crate::tools::shell::units::counted;
@@ -27,7 +28,8 @@ pub(super) fn doubt(layout: &Layout, drain: &Drain) -> Option<String> {
             let replicas = counted(disk.replica_count, "replica");
             return Some(format!("broker {id} still reports {replicas} in {}", disk.path));
         }
-        // An offline replica is on a failed disk, and is left if that may be a drained one.
+        // A replica whose disk is unknown may be on a drained one. An offline replica is no doubt: it is on a
+        // failed disk, and `left` counts it if that may be a drained one.
         let unplaced = layout.partitions.iter().find(|partition| {
             let mut replicas = partition.all_replicas();
             replicas.any(|it| it.broker == id && it.disk.is_none() && !it.is_offline)
@@ -36,7 +38,8 @@ pub(super) fn doubt(layout: &Layout, drain: &Drain) -> Option<String> {
     })
 }
 
-/// False if only the metadata speaks for it, which lacks the topics that the user may not describe.
+/// True if the broker itself has described the drained disks. Otherwise only the metadata says that they are
+/// empty, and that lacks the topics that the user may not describe.
 pub(super) fn is_confirmed(layout: &Layout, drain: &Drain, broker: i32) -> bool {
     layout.is_live(broker) && drained_disks(layout, drain, broker).all(|it| !it.is_offline)
 }

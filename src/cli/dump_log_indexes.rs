@@ -130,6 +130,7 @@ pub(super) fn dump_time_index(
         check_sanity(path, bytes.len(), TIME_ENTRY_SIZE, base_offset, last)?;
         return Ok(writeln!(out, "{} passed sanity check.", path.display())?);
     }
+    // `previous` is the timestamp of the entry before. The loop ends where the preallocated zeros begin.
     let mut previous = -1;
     for (index, (timestamp, offset)) in entries.enumerate() {
         if offset == base_offset && index > 0 {
@@ -154,6 +155,8 @@ pub(super) fn dump_time_index(
     Ok(())
 }
 
+/// Reads on from the log's position. It notes a mismatch unless a batch ends at `offset`, has `timestamp` as
+/// its largest, and that lies above the `previous` entry's.
 fn check_time_entry(
     path: &Path,
     log: &mut LogFile,

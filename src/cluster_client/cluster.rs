@@ -2,6 +2,9 @@
 //!
 //! A request may arrive twice, as it may from Kafka's admin client. Calls may run side by side: each takes a
 //! connection of its own.
+//!
+//! A *client of the controllers* (`uses_controllers`) has their addresses as its bootstrap, and not those of
+//! brokers (KIP-919).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +55,7 @@ pub(crate) struct Cluster {
     nodes: Arc<Mutex<Nodes>>,
     /// See [`Self::only_at`].
     only_address: Option<Address>,
+    /// See [`Self::with_wording`].
     wording: Option<Wording>,
 }
 
@@ -301,12 +305,13 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
+    /// Notes the brokers of `metadata`, and passes it on. It fails if there are none.
     fn remember(&self, metadata: Metadata) -> ClusterResult<Metadata> {
         if self.only_address.is_some() {
             return Ok(metadata);
         }
         if metadata.brokers.is_empty() {
-            // This node may be the only one that thinks so.
+            // This node may be the only one that thinks so, so the next attempt asks the others first.
             self.nodes.lock().demote_preferred();
             let reason = "no broker is registered and unfenced";
             return Err(ClusterError::Unanswered(reason.to_owned()));
@@ -356,6 +361,8 @@ impl Cluster {
         Ok(node)
     }
 
+    /// Returns the first connection that succeeds. It tries one more address after each failure and after
+    /// each `NEXT_CANDIDATE_DELAY`, until all have failed.
     async fn connect_to_any(&self) -> ClusterResult<Peer> {
         let mut candidates = self.nodes.lock().candidates(&self.settings.bootstrap).into_iter();
         let (mut attempts, mut failures) = (FuturesUnordered::new(), Vec::new());
@@ -402,6 +409,7 @@ impl Cluster {
         Ok(response)
     }
 
+    /// Words the error for the user. After a retriable one, it also forgets what it knew of that address.
     fn failed(&self, address: &Address, failure: PeerError) -> ClusterError {
         let error = &failure.error;
         let mut nodes = self.nodes.lock();

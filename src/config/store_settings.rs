@@ -183,7 +183,7 @@ pub(crate) struct KeyPairFiles {
     pub(crate) private: PathBuf,
 }
 
-/// The fields of the custom metadata that are written.
+/// The fields that are written into a segment's custom metadata (KIP-917).
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CustomFields {
     pub(crate) size: bool,
@@ -195,6 +195,7 @@ pub(crate) struct CustomFields {
 pub(crate) struct StoreSettings {
     pub(crate) location: Option<Location>,
     pub(crate) key_prefix: String,
+    /// Errors do not show the prefix.
     pub(crate) masks_prefix: bool,
     pub(crate) chunk_bytes: usize,
     pub(crate) compresses: bool,
@@ -207,6 +208,7 @@ pub(crate) struct StoreSettings {
     pub(crate) custom_fields: CustomFields,
     pub(crate) custom_bytes_max: usize,
     pub(crate) upload_bytes_per_second: Option<u64>,
+    /// The size of each part of a multipart upload.
     pub(crate) part_bytes: usize,
     pub(crate) call_timeout: Option<Duration>,
     pub(crate) attempt_timeout: Option<Duration>,

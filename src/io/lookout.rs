@@ -7,7 +7,9 @@
 //! Waking a second worker for every request would cost more than a small request does. The lookout instead
 //! looks every 10 ms, and sleeps while all workers do.
 //!
-//! It also tells the runtime's [`CalmQueue`] whether one processor is enough, and ends its old rounds.
+//! It also serves the runtime's [`CalmQueue`]. While the process is *calm*, which means that one processor is
+//! enough, tasks wait in that queue to take turns on one worker. Such a series of turns is a *round*. The
+//! lookout tells the queue whether the process is calm, and ends a round that has lasted too long.
 
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;

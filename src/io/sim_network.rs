@@ -31,10 +31,11 @@ pub(crate) type HostId = i32;
 /// end.
 type EndId = u64;
 
-/// Sees each request with its response, and may replace the response. `None` loses it.
+/// Gets the client's machine, a request and its response, and returns the response to send. With `None`, the
+/// connection is closed instead.
 pub(crate) type ResponseFilter = Box<dyn FnMut(HostId, &Bytes, Bytes) -> Option<Bytes> + Send>;
 
-/// Sees each response that a server sends while its end is open, after the last request that it has read.
+/// Gets the last request that a server has read, and the response that it sends, unless its end is closed.
 pub(crate) type ResponseObserver = Box<dyn FnMut(&Bytes, &Bytes) + Send>;
 
 #[derive(Debug, Clone, Copy, Default)]

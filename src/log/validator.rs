@@ -29,7 +29,8 @@ use crate::record::{
 
 /// An error names at most this many refused records. A compressed batch can hold far more.
 pub(crate) const RECORD_ERRORS_MAX: usize = 100_000;
-/// The work for the checksum of a stored byte, for walking over it and for writing it.
+/// What each byte of the batch costs of an `Allowance`: for its checksum, for walking over it and for writing
+/// it.
 const WORK_PER_STORED_BYTE: u64 = 2;
 
 /// What the topic's configuration demands of an append.
@@ -53,7 +54,8 @@ pub struct ValidatorConfig {
     pub partition_leader_epoch: i32,
 }
 
-/// One batch that may be appended. Bytes 0..16 of `records` are not final: write `header.prefix()` instead.
+/// One batch that may be appended. The first 16 bytes of `records`, which hold the base offset and the leader
+/// epoch, are not final: write `header.prefix()` instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidatedRecords {
     /// The producer's own bytes, unless the batch had to change.
@@ -85,6 +87,7 @@ impl ValidatedRecords {
 
     /// Moves a LogAppendTime forward, so that a long validation does not make the log's times go back.
     pub(crate) fn raise_log_append_time(&mut self, now_ms: i64) {
+        // The range leaves out -1, which a batch with CreateTime has.
         if (0..now_ms).contains(&self.log_append_time_ms) {
             (self.log_append_time_ms, self.max_timestamp) = (now_ms, now_ms);
             self.header.max_timestamp = now_ms;
@@ -181,7 +184,8 @@ pub fn validate(
     )
 }
 
-/// Like [`validate`], but gives up when the allowance is used up.
+/// Like [`validate`], but fails when it has used the work or the memory that `allowance` grants. The caller
+/// can then try again on a thread where long work does no harm.
 pub(crate) fn validate_within(
     records: &Bytes,
     first_offset: i64,
@@ -377,11 +381,13 @@ impl<'a> RecordChecker<'a> {
         }
     }
 
+    /// For a record that Kafka reads whole: one of a batch that is uncompressed or is rebuilt.
     #[inline]
     fn check_full(&mut self, shape: &RecordShape) {
         self.check(shape, "DefaultRecord", 0);
     }
 
+    /// For a record of a batch that stays compressed, whose key and value Kafka skips.
     #[inline]
     fn check_partial(&mut self, shape: &RecordShape) {
         self.check(shape, "PartialDefaultRecord", -1);
@@ -527,6 +533,7 @@ fn with_header(batch: Bytes, header: &mut BatchHeader) -> Bytes {
     batch.freeze()
 }
 
+/// `rewritten` says that the batch was rebuilt with another codec.
 fn validated(
     records: Bytes,
     header: BatchHeader,

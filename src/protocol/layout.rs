@@ -46,6 +46,7 @@ pub struct Layout {
     pub fields: &'static [Field],
 }
 
+// The generated layouts, with the functions `request` and `response`, which find one by its API key.
 include!(concat!(env!("OUT_DIR"), "/layouts.rs"));
 
 pub fn check_request(api_key: i16, version: i16, body: &[u8]) -> Result<Checked, WireError> {

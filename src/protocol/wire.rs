@@ -142,7 +142,8 @@ impl Reader {
         Err(WireError::LongVarint)
     }
 
-    /// Reads the length of a string, byte string or array. `None` stands for null.
+    /// Reads the length of a string, byte string or array. `None` stands for null. Outside flexible versions
+    /// it is an int16 if `short`, as for strings, and otherwise an int32.
     fn length(&mut self, flexible: bool, short: bool) -> WireResult<Option<usize>> {
         let length = if flexible {
             i64::from(self.unsigned_varint()?) - 1
@@ -419,7 +420,7 @@ impl<'a> TagWriter<'a> {
         }
     }
 
-    fn unknown_below(&mut self, limit: i64) {
+    fn write_unknown_below(&mut self, limit: i64) {
         while let Some((tag, bytes)) = self.unknown.next_if(|(tag, _)| i64::from(**tag) < limit) {
             put_unsigned_varint(self.w, *tag as u32);
             put_unsigned_varint(self.w, bytes.len() as u32);
@@ -432,7 +433,7 @@ impl<'a> TagWriter<'a> {
         tag: u32,
         write: &dyn Fn(&mut dyn Sink) -> WireResult<()>,
     ) -> WireResult<()> {
-        self.unknown_below(i64::from(tag));
+        self.write_unknown_below(i64::from(tag));
         let mut size = CountSink::default();
         write(&mut size)?;
         put_unsigned_varint(self.w, tag);
@@ -441,7 +442,7 @@ impl<'a> TagWriter<'a> {
     }
 
     pub(crate) fn end(mut self) {
-        self.unknown_below(i64::MAX);
+        self.write_unknown_below(i64::MAX);
     }
 }
 

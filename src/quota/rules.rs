@@ -58,7 +58,7 @@ impl<T: Limits> ByName<T> {
     }
 }
 
-/// The limits of one key, by user and then by client id.
+/// The limits of one kind of quota, such as `producer_byte_rate`, by user and then by client id.
 #[derive(Debug, Default)]
 pub(super) struct QuotaRules {
     users: ByName<ByName<Option<f64>>>,

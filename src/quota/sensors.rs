@@ -1,6 +1,7 @@
 //! A map of what clients have used, which stays bounded although clients choose its keys. Pure.
 //!
-//! It has two generations. A sensor that nobody uses during a whole generation is forgotten.
+//! A value is a *sensor*, as in Kafka: what one client has used. The map has two generations, and a use moves
+//! a sensor into the current one. So a sensor that nobody uses during a whole generation is forgotten.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
@@ -10,7 +11,7 @@ pub(super) const GENERATION_SENSORS_MAX: usize = 25_000;
 /// By default it also ends after the time for which Kafka keeps an idle sensor.
 pub(super) const GENERATION_MS: i64 = 3_600_000;
 
-/// The hasher for keys that are secret hashes already.
+/// Passes a key on as its own hash. It is for keys that are hashes already, with a seed that no client knows.
 #[derive(Debug, Default)]
 pub(super) struct Prehashed(u64);
 

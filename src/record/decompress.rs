@@ -7,6 +7,9 @@
 //!
 //! It accepts what Kafka accepts: snappy-java streams and raw snappy, LZ4 frames of independent blocks (with
 //! the wrong header checksum of magic 0), and concatenated gzip members and zstd frames.
+//!
+//! An `Inflater` makes the chunks, and an `InflatedReader` reads numbers and bytes across them. With an
+//! `EffortMeter`, the reader fails once it has taken more work or memory than the meter's allowance grants.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -382,6 +385,9 @@ fn read_snappy_header(input: &mut &[u8]) -> bool {
 
 /// Consumes a frame's header: 4 magic bytes, the flags, the block descriptor, an optional content size of 8
 /// bytes, and a checksum of one byte.
+///
+/// The flags are, from the top: two bits of version, independent blocks (0x20), block checksums (0x10),
+/// content size (0x08), content checksum (0x04), and two reserved bits.
 fn read_lz4_header<'a>(input: &mut &[u8], ignore_checksum: bool) -> Result<Codec<'a>, RecordError> {
     let damaged = |reason: &str| RecordError::Decompression {
         compression: Compression::Lz4,
@@ -442,6 +448,7 @@ impl<'a> InflatedReader<'a> {
     ) -> Result<InflatedReader<'a>, RecordError> {
         if let Some(meter) = meter.filter(|_| compression != Compression::None) {
             let expected = payload.len() as u64 * EXPECTED_RATIO;
+            // This only checks that the expected work would be allowed. `refill` spends it.
             meter.allowance.foresee(expected * meter.work_per_byte)?;
         }
         Ok(InflatedReader {
@@ -476,6 +483,7 @@ impl<'a> InflatedReader<'a> {
             self.ended = !self.inflater.next_chunk()?;
             let size = self.inflater.chunk().len();
             self.inflated = self.inflated.saturating_add(size);
+            // The chunk costs work, and the codec's window holds as much memory as has been inflated into it.
             if let Some(meter) = self.meter {
                 meter.allowance.spend(size as u64 * meter.work_per_byte)?;
                 meter

@@ -105,6 +105,7 @@ pub(super) struct Messages<'a> {
     pub(super) inflated_size: usize,
     /// The offsets of the inner messages count from this one.
     first_offset: i64,
+    /// The inner message that is being read, copied together from the inflated chunks.
     gathered: BytesMut,
 }
 
@@ -172,6 +173,7 @@ impl<'a> Messages<'a> {
                         limit: INNER_SIZE_MAX,
                     });
                 }
+                // This fails if the caller does not allow so much memory.
                 self.meter.map_or(Ok(()), |meter| meter.allowance.hold(size))?;
                 input.read_into(&mut self.gathered, size)?;
                 &self.gathered[..]

@@ -53,6 +53,7 @@ pub struct Fixture {
     pub manager: Arc<ReplicaManager>,
     pub clock: Arc<TestClock>,
     pub disk: Arc<SimDisk>,
+    /// The logs reach `disk` through this, so a test can make their I/O hang.
     pub stalls: StallingDisk,
     pub metadata: MetadataCache,
 }
@@ -73,7 +74,7 @@ pub fn topic_partition(topic: &str) -> TopicPartition {
     TopicPartition::new(topic, 0)
 }
 
-/// What has nothing to wait for: work on a disk that does not stall.
+/// Runs a future that has nothing to wait for, such as work on a disk that does not stall.
 pub fn at_once<T>(future: impl std::future::Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
@@ -157,7 +158,8 @@ impl Fixture {
         }
     }
 
-    /// What is left of a node that ended in order.
+    /// Shuts the node down cleanly, in broker epoch 1, and returns what `Fixture::on` needs to start it
+    /// again.
     pub fn stopped(self) -> (Arc<SimDisk>, Arc<TestClock>) {
         self.manager.shutdown();
         self.manager.log_manager().shutdown(1).unwrap();
@@ -168,6 +170,8 @@ impl Fixture {
         publish_to(&self.manager, records);
     }
 
+    /// Appends to partition 0, with a timeout of a second. Like a client, it may not write to internal
+    /// topics.
     pub fn append(&self, topic: &str, acks: i16, records: Bytes) -> crate::replica::Appended {
         let partition = TopicIdPartition::new(Uuid::nil(), topic, 0);
         at_once(self.manager.append_records(
@@ -251,6 +255,7 @@ pub fn removed(topic_id: Uuid) -> MetadataRecord {
 
 pub fn topic_config(topic: &str, name: &str, value: &str) -> MetadataRecord {
     ConfigRecord {
+        // 2 stands for a topic.
         resource_type: 2,
         resource_name: text(topic),
         name: text(name),

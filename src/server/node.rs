@@ -45,7 +45,8 @@ pub(super) struct Node {
     broker: Arc<Broker>,
     sockets: SocketServer,
     broker_listeners: Arc<BrokerListeners>,
-    /// The channels refer to it weakly, because it holds the services that hold the channels.
+    /// Only keeps the controller of this process alive. The channels to the controller refer to it weakly,
+    /// because it holds the services that hold those channels.
     _local_controller: Option<Arc<dyn LocalController>>,
     lifecycle: Option<BrokerLifecycleManager>,
     log_tasks: Option<LogTasks>,
@@ -57,7 +58,8 @@ pub(super) struct Node {
 impl Node {
     /// Opens the directories, binds the ports and starts the control plane. Nothing is served yet.
     pub(super) fn build(mut environment: NodeEnvironment) -> Result<Self, ServerError> {
-        // The signature in the id tells controllers that this broker can compare logs after a fail-over.
+        // kavka begins the incarnation id with fixed bytes. They tell controllers that this broker can report
+        // what its logs hold, so that the best log is elected after a fail-over.
         environment.broker_incarnation = incarnation::signed(environment.broker_incarnation);
         let began = Instant::now();
         let config = &*environment.config;
@@ -117,7 +119,8 @@ impl Node {
         }
     }
 
-    /// Starts the node, and runs it until `stop` is ready or a part of it fails.
+    /// Starts the node, and runs it until `stop` is ready or a part of it fails. `started` is called once the
+    /// node serves. `stop` gives the time for the controlled shutdown.
     pub(super) async fn run_until(
         mut self,
         started: impl FnOnce(MetadataCache),
@@ -197,8 +200,13 @@ impl Node {
     }
 
     /// It has four phases. The broker checks the cluster's metadata, registers and catches up. Its publishers
-    /// then load the logs, and it corrects what it has claimed about them. It checks its listeners, starts to
-    /// replicate, and asks to be unfenced. Only then does it serve clients.
+    /// then load the logs. It checks its listeners, starts to replicate, and asks to be unfenced. Only then
+    /// does it serve clients.
+    ///
+    /// Elections trust two claims of a broker. Its registration claims a clean shutdown before the logs are
+    /// loaded, so it registers again as unclean if records turn out to be missing. A marker in each log
+    /// directory tells the next start that the directory is intact, and a task writes it as soon as that is
+    /// certain.
     async fn start_broker(&mut self) -> Result<(), ServerError> {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
         let refused = |what| {
@@ -224,7 +232,7 @@ impl Node {
         if !lifecycle.caught_up().await {
             return Err(refused("register"));
         }
-        // Until now the ports had to refuse, which showed the controller that the previous process is gone.
+        // Until now the ports refused connections, which told the controller that the last process is gone.
         self.listeners.listen_as_broker(config)?;
         self.storage.report_failures(&self.environment, lifecycle.clone());
         let assignments = broker.replica_manager.directory_assignments().clone();
@@ -244,7 +252,8 @@ impl Node {
             broker.metadata.clone(),
             plane.loader.published_offset(),
         ));
-        // The stores of a listener that was removed may be gone.
+        // Dynamic configs may have removed a listener of the file. It goes first, as its key stores may be
+        // gone.
         self.broker_listeners.drop_replaced(&mut self.listeners.broker);
         broker.tls.check_started()?;
         let security = &self.environment.security;
@@ -390,6 +399,7 @@ impl Node {
             }
         }
         if let Some(controller) = &self.plane.controller {
+            // Otherwise the connections that close below would look like the deaths of brokers.
             controller.stop_watching_brokers();
         }
         drop((self.metrics, self.log_tasks, self.listeners));

@@ -43,8 +43,9 @@ pub(super) fn raft_endpoint(endpoint: &Endpoint) -> RaftEndpoint {
     }
 }
 
-/// Returns the served ranges, widened to each finalized level, because a controller refuses a broker whose
-/// ranges leave one out. `cluster_checks` has decided before whether the broker may start under them.
+/// Returns each feature with the lowest and the highest level that kavka supports. The range is widened to
+/// the cluster's finalized level, because a controller refuses a broker whose range leaves that out.
+/// `cluster_checks` has decided before whether the broker may start at that level.
 fn features(image: &MetadataImage) -> Vec<(StrBytes, i16, i16)> {
     let mut features: Vec<_> = SUPPORTED_FEATURES
         .iter()
@@ -103,7 +104,7 @@ pub(super) fn of_broker(
     }
 }
 
-/// A controller claims only the served ranges (KIP-919), so that no unserved feature can be switched on.
+/// A controller claims only the levels that kavka supports (KIP-919), so that no other can be switched on.
 pub(super) fn of_controller(
     node_id: i32,
     incarnation_id: Uuid,

@@ -1,4 +1,6 @@
 //! Builds the SASL parts of a node: the logins on its listeners, and its own logins at other nodes.
+//!
+//! "The file" is the node's properties file. "Stored" settings are the dynamic configs in the metadata log.
 
 use std::sync::Arc;
 
@@ -42,8 +44,8 @@ impl NodeSasl {
         Ok(sasl)
     }
 
-    /// As in Kafka, `config` is the file for a listener of the file. For a listener that a request has added,
-    /// it includes the stored settings.
+    /// Builds the login of the listener `name`. If the file defines that listener, `config` has only the
+    /// file's settings, as in Kafka. If a request has added it, `config` includes the stored ones.
     pub fn new_login(&self, config: &KafkaConfig, name: &str) -> Result<Arc<ListenerLogin>, ConfigError> {
         let failure_delay = millis(config.get::<i32>("connection.failed.authentication.delay.ms")?);
         let login = ListenerLogin::new(
@@ -129,6 +131,7 @@ impl NodeSasl {
         to_brokers: &Connector,
     ) -> Result<(), ConfigError> {
         let name = &login.listener_name;
+        // `needed` is the mechanism with which brokers log in to each other, if they do so on this listener.
         let mut needed = None;
         if *name == current.inter_broker_listener_name
             && let Some(client) = client_to_brokers(current)?

@@ -64,6 +64,7 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         marker_writer: Arc::new(MarkerRouter::new(markers.clone(), brokers.clone())),
         executor: node.data.clone(),
     });
+    // A new coordinator asks the former one whether it has resigned, before it lets transactions begin.
     transaction_coordinator.reach_predecessors_through(brokers.clone());
     let share_persister = SharePersister::new(share_coordinator.clone(), brokers.clone());
     let share_partitions = SharePartitionService::new(SharePartitionParts {
@@ -216,6 +217,7 @@ fn build_replica_manager(
         }),
         node.clock.clone(),
     );
+    // At the start, the metadata log shows which logs on disk were deleted or moved away in the meantime.
     replica_manager.read_removals_from(plane.raft.clone());
     replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
     replica_manager

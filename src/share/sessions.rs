@@ -24,6 +24,7 @@ const UNKNOWN_PARTITIONS_MAX: usize = 1000;
 pub(crate) struct Session {
     pub(super) group_id: StrBytes,
     member_id: StrBytes,
+    /// Stands for the member in the locks on its records. A session that is opened again takes it over.
     pub(super) holder: Holder,
     /// The connection that opened the session, and the session's own number.
     origin: (u64, u64),
@@ -69,7 +70,8 @@ impl Session {
             partitions.remove(&key);
         }
         let all = Vec::from_iter(partitions.keys().copied());
-        // The surplus is answered this once, because it is in `all`, but the session does not keep it.
+        // Unknown partitions beyond the limit are answered this once, because they are in `all`, but the
+        // session does not keep them.
         if all.len() > UNKNOWN_PARTITIONS_MAX {
             let unknown = all.iter().filter(|key| !exists(**key));
             for key in unknown.skip(UNKNOWN_PARTITIONS_MAX) {
@@ -92,6 +94,7 @@ impl Session {
 pub(super) struct Sessions {
     by_member: BTreeMap<(StrBytes, StrBytes), Arc<Session>>,
     by_origin: BTreeMap<(u64, u64), Arc<Session>>,
+    /// Counts the sessions that were ever opened, which gives each its number.
     opened: u64,
 }
 

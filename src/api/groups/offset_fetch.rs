@@ -41,8 +41,9 @@ pub async fn handle(
     Ok(Reply::Value(in_version(version, groups)))
 }
 
-/// Measures the part of a response that repeats a group or a partition. Repeats are limited, because they let
-/// a small request cause a huge response.
+/// Measures the part of a group's response that repeats a group or a partition, in entries of `ENTRY_BYTES`.
+/// `is_first` is false if the request has named this group before. Repeats are limited, because they let a
+/// small request cause a huge response: `Repeats::add` fails the request when there are too many.
 fn repeated_entries(group: &OffsetFetchResponseGroup, is_first: bool) -> usize {
     let metadata =
         |entry: &OffsetFetchResponsePartitions| entry.metadata.as_ref().map_or(0, |text| text.len());

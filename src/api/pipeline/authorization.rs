@@ -29,9 +29,10 @@ const LOGGED_NAME_MAX: usize = 300;
 enum Audit {
     /// A denial is logged at INFO, and a permission at DEBUG.
     Always,
-    /// The client is not refused what it has asked for.
+    /// Only a permission is logged, at DEBUG. A denial fails no request: it shortens a list, or another
+    /// permission is tried.
     IfAllowed,
-    /// The client only asks what it may do.
+    /// Nothing is logged above TRACE, because the client only asks what it may do.
     Never,
 }
 
@@ -144,6 +145,7 @@ impl RequestContext {
         self.is_authorized_quietly(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
+    /// True if the client may perform the operation on at least one resource of the type.
     pub(in crate::api) fn is_authorized_on_some(
         &self,
         operation: AclOperation,
@@ -235,7 +237,8 @@ impl RequestContext {
 
     /// The line begins as that of Kafka's authorizer log, which operators search for.
     fn log_denial(&self, what: impl FnOnce() -> String) {
-        // Whoever logs all that is allowed must not miss a denial.
+        // The rate of these lines is limited: `admit` gives `None` to drop one, and else how many it has
+        // dropped before. At DEBUG all permissions are logged, so no denial is dropped either.
         let admitted = match tracing::enabled!(Level::DEBUG) {
             true => Some(0),
             false => self.broker.denial_log.admit(self.broker.clock.monotonic_ms()),

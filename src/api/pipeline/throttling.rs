@@ -37,11 +37,12 @@ pub(in crate::api) async fn handle(
     answer.map(|answer| throttled(context, answer, throttle))
 }
 
-/// Adds up the time in which the handler or its long jobs run, and leaves out the time in which it waits.
+/// Adds up the time in which the handler runs, and leaves out the time in which it waits. Work on large
+/// batches that it has handed to the blocking pool ("long work") counts as running.
 async fn timed(mut handling: Handling<'_>) -> (Result<Answer, RequestError>, Duration) {
     let mut time = Duration::ZERO;
     poll_fn(|task| {
-        // This thread's count of long jobs is reset, so that only those of this poll are added.
+        // This thread's sum of long work is reset, so that only that of this poll is added.
         take_long_work_time();
         let began = Instant::now();
         let polled = handling.as_mut().poll(task);
@@ -51,6 +52,8 @@ async fn timed(mut handling: Handling<'_>) -> (Result<Answer, RequestError>, Dur
     .await
 }
 
+/// Records the request's time, and the bytes of a produce. Returns the throttle for the response, for which
+/// it also looks at what the handler has left in `context.charges`.
 fn charge(
     context: &RequestContext,
     answer: Option<&Answer>,
@@ -86,6 +89,7 @@ fn charge(
 fn is_exempt(context: &RequestContext) -> bool {
     let error = context.charges.error.get();
     let is_between_nodes = match context.api_key {
+        // As in Kafka, this one is exempt only if it has failed.
         ApiKey::AllocateProducerIds => error.is_some(),
         ApiKey::WriteTxnMarkers | ApiKey::AlterPartition | ApiKey::Envelope => true,
         ApiKey::Fetch if context.connection.is_follower.load(Ordering::Relaxed) => true,

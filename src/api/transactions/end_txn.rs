@@ -45,6 +45,8 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
+        // A broker that has lost contact with the controller turns "try here again" into
+        // COORDINATOR_NOT_AVAILABLE, because the coordinator may have moved.
         Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }

@@ -1,6 +1,10 @@
-//! The fourth goal: evens out the replicas of each topic, and then those of each broker. Pure.
+//! Evens out the replicas of each topic, and then those of each broker. Pure.
 //!
-//! Each function returns true if it has moved a replica.
+//! This goal ranks below drains, racks and full disks, and above bytes and leaders. Brokers and partitions
+//! are named by their positions in the `State`, and only *open* brokers, those that may receive replicas,
+//! take part.
+//!
+//! The two `even_out` functions return true if they have moved a replica.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -155,11 +159,12 @@ impl Leveller {
         };
         let list = &self.movable[from];
         let start = self.cursors[from].min(list.len());
-        let (mut choices, mut is_rack_closed) = (Vec::new(), true);
+        let (mut choices, mut are_all_barred_by_racks) = (Vec::new(), true);
         for position in (start..list.len()).chain(0..start) {
             let partition = list[position];
+            // This is where the replica would land, or the obstacle to its move.
             let way = state.way(partition, from, to);
-            is_rack_closed &= way == Err(Obstacle::Racks);
+            are_all_barred_by_racks &= way == Err(Obstacle::Racks);
             let Some(spot) = way.ok().filter(|_| state.keeps_topic_even(partition, from, to)) else {
                 continue;
             };
@@ -180,7 +185,7 @@ impl Leveller {
         if choices.is_empty() {
             // If racks alone were in the way, the other brokers of the taker's rack can take nothing either.
             let shares_fate =
-                |it: &usize| *it == to || (is_rack_closed && state.brokers[*it].rack == taker.rack);
+                |it: &usize| *it == to || (are_all_barred_by_racks && state.brokers[*it].rack == taker.rack);
             self.blocked[from].extend(state.open.iter().copied().filter(shares_fate));
         }
         let (_, position, spot) = choices.into_iter().min_by_key(|(rank, ..)| *rank)?;

@@ -1,15 +1,17 @@
 //! The placement that the planner improves, its sums, and the rules for what may move where. Pure.
 //!
-//! Partitions, brokers and disks are named by their positions in the layout.
+//! Partitions, brokers and disks are named by their positions in the `Layout`, which is the cluster as it was
+//! read. `Wishes` is what the user has asked for. A disk is *open* if it may receive replicas: it is online,
+//! and neither cordoned nor being drained. A broker is open if one of its disks is.
 
 use std::ops::Range;
 
 use super::{Change, Goal, Load, Move, Place, Wishes};
 use crate::balance::layout::{Disk, FILL_PERCENT, Layout, PartitionLayout, Replica};
 
-/// The replicas of a topic with no more partitions are counted when needed, which saves a table for each.
+/// A topic with at most this many partitions has no `topic_counts`. Its replicas are counted when needed.
 const SMALL_TOPIC_PARTITIONS: usize = 8;
-/// No sum of sizes overflows, whatever a broker reports.
+/// Sizes are cut to this, so that no sum of them overflows, whatever a broker reports.
 const PARTITION_BYTES_MAX: u64 = 1 << 50;
 
 /// Where a replica can be. The disk is unknown for one that is offline or being created.
@@ -28,6 +30,7 @@ pub(super) struct Slot {
     pub(super) home: Spot,
     /// True if it may not stay at home.
     pub(super) is_drained: bool,
+    /// The goal for which it first left home.
     reason: Goal,
 }
 
@@ -209,6 +212,7 @@ impl<'a> State<'a> {
         lists
     }
 
+    /// Why this replica may not move at all. During a drain, only one that has already left its broker may.
     pub(super) fn hold(&self, partition: usize, slot: &Slot) -> Option<Obstacle> {
         let stays = self.wishes.drain.is_active() && !slot.has_left();
         self.holds[partition].or(stays.then_some(Obstacle::NotDrained))
@@ -216,6 +220,7 @@ impl<'a> State<'a> {
 
     /// How many more racks the partition would be in: 1, 0 or -1.
     pub(super) fn rack_gain(&self, partition: usize, from: usize, to: usize) -> i32 {
+        // True if the rack is known, and no replica but the moving one is in it.
         let is_alone = |rack: Option<usize>| {
             let mut others = self.slots[partition].iter().filter(|slot| slot.at.broker != from);
             rack.is_some() && others.all(|slot| self.brokers[slot.at.broker].rack != rack)
@@ -259,7 +264,8 @@ impl<'a> State<'a> {
         })
     }
 
-    /// Where the replica would land on another broker, if that harms none of the first three goals.
+    /// Where the replica would land on another broker, unless it is held, or the move would cost the
+    /// partition a rack or fill a disk beyond `FILL_PERCENT`.
     pub(super) fn way(&self, partition: usize, from: usize, to: usize) -> Result<Spot, Obstacle> {
         let slot = self.slot(partition, from).ok_or(Obstacle::Moving)?;
         match self.hold(partition, slot) {

@@ -40,6 +40,8 @@ const OLD_NAMES: [(&str, &str); 6] = [
     ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
 ];
 
+/// Fills `node` with what the container's variables and files say. A `file` takes the place of the image's
+/// `server.properties`.
 pub(super) fn describe(
     given: &Container,
     file: Option<&Path>,
@@ -64,7 +66,7 @@ pub(super) fn describe(
     let is_from_variables = match file.or(found) {
         Some(file) => {
             node.properties = container.files.properties(file)?;
-            // A file that `--write-config` has made from the variables counts as them.
+            // A file that `--write-config` has made from the variables counts as coming from them.
             !container.files.exists(&mounted) && container.files.text(file)?.starts_with(WRITTEN_MARK)
         }
         None => {
@@ -141,6 +143,7 @@ fn read_variables(container: &Container, node: &mut Description) -> Result<(), C
             _ => {}
         }
     }
+    // The variables for certificates and logins yield defaults for the node, and properties for its clients.
     let mut client = Settings::new();
     let mut derived = bitnami_tls::properties(container, &node.properties, &mut client)?;
     derived.extend(bitnami_logins::properties(container, node, &mut client)?);

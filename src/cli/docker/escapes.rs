@@ -39,6 +39,8 @@ fn sets_a_key(line: &str) -> bool {
 /// The text of a properties file. Users edit it with sed, so addresses stay free of backslashes.
 pub(super) fn file_of(settings: &Settings) -> String {
     let line = |(key, value): (&String, &String)| {
+        // This gives `key=` and `=value`. They are escaped apart, since only the value's `:` and `=` may be
+        // bare.
         let key = properties::format_line(key, "");
         let value = properties::format_line("", value)
             .replace("\\:", ":")

@@ -2,6 +2,9 @@
 //!
 //! The next fetch leaves as soon as a response has arrived, unless the queue is full. A leader that hangs
 //! delays only its own partitions.
+//!
+//! `Progress` is the state that the parts of the consumer share, with a `Followed` for each partition.
+//! Reading stops at a partition's `end`, which is `i64::MAX` if the caller has set none.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -112,7 +115,8 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
         };
         let broker = followed.read_replica.unwrap_or(leader);
         let is_at_end = position.offset >= followed.end;
-        // A partition that has reached the end of the plan is fetched only to learn of a truncation.
+        // A partition that has reached its `end` is fetched only while its position `is_unchecked`: the
+        // leader has not yet said whether that was truncated away.
         let needs_fetch = !is_at_end || followed.is_unchecked;
         if !busy.contains(&broker) && !followed.is_revoked && needs_fetch {
             planned.entry(broker).or_default().push(Wanted {
@@ -126,6 +130,7 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
             });
         }
     }
+    // A response is limited in size, so the partitions that have waited longest for records come first.
     for wanted in planned.values_mut() {
         wanted.sort_by_key(|it| it.last_served);
     }
@@ -215,6 +220,8 @@ fn receive(
 }
 
 /// Updates a partition by the broker's answer. Clearing its `leader` makes it wait for new metadata.
+/// `doubt_end` notes that the log may now be shorter than its `end`. With `owes_batch`, an answer without a
+/// new whole batch is an error.
 fn apply(
     followed: &mut Followed,
     wanted: &Wanted,

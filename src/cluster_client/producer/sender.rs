@@ -2,6 +2,13 @@
 //!
 //! There is no task in the background. The producer works only while one of its calls is awaited, so a caller
 //! that waits for something else awaits [`Producer::turn`] beside it. Each call may be cancelled.
+//!
+//! What has to wait, such as a connection or a request for metadata, is a future in `jobs`. It sends its
+//! result as an `Event` into `reports`, and `work` takes it out of `events`. Each record ends in an
+//! `Outcome`, which says whether it was stored. The files `dispatch.rs` and `transactions.rs` have further
+//! methods of `Producer`.
+//!
+//! In an `Event`, an `i32` names a broker and a `usize` a partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -35,12 +42,14 @@ const PAUSE_MS_MAX: i64 = 3_600_000;
 #[derive(Debug)]
 pub(super) enum Event {
     Metadata(ClusterResult<Metadata>),
+    /// The producer id and its epoch.
     Identity(ClusterResult<Identity>),
     AddedToTransaction(ClusterResult<Vec<usize>>),
     Connected(i32),
-    /// With `acks=0` there is none, and the request has merely been written.
+    /// With `acks=0` there is no response, and the request has merely been written.
     Response(i32, Option<ProduceResponse>),
-    /// The broker has taken all that was written with `acks=0`.
+    /// The broker has answered a later request on the connection, so it has taken all that was written with
+    /// `acks=0` before.
     Confirmed(i32),
     Disconnected(i32, ClusterError),
 }
@@ -48,11 +57,12 @@ pub(super) enum Event {
 /// What the producer knows of its link to one broker.
 #[derive(Debug)]
 pub(super) struct Broker {
+    /// Takes the requests for the job that runs the connection. Dropping it lets that job finish.
     pub(super) shipments: Option<mpsc::Sender<Shipment>>,
     pub(super) is_connected: bool,
     /// True if the latest attempt to connect ended with an error that is not retriable.
     pub(super) has_refused: bool,
-    /// True if it may not have taken what was written with `acks=0`.
+    /// True from a write with `acks=0` until `Event::Confirmed`, or until the connection ends.
     pub(super) has_unconfirmed: bool,
     /// The partitions of each request in flight.
     pub(super) in_flight: VecDeque<Vec<usize>>,
@@ -269,7 +279,8 @@ impl Producer {
         self.check()
     }
 
-    /// One round: sends what is due, waits for an event or until `deadline_ms`, and collects the outcomes.
+    /// One round: sends what is due, waits for an event or until `deadline_ms`, and collects the outcomes. If
+    /// `lingers` is false, batches are due without waiting for `linger.ms`.
     async fn work(&mut self, lingers: bool, deadline_ms: i64) {
         let now_ms = self.clock.monotonic_ms();
         self.ask_coordinator();
@@ -285,6 +296,8 @@ impl Producer {
         while let Some(event) = event.take().or_else(|| self.events.try_recv().ok()) {
             self.handle(event, now_ms);
         }
+        // Each queue finishes or retries its answered and expired batches. A failure ends a transactional
+        // producer.
         let known = self.outcomes.len();
         for queue in &mut self.queues {
             queue.settle(&self.settings, now_ms, &mut self.outcomes);

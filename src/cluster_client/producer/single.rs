@@ -53,6 +53,7 @@ impl Cluster {
                 )
             }))
         };
+        // `|_| false` says that no error lets the request be repeated once it was sent.
         let mut results = self
             .call_leaders_repeating(|_| false, [partition.clone()], build, read)
             .await?;

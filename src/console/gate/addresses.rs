@@ -2,6 +2,8 @@
 //!
 //! The brokers see the address of the console, and not that of the browser. So the console serves a browser
 //! on another machine only while neither an ACL of its user nor a limit on connections is evaded that way.
+//!
+//! A console either runs inside a node (`console.node`), whose ACLs and limits it can see, or on its own.
 
 use super::{Browser, Entrance, Session};
 use crate::cluster_client::Cluster;
@@ -37,7 +39,8 @@ pub(crate) async fn check_acls(
 ) -> ConsoleResult<()> {
     let address = match browser {
         Browser::OnThisMachine => return Ok(()),
-        // Whoever has the token has started the console on that machine, or was given it by that person.
+        // A console with a token acts with the login of the person who started it. Whoever has the token is
+        // that person, or was given it by them.
         _ if matches!(console.entrance, Entrance::Token(_)) => return Ok(()),
         Browser::At(address) => Some(address),
         Browser::BehindProxy => None,

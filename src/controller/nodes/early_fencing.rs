@@ -1,9 +1,12 @@
-//! Decides when the evidence of a death ends a session early, and when another process may take an id. Pure.
+//! Decides when a dead broker is fenced before its session times out, and when another process may take its
+//! id. Pure.
 //!
-//! Sessions that time out end in the order of the deaths, so the broker that lived longest is trusted last.
-//! Early fencing must keep that order. A follower whose machine has lost power is silent and still unfenced;
-//! if its leader were fenced before it, it would be elected and waited for. So each broker that shares an ISR
-//! or an ELR with a dead one must first show life, or be found dead too.
+//! `liveness.rs` finds a broker dead when its connection is gone and none of its listeners accepts a new one.
+//!
+//! Sessions that time out end in the order of the deaths, so the broker that lived longest stays in the ISR
+//! longest. Early fencing must keep that order. A follower whose machine has lost power is silent and still
+//! unfenced; if its leader were fenced before it, it would be elected and waited for. So each *peer* of a
+//! dead broker, one that shares an ISR or an ELR with it, must first show life, or be found dead too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

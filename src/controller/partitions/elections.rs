@@ -2,6 +2,9 @@
 //!
 //! Pure. The affected partitions are found by a scan of the image. These events are rare, and a scan is
 //! cheaper than indexes that every controller would have to update with every record.
+//!
+//! If no replica of a partition is known to have all committed records, the brokers report what their logs
+//! hold, and the best log wins (`log_reports.rs`). An unclean election usually waits for these reports.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +25,8 @@ pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistrati
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::controller) enum BrokerChange {
     None,
-    /// No broker changes, and an unclean election does not wait for reports of logs.
+    /// No broker changes, and an unclean election goes by the reports of logs that have arrived so far. This
+    /// is for ElectLeaders and the periodic elections.
     NoneAndForced,
     /// The broker may lead again.
     Returns(i32),
@@ -92,7 +96,8 @@ impl ControllerState {
         }
     }
 
-    /// Builds the record for the change that `edit` describes. It is `None` if nothing changes.
+    /// Builds the record for the change that `edit` describes, and the record's version. It is `None` if
+    /// nothing changes.
     pub(in crate::controller) fn change_partition(
         &self,
         (topic, index, partition): PartitionRef<'_>,

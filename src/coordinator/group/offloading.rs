@@ -1,7 +1,10 @@
 //! Runs large assignments on the blocking pool, so that they do not hold up the other groups of a shard.
 //!
-//! The request that needs an assignment waits for it and is then run again (`membership/assignor_slot.rs`).
-//! Other heartbeats of its group wait in line behind it, or each join would make the result stale. Clients
+//! An operation that needs a large assignment writes nothing, and leaves a *job* in the shard's
+//! `AssignorSlot`. The job runs on the pool, and the next *attempt* at the operation finds its result in that
+//! slot. The result is used only if the group has not changed in between.
+//!
+//! Other heartbeats of the group wait in line meanwhile, or each join would make the result stale. Clients
 //! therefore get the responses of Kafka 4.4, whose `*.assignor.offload.enable` settings have no effect yet.
 //! The deadlines of members run on, so the wait counts against a session as a delay in the network does.
 
@@ -17,8 +20,8 @@ use super::shard::GroupShard;
 use crate::io::threads;
 use crate::protocol::StrBytes;
 
-/// Timers and changes of topics do not wait in line. If they spoil this many attempts, the next one assigns
-/// in the shard's turn, so that the request ends.
+/// Timers and changes of topics do not wait in line, so they can make a result stale. After this many
+/// attempts, the shard runs the assignor itself (`AssignorSlot::Inline`), so that the request ends.
 const REPEATABLE_ATTEMPTS: usize = 4;
 
 /// The first place in a group's line, which is a semaphore with one permit. It is `None` without a line.
@@ -61,6 +64,7 @@ impl AssignorLines {
             Some(line) => line.acquire_owned().await.ok(),
             None => None,
         };
+        // `finished` is the result of this request's last job.
         let (mut finished, mut attempts) = (None, 0);
         loop {
             attempts += 1;

@@ -8,6 +8,9 @@
 //!
 //! The task ends only when the runtime stops it. It retries a failed load by itself, whereas Apache Kafka
 //! leaves such a partition without a coordinator until the next election.
+//!
+//! An active task works in *turns*. A turn applies new metadata, runs the operations that have arrived and
+//! the timers that are due, and then appends all their records.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -189,6 +192,7 @@ pub(super) struct TaskEnvironment<S> {
     pub log: Arc<dyn PartitionLog>,
     pub clock: Arc<dyn Clock>,
     pub metadata: MetadataCache,
+    /// Makes an empty shard. It gets the partition and its leader epoch.
     pub new_shard: Box<dyn Fn(i32, i32) -> S + Send + Sync>,
     /// Limits the loads that run at once. Loads that hang on a disk therefore hold up the others.
     pub loads: Semaphore,
@@ -243,6 +247,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
                     (TaskState::Failed, Some(pause))
                 }
             };
+            // A partition that has failed must not hold back the summary of the others.
             self.summary.take_if(|_| state == TaskState::Failed);
             *self.control.state.lock() = state;
             self.wait_to_load_again(pause, leader_epoch).await;
@@ -341,7 +346,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         let mut arrived = Vec::new();
         while !term.is_over() {
             let turn = |report_progress: &dyn Fn()| {
-                // The term may have ended while the task waited at the gate.
+                // The term may have ended while the task waited in `run_behind_disk_gate`.
                 if term.is_over() {
                     return false;
                 }
@@ -357,6 +362,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
                 }
                 driver.on_time();
                 report_progress();
+                // This appends the records and delivers the results. It fails if shard and log disagree.
                 driver.settle(&high_watermark).is_ok()
             };
             term.is_task_awake.store(true, SeqCst);
@@ -371,8 +377,10 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         }
     }
 
-    /// A turn appends, so it may hang on a disk. It reports progress between operations, or the gate would
-    /// take a long turn for a stalled disk. A single long operation still looks like one.
+    /// A turn appends, so it may hang on a disk. The disk gate lets it run on this worker while the disk
+    /// makes progress, and otherwise has the worker hand its other tasks away. The turn reports progress
+    /// between operations, or the gate would take a long turn for a stalled disk. A single long operation
+    /// still looks like one.
     async fn run_behind_disk_gate<T>(&self, turn: impl FnOnce(&dyn Fn()) -> T) -> T {
         let Some((gate, log_dir)) = self.environment.log.gate(&self.partition) else {
             return turn(&|| {});

@@ -2,7 +2,7 @@
 //!
 //! A state begins with a snapshot. Updates follow, and after a number of them another snapshot. The topic is
 //! never compacted, since that would drop updates. Instead its start is raised to the oldest snapshot that is
-//! still needed, and idle share partitions get new snapshots so that it can rise.
+//! still needed, and idle share partitions get new, *cold* snapshots so that it can rise.
 //!
 //! Two epochs fence writers. The group coordinator sets the state epoch when it initializes the state. A
 //! partition's leader raises the leader epoch when it reads the state.
@@ -113,7 +113,8 @@ impl SharePartitionState {
     }
 }
 
-/// The shard's one timer. A round of upkeep writes cold snapshots and deletes the state of deleted topics.
+/// The shard's one timer. A round of upkeep writes cold snapshots and deletes the state of deleted topics. It
+/// goes over the keys in slices of `EXPIRY_SLICE`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Upkeep {
     Begin,
@@ -296,7 +297,7 @@ impl ShareShard {
             return ShareRecord::update(key, change);
         }
         let mut snapshot = state.after_update(&change).next_snapshot(now_ms);
-        // Kafka knows a cold snapshot by its two timestamps, which differ.
+        // Kafka takes a snapshot for a cold one if its two timestamps differ, so here they must be equal.
         snapshot.create_timestamp = now_ms;
         ShareRecord::snapshot(key, snapshot)
     }

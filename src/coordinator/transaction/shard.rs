@@ -5,6 +5,9 @@
 //!
 //! Kafka answers CONCURRENT_TRANSACTIONS while a transition is being written. Here a request that arrives
 //! meanwhile sees the new state, and succeeds only when that state is committed.
+//!
+//! Idle ids expire. A timer starts a round over all ids, which goes in slices of `EXPIRY_SLICE` ids, so that
+//! requests are served in between.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,8 +69,9 @@ impl TimerEvent for ExpirationTimer {
     fn key(&self) {}
 }
 
-/// Decided transactions whose markers are due as soon as the decision is committed. Without any, it
-/// stands for a slice of the expiry, after which the next one is due.
+/// What an operation leaves for `on_appended`, which runs when its records are committed or have failed: the
+/// decided transactions whose markers are then sent. An empty list means that the records are a slice of the
+/// expiry, and that another slice follows.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MarkersDue(Vec<Arc<TransactionMetadata>>);
 
@@ -104,7 +108,7 @@ impl TransactionShard {
     }
 }
 
-/// Writes the new state. If that is a prepared state, its markers become due.
+/// Writes the new state. If that is PrepareCommit or PrepareAbort, its markers become due.
 fn transition<T>(
     metadata: TransactionMetadata,
     server_version: TransactionVersion,
@@ -132,6 +136,8 @@ fn check_recordable(
 /// `client_version` follows from the request's version; `server_version` is the finalized
 /// `transaction.version`.
 impl TransactionShard {
+    /// `new_producer_id` is `None` until an attempt has answered `NeedsProducerId`. The innermost error is
+    /// sent to the client only after the record is committed, whereas the outer one writes nothing.
     pub fn init_producer_id(
         &self,
         context: &OperationContext,

@@ -182,8 +182,8 @@ impl TransactionMetadata {
         }
     }
 
-    /// Returns a copy in the next state. Its timestamp never goes back, and for a decision it always
-    /// advances, so it identifies the decision even if the clock is set back.
+    /// Returns a copy in the next state. Its timestamp never goes back. For PrepareCommit and PrepareAbort it
+    /// always advances, so it identifies that decision even if the clock is set back.
     fn successor(&self, state: TransactionState, now_ms: i64) -> Self {
         let not_before_ms = match state.is_prepared() {
             true => self.last_update_timestamp_ms.saturating_add(1),
@@ -258,7 +258,7 @@ impl TransactionMetadata {
         if self.is_producer_epoch_exhausted() {
             return Refused(ErrorCode::UnknownServerError);
         }
-        match self.raised_epoch(expected) {
+        match self.epochs_after_init(expected) {
             Some((producer_epoch, last_producer_epoch)) => {
                 next.producer_epoch = producer_epoch;
                 next.last_producer_epoch = last_producer_epoch;
@@ -269,7 +269,7 @@ impl TransactionMetadata {
     }
 
     /// Returns the next `producer_epoch` and `last_producer_epoch`, or `None` if the producer is fenced.
-    fn raised_epoch(&self, expected: Option<ProducerIdAndEpoch>) -> Option<(i16, i16)> {
+    fn epochs_after_init(&self, expected: Option<ProducerIdAndEpoch>) -> Option<(i16, i16)> {
         let raised = self.producer_epoch.saturating_add(1);
         let Some(expected) = expected else {
             return Some((raised, NO_PRODUCER_EPOCH));
@@ -296,7 +296,7 @@ impl TransactionMetadata {
         }
         let mut next = self.successor(PrepareAbort, now_ms);
         if server_version.supports_epoch_bump() {
-            return self.raise_epoch(next, new_producer_id);
+            return self.prepare_with_raised_epoch(next, new_producer_id);
         }
         next.producer_epoch = self.producer_epoch.saturating_add(1);
         next.client_version = TransactionVersion::V0;
@@ -305,8 +305,9 @@ impl TransactionMetadata {
         Transition(next)
     }
 
-    /// Ends a transaction by the rules of version 2. The last epoch needs a new producer id to succeed it.
-    fn raise_epoch(&self, mut next: Self, new_producer_id: Option<i64>) -> TransactionDecision {
+    /// Fills in `next`, which is in a prepared state, by the rules of version 2. If the epoch is exhausted,
+    /// it needs a new producer id for the next transaction.
+    fn prepare_with_raised_epoch(&self, mut next: Self, new_producer_id: Option<i64>) -> TransactionDecision {
         next.producer_epoch = self.producer_epoch.saturating_add(1);
         next.last_producer_epoch = self.producer_epoch;
         next.client_version = TransactionVersion::V2;
@@ -436,7 +437,7 @@ impl TransactionMetadata {
             (CompleteCommit, true, true) | (CompleteAbort, false, true) => return Done,
             _ => return Refused(ErrorCode::InvalidTxnState),
         }
-        self.raise_epoch(next, new_producer_id)
+        self.prepare_with_raised_epoch(next, new_producer_id)
     }
 
     /// Returns the state after all markers are written, or `None` if no transaction is prepared.

@@ -9,9 +9,10 @@
 //!                   ^ the mark
 //! ```
 //!
-//! Apache Kafka and older versions of kavka make gaps without raising the mark. So the file is named like the
-//! remains of an interrupted cleaning, which their starts remove. Its offset is above that of any `.swap`
-//! file, because they would take such a file for a part of that cleaning.
+//! Apache Kafka and older versions of kavka make gaps without raising the mark, so it must not survive a run
+//! of theirs. Its name therefore ends in `.cleaned`, like the remains of an interrupted cleaning, which they
+//! remove when they start. They also remove each `.swap` file at or above the offset in such a name. So the
+//! name has the highest offset, whatever offset the file holds.
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
 use crate::log::LogError;

@@ -29,6 +29,7 @@ pub(crate) struct FileHandle {
     dir: Arc<PartitionDir>,
     base_offset: i64,
     kind: FileKind,
+    /// What follows the file's usual name, such as `.cleaned`, `.swap` or `.deleted`. Mostly it is empty.
     suffix: Mutex<&'static str>,
     open: ArcSwapOption<Arc<dyn DiskFile>>,
     /// True if the file was used since the cache last considered closing it.
@@ -90,6 +91,7 @@ impl FileHandle {
     }
 
     /// The length of the file that has this handle's name now, which need not be the open one.
+    /// `despite_rename` tries again if the folder was being renamed.
     pub fn len_at_path(&self) -> io::Result<u64> {
         let _opening = self.opening.lock();
         self.dir.despite_rename(|| self.disk().file_len(&self.path()))
@@ -181,6 +183,7 @@ impl FileHandle {
         self.unsynced.lock().take();
     }
 
+    /// Syncs the partition's folder, if a file was created, renamed or removed in it (`mark_dirty`).
     pub fn sync_folder(&self) -> io::Result<()> {
         self.dir.sync_if_dirty(self.disk())
     }
@@ -252,6 +255,7 @@ impl OpenFileCache {
         })
     }
 
+    /// Makes room for a file that was just opened, by syncing and closing others, and puts it into the ring.
     fn add(&self, opened: &Arc<FileHandle>) {
         while let Some(surplus) = self.take_surplus() {
             // A failure reaches the file's own log at its next append, flush or close.

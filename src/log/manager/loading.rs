@@ -1,5 +1,8 @@
 //! Loads the logs at a start, all directories at once and each on several threads. It also opens the metadata
 //! log and new logs.
+//!
+//! A *stray* log is one that the metadata does not know. It is renamed and kept, but not served. A *future*
+//! log is the copy that a move to another log directory is making.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -41,7 +44,8 @@ impl LogManager {
         })
     }
 
-    /// Like [`Self::load_logs`], but it also deletes the logs whose removal is proven.
+    /// Like [`Self::load_logs`], but `standing_of` has a third answer, `Removed`: the metadata shows that the
+    /// topic was deleted or the partition moved away. Such a log is deleted.
     pub(crate) fn load_logs_by_standing(
         &self,
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
@@ -69,11 +73,13 @@ impl LogManager {
             Some((topic_partition, future))
         });
         let future_logs: Logs = chosen.collect();
-        // These two are needed only while the logs load.
+        // These are needed only while the logs load: the test that chooses between two logs of a partition,
+        // and the partitions of which a folder was deleted or made a stray.
         self.is_assigned.lock().take();
         self.dismissed.lock().clear();
         for (dir, checkpointed) in loaded_dirs.lock().iter() {
-            // A log became a stray, or the process died between a deletion and the next checkpoint.
+            // The checkpoints name a log that is gone if it became a stray, or if the process died between a
+            // deletion and the next checkpoint. Its entries are noted as stale.
             for partition in checkpointed.iter().filter(|tp| !dir.has(&logs, tp)) {
                 dir.remember_departure(partition);
             }
@@ -83,6 +89,7 @@ impl LogManager {
             dir.log_count.store(count, Ordering::Relaxed);
         }
         self.logs.store(Arc::new(logs));
+        // A partition is not compacted while it moves.
         for topic_partition in future_logs.keys() {
             self.cleaner.manager.pause(topic_partition);
         }
@@ -104,6 +111,9 @@ impl LogManager {
     }
 
     /// Adds one directory's logs to `loaded`. Returns the partitions that its checkpoints mention.
+    ///
+    /// It removes the mark of a clean shutdown, finishes the swaps of logs that were fetched anew, reads the
+    /// checkpoints, and then loads the folders.
     fn load_dir(
         &self,
         dir: &Arc<ManagedDir>,
@@ -201,6 +211,8 @@ impl LogManager {
         let (files, partition) = (self.files_at(dir, path), folder.topic_partition.clone());
         let log = LogLoader::new(files, partition, config, offsets).load(dir.had_clean_shutdown)?;
         let standing = standing_of(&log);
+        // A log of this partition in another directory must not pass for the only one, once this folder is
+        // gone.
         if standing != LogStanding::Assigned && folder.kind == FolderKind::Current {
             self.dismissed.lock().insert(folder.topic_partition.clone());
         }
@@ -279,6 +291,8 @@ impl LogManager {
         self.open_log(&dir, &name, topic_partition, Some(topic_id), config, false)
     }
 
+    /// Opens the log in `folder`, and creates the folder if it is missing. `is_new` says that the caller
+    /// means to create the log. It is false for the metadata log, which is always checked as after a crash.
     pub(super) fn open_log(
         &self,
         dir: &ManagedDir,
@@ -320,7 +334,9 @@ impl LogManager {
         opened
     }
 
-    /// The caller is about to create a log of this topic.
+    /// Durably notes the topic's id in the log directory, before a log of it is created. A new log's
+    /// `partition.metadata` is not synced, so after a power loss only this note may tell which topic it
+    /// belongs to.
     fn note_topic_id(&self, dir: &ManagedDir, topic: &str, topic_id: Uuid) -> Result<(), LogError> {
         let logs_of = |topic: &str| self.logs_of(topic).into_iter().filter(|log| dir.holds(log));
         if dir.dir.noted_topic_id(topic)? != Some(topic_id) {

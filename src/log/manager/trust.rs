@@ -2,6 +2,10 @@
 //!
 //! The controller trusts both claims when it elects leaders. A start that finds records missing takes them
 //! back at once, before new checkpoints hide the loss.
+//!
+//! The first claim is the previous broker epoch in the registration. The second is the *boot marker*, a file
+//! in each log directory with the id of the machine's boot. If a start finds the present id there, the page
+//! cache has survived, and with it the unflushed records.
 
 use std::sync::atomic::Ordering;
 
@@ -36,7 +40,7 @@ impl LogManager {
         }
     }
 
-    /// `finding` says how the partition's log falls short.
+    /// Takes back both claims, for all directories. `finding` says how the partition's log falls short.
     pub(crate) fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
         if is_off(Rule::UncleanWithoutRecords) {
             return;

@@ -48,8 +48,10 @@ pub struct ProducerAppendInfo {
     /// The producer after the batches so far. Of its batches, it holds only those of this append.
     pub(super) updated: ProducerStateEntry,
     pub(super) origin: AppendOrigin,
+    /// The transactions that this append opens.
     pub(super) started: Vec<TxnMetadata>,
-    /// The verification that is under way for this producer.
+    /// Set if the broker has asked the coordinator whether this producer may open a transaction here
+    /// (KIP-890).
     pub(super) verification: Option<Verification>,
     pub(super) has_transactional_batch: bool,
 }
@@ -83,6 +85,7 @@ impl ProducerAppendInfo {
         first_offset: LogOffsetMetadata,
     ) -> Result<(), LogError> {
         let offset = first_offset.message_offset;
+        // Only a marker has a transaction version. With 0, a batch may keep the current epoch.
         self.check_producer_epoch(batch.producer_epoch, offset, 0)?;
         if self.origin == AppendOrigin::Client {
             self.check_sequence(batch.producer_epoch, batch.base_sequence, offset)?;

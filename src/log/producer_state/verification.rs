@@ -46,6 +46,7 @@ pub(in crate::log) struct Verification {
 #[derive(Debug, Default)]
 pub(in crate::log) struct Verifications {
     by_producer: BTreeMap<i64, Verification>,
+    /// The number of guards given out so far, which makes each one unique.
     guards: u64,
 }
 

@@ -86,8 +86,8 @@ fn copy_piece(old: &LogSegment, range: Range<u64>, piece: &LogSegment) -> io::Re
     piece.set_modified_ms(old.modified_ms()?)
 }
 
-/// The base offset and position of each piece. A piece starts only at a batch whose offset the next batch or
-/// segment confirms, so that a flipped bit splits nothing.
+/// The base offset and position of each piece. A piece starts only at a batch that ends before the next batch
+/// or segment begins, so that a flipped bit in an offset splits nothing.
 fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<(i64, u64)>> {
     let mut starts = vec![(segment.base_offset(), 0)];
     let mut scanner = segment.scan_from(0, BULK_READ_BYTES)?;

@@ -38,8 +38,9 @@ impl UnifiedLog {
         self.epochs.read().entries().iter().map(pair).collect()
     }
 
-    /// Like [`Self::leader_epochs`]. A start drops the epoch of a log whose records were all deleted, but
-    /// that epoch is what places it among the logs of other replicas.
+    /// Like [`Self::leader_epochs`], for comparing this log with those of other replicas. If all its records
+    /// were deleted, loading has dropped its last epoch. That epoch is given here all the same, because it
+    /// shows how far the log had come.
     pub(crate) fn reached_epochs(&self) -> Vec<(i32, i64)> {
         let mut epochs = self.leader_epochs();
         if epochs.is_empty() {
@@ -88,7 +89,8 @@ impl UnifiedLog {
     ) -> Result<(), LogError> {
         if change(&mut self.epochs.write()) {
             writer.epoch_file.is_stale = true;
-            // Remote records are durable even if a crash has taken the recovery point back below them.
+            // The file is synced only if the log has durable records, whose epochs a start takes from it.
+            // Those in remote storage count, even if a crash has taken the recovery point back below them.
             let durable_end = self.recovery_point().max(self.local_log_start_offset());
             let has_durable_records = durable_end > self.log_start_offset();
             unless_disk_full(self.write_epochs(writer, has_durable_records))?;

@@ -85,6 +85,8 @@ impl UnifiedLog {
             let mut bytes = vec![0; slice.length];
             let read = slice.file.read_at(&mut bytes, slice.position);
             bytes.truncate(read.map_err(|error| self.log_dir().fail(&self.dir(), "reading", error))?);
+            // The check fails if the log was truncated meanwhile. The bytes may then be those of other
+            // records.
             if slice.guard.check().is_ok() {
                 return Ok(bytes.into());
             }
@@ -103,6 +105,7 @@ impl UnifiedLog {
             return Ok(limit);
         }
         let located = self.locate(limit.message_offset)?;
+        // Each of the two takes the position only if it still equals `limit`.
         self.high_watermark.replace(limit, located);
         self.first_unstable.replace(Some(limit), Some(located));
         Ok(located)

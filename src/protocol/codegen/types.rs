@@ -50,11 +50,12 @@ fn bare_type(kind: &Type, entity: Option<&str>, style: Style) -> String {
     }
 }
 
-/// A field whose versions are narrowed to those of its message.
+/// A field whose versions are narrowed to `valid`, which are those of its message.
 struct MessageField<'a> {
     field: &'a SchemaField,
     name: String,
     rust_type: String,
+    /// The Rust type is an `Option`, because some version allows null.
     optional: bool,
     valid: Versions,
     style: Style,
@@ -176,7 +177,8 @@ impl<'a> MessageField<'a> {
     }
 }
 
-/// The Rust condition for `v` being one of `versions`: `true`, `false`, or a comparison.
+/// The Rust condition for `v` being one of `versions`: `true`, `false`, or a comparison. `v` is known to be
+/// one of `valid`, so only the bounds that are narrower than that are compared.
 fn condition(versions: Versions, valid: Versions) -> String {
     let cut = versions.intersect(valid);
     if cut.is_empty() {
@@ -192,6 +194,7 @@ fn condition(versions: Versions, valid: Versions) -> String {
     }
 }
 
+/// Emits a struct with its `Default`, and for an RPC its `with_` methods. `tagged` is as for `wire`.
 fn definition(out: &mut String, name: &str, fields: &[MessageField], tagged: bool, style: Style) {
     line!(out, "#[derive(Debug, Clone, PartialEq)]\npub struct {name} {{");
     for field in fields {
@@ -284,6 +287,7 @@ fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
     wire_read(out, fields, &with_tag, tagged);
 }
 
+/// Emits `read`, and closes the `impl` that `wire` has opened.
 fn wire_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &MessageField)], tagged: bool) {
     line!(
         out,

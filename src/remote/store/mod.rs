@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! reading/   answers reads from one bounded cache, downloads what is missing, and reads ahead
-//! upload     writes the three objects of a segment
+//! upload     writes the three objects of a segment: its log, its indexes and its manifest
 //! objects    what both share: the bucket behind time limits, the settings and the key pairs
 //! buckets/   a directory, S3, GCS and Azure
 //! format/    keys, manifests, chunks, encryption and indexes
@@ -62,7 +62,7 @@ pub(crate) type StoreResult<T> = Result<T, StoreError>;
 
 /// A flat store of objects.
 pub(crate) trait Bucket: Send + Sync + 'static {
-    /// `size` is what the object will have, about. An upload that is dropped before its end is aborted.
+    /// `size` is an estimate of the object's size. An upload that is dropped before its end is aborted.
     fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>>;
     /// Without a range, it returns the whole object if that has at most `bytes_max`.
     fn get<'a>(
@@ -73,7 +73,8 @@ pub(crate) trait Bucket: Send + Sync + 'static {
     ) -> BoxFuture<'a, StoreResult<Bytes>>;
     /// An object that is missing counts as deleted.
     fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>>;
-    /// Fails if the store, which should have objects, looks as if something else stood in its place.
+    /// Is called when segments are known to have been copied. It fails if the store looks like another one,
+    /// such as the empty mount point of a volume that is not mounted.
     fn check_not_replaced(&self) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async { Ok(()) })
     }
@@ -95,7 +96,8 @@ pub(crate) trait SegmentSource: Send {
 
 pub(crate) struct ReadRequest<'a> {
     pub(crate) segment: &'a Arc<RemoteSegment>,
-    /// The read begins with the first batch that reaches the start, and holds none that begins at the end.
+    /// The read begins with the batch that holds `offsets.start`, or the next one. It has no batch that
+    /// begins at or above `offsets.end`.
     pub(crate) offsets: Range<i64>,
     pub(crate) max_bytes: usize,
     /// The first batch is returned even if it is larger than `max_bytes`.

@@ -1,4 +1,7 @@
 //! Runs the fetchers: one task for each, which carries out the actions of its state machine.
+//!
+//! A leader may hold a fetch for long. If a partition is added meanwhile, its producers would wait as long,
+//! so the task *abandons* that fetch: it closes the connection and fetches again on a new one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -200,7 +203,7 @@ fn report_tiered_offsets(manager: &ReplicaManager, response: &FetchResponse) {
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
 /// another partition.
 async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: Vec<LogUpdate>) {
-    // The first truncation then writes the recovery points that all of them need.
+    // The truncations are announced, so that the first one lowers the checkpointed recovery points for all.
     let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
     let _expected = manager.log_manager().expect_truncations(truncations);
     let mut syncing = VecDeque::<(LogUpdate, PooledJob<_>)>::new();
@@ -220,6 +223,8 @@ async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: 
         );
         let work = move || partition.apply_update(&copy);
         if !syncs {
+            // The disk gate runs this on the worker unless the disk stalls. `false` says that it does not
+            // sync.
             let result = manager.gate.run(log.parent_path(), false, work).await;
             report_update(manager, handle, &update, result);
             continue;
@@ -229,6 +234,7 @@ async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: 
         {
             report_update(manager, handle, &oldest, job.await);
         }
+        // An update that syncs runs on the blocking pool, as soon as its directory may use one more thread.
         let job = manager.gate.pool_turn(log.parent_path()).await.start(work);
         syncing.push_back((update, job));
     }

@@ -14,6 +14,8 @@
 //!
 //! A replica never withdraws as the last member of the ISR, and it returns if the partition loses its leader.
 //! A repair runs only outside the ISR and the eligible leader replicas.
+//!
+//! "A session" is a length of time here: `broker.session.timeout.ms`.
 
 /// A replica with a full disk does not fetch for this long. While it still has all records, an Apache Kafka
 /// leader would take it back into the ISR and then wait for it.
@@ -48,6 +50,7 @@ pub struct ReplicaHealth {
     pub is_stalled: bool,
     /// It leads, and its followers run but do not reach it.
     pub is_unreachable: bool,
+    /// A part of its log is unreadable, or it lacks tiered records that only another replica still has.
     pub is_damaged: bool,
 }
 
@@ -105,6 +108,7 @@ enum HandoverPhase {
     Repairing {
         deadline_ms: i64,
     },
+    /// It has asked to return, and waits until the metadata shows that.
     Returning,
 }
 
@@ -125,6 +129,7 @@ impl DoublingPause {
 #[derive(Debug, Default)]
 pub struct Handover {
     phase: HandoverPhase,
+    /// An append has found no space since the last check.
     has_refused_append: bool,
     /// The log's start offset, recovery point and end offset during a write, and when they were first seen.
     /// They change when the write gets ahead.
@@ -162,9 +167,9 @@ impl Handover {
         let can_hand_over = can_leave && health.is_leader;
         let blocks_appends =
             std::mem::take(&mut self.has_refused_append) && health.is_disk_full && health.is_in_isr;
-        let minds_damage = health.is_damaged && now_ms >= self.repair_pause.until_ms;
+        let may_act_on_damage = health.is_damaged && now_ms >= self.repair_pause.until_ms;
         // A repair takes the replica out of the ISR, so the others must meet `min.insync.replicas` alone.
-        let wants_repair = minds_damage && can_leave && health.other_isr_members >= health.min_isr;
+        let wants_repair = may_act_on_damage && can_leave && health.other_isr_members >= health.min_isr;
         let deadline_ms = now_ms + PROGRESS_TIMEOUT_MS;
         let withdraw = |reason| Some(HandoverAction::Withdraw { reason });
         let leave_for_repair = (Leaving { deadline_ms }, withdraw("its log is damaged"));
@@ -186,7 +191,7 @@ impl Handover {
                 withdraw("its followers run but do not reach it"),
             ),
             Serving if wants_repair => leave_for_repair,
-            Serving if minds_damage && can_hand_over && now_ms >= self.handover_pause.until_ms => {
+            Serving if may_act_on_damage && can_hand_over && now_ms >= self.handover_pause.until_ms => {
                 self.handover_pause.begin(now_ms, FIRST_HANDOVER_PAUSE_MS);
                 (HandingOver { deadline_ms }, withdraw("its log is damaged"))
             }
@@ -199,7 +204,8 @@ impl Handover {
             // A fetch at the log end can bring the replica back into the ISR of an Apache Kafka leader.
             Leaving { .. } if health.is_withdrawn => leave_for_repair,
             Repairing { .. } if health.is_relied_on => leave_for_repair,
-            // Another assignment of a directory, such as that of a move, has replaced the withdrawal.
+            // The withdrawal does not show in the metadata in time. Another assignment of a directory, such
+            // as that of a move, can have replaced it.
             Leaving { deadline_ms } if now_ms >= deadline_ms => come_back,
             Repairing { deadline_ms } if now_ms >= deadline_ms => {
                 self.repair_pause.until_ms = now_ms + REPAIR_BACKOFF_MS;

@@ -1,5 +1,8 @@
 //! Tiered storage at work on one broker. The decisions and the formats are in `remote/`.
 //!
+//! The *store* has the copies of segments. The *catalog*, which is read from `__remote_log_metadata`, lists
+//! them.
+//!
 //! ```text
 //! catalogs         what this broker has read of `__remote_log_metadata`
 //! topic            creates, reads and writes that topic
@@ -104,7 +107,8 @@ pub(crate) struct TieringParts {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) store: SegmentStore,
     pub(crate) producer: BrokerProducer,
-    /// `deleting` allocates a block only to learn that this broker's metadata is up to date.
+    /// `deleting` allocates a block of producer ids only to wait until this broker's metadata shows it, which
+    /// proves that the metadata is up to date.
     pub(crate) producer_ids: Arc<dyn ProducerIdAllocator>,
 }
 
@@ -135,7 +139,7 @@ pub(in crate::replica) struct Tiering {
     meters: metrics::TierMeters,
 }
 
-/// A job has its place until this is dropped.
+/// Its key stays in `Tiering::jobs` until this is dropped.
 struct Job {
     tiering: Arc<Tiering>,
     key: (PartitionKey, JobKind),
@@ -159,7 +163,8 @@ impl ReplicaManager {
     pub(crate) fn enable_tiering(&self, parts: TieringParts) {
         let (config, metadata) = (parts.config.clone(), parts.metadata.clone());
         self.log_manager().set_tier_policies(Box::new(move |topic| {
-            // Their readers begin at the first offset, and one of them is needed to read anything remote.
+            // The readers of internal topics begin at the first offset, and the catalog's topic is needed to
+            // read anything remote.
             let is_never_tiered = is_internal(topic) || topic == REMOTE_LOG_METADATA_TOPIC;
             TierPolicy::of(&config.load(), &metadata.load().configs.topic_overrides(topic))
                 .filter(|_| !is_never_tiered)
@@ -171,6 +176,8 @@ impl ReplicaManager {
         self.context.tiering.get().is_some()
     }
 
+    /// True if this broker is to lead a log that may have lost its end, and has yet to ask whether the store
+    /// has later records.
     pub(crate) fn has_logs_to_compare_with_store(&self) -> bool {
         self.has_tiering()
             && self

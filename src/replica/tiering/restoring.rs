@@ -25,7 +25,8 @@ const FAILURES_MAX: u32 = 14;
 /// Each pass copies what was appended during the one before, so that little is left for the swap.
 const LOCAL_PASSES: usize = 3;
 
-/// The end of the last stretch of the log's remote part that the store does not have.
+/// A *hole* is a range of offsets below the log's local start that the store does not have: it was never
+/// copied, or a read has found it lost. This returns the end of the last one.
 pub(super) fn end_of_last_hole(remote: &RemoteLog, log: &UnifiedLog) -> Option<i64> {
     let offsets = log.log_start_offset()..log.local_log_start_offset();
     let unreadable = log.unreadable_offset().filter(|offset| offsets.contains(offset));
@@ -34,11 +35,14 @@ pub(super) fn end_of_last_hole(remote: &RemoteLog, log: &UnifiedLog) -> Option<i
             .piece_at(offset, &log.epoch_entries())
             .map(|piece| piece.offsets.end)
     };
+    // A lost offset stands for the rest of its remote segment, or for all that follows if none holds it.
     let unreadable_end = unreadable.map(|offset| piece_end(offset).unwrap_or(i64::MAX).min(offsets.end));
     remote.end_of_last_hole(offsets).max(unreadable_end)
 }
 
-/// Asks the leader where its disk begins, and tells the log. `hole_end` is from `end_of_last_hole`.
+/// Asks the leader for its local log start offset, and notes it in the log. `outline` is the log as it was
+/// before the question, so that the answer is dropped if tiering has been switched since. `hole_end` is from
+/// `end_of_last_hole`.
 pub(super) async fn compare_with_leader(
     job: &Job,
     (manager, links): (&ReplicaManager, &ClusterLinks),
@@ -53,10 +57,12 @@ pub(super) async fn compare_with_leader(
     let Ok((local_start, _)) = leader.offset(EARLIEST_LOCAL).await else {
         return;
     };
-    // A hole that reaches into the leader's disk can be filled from there. `None` is below any offset.
+    // A hole that reaches into the leader's disk can be filled from there, so this replica then counts as
+    // damaged. `None` is below any offset.
     partition.set_lacks_records(log, hole_end > Some(local_start));
     let log = log.clone();
     let note = move || log.set_leader_local_start(local_start, &outline);
+    // The note takes a lock that disk work holds, so it runs on the blocking pool (`true`).
     manager.gate.run(&partition.log().parent_dir(), true, note).await;
 }
 

@@ -1,4 +1,8 @@
 //! Fetch: reads the requested partitions, and waits if they hold fewer than `min_bytes`.
+//!
+//! A *pass* goes once over all partitions. Between two passes the fetch sleeps, until the *events* of its
+//! partitions, such as new records, wake it. A sleeping fetch keeps only the size of the records that it has
+//! found, so the last pass has to read them again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +73,7 @@ enum PassKind {
     First,
     /// Only finds out whether to go on waiting, so it does not read records again that it has counted.
     Estimate,
-    /// Reads the records that an estimate has only counted.
+    /// Reads the records that an `Estimate` has only counted.
     Again,
 }
 
@@ -81,6 +85,7 @@ struct FetchPass {
     is_urgent: bool,
     /// Some records were only counted, so this pass cannot be the last.
     lacks_records: bool,
+    /// The records of some partition are on their way from remote storage.
     is_downloading: bool,
 }
 
@@ -110,7 +115,8 @@ impl ReplicaManager {
         fetched.into_iter().map(result).collect()
     }
 
-    /// Like `fetch_messages`. Parked partitions of `session` join the fetch if they change while it waits.
+    /// Like `fetch_messages`, for a fetch that may have a session. A session leaves its partitions without
+    /// news out of `partitions`. These *parked* ones join the fetch if they change while it waits.
     pub(crate) async fn answer_fetch(
         &self,
         params: &FetchParams,
@@ -158,7 +164,7 @@ impl ReplicaManager {
                 may_wait &= self.add_changed(session, &mut partitions);
             }
             pass = self.read_all(params, &mut partitions, PassKind::Estimate).await;
-            // What was urgent is news only once.
+            // A second read would not report the same urgent news again, so the end of the wait is noted now.
             may_wait &= !pass.is_urgent;
             if pass.lacks_records && (!may_wait || pass.ends_wait(params)) {
                 pass = self.read_all(params, &mut partitions, PassKind::Again).await;
@@ -167,7 +173,8 @@ impl ReplicaManager {
         partitions
     }
 
-    /// Returns false if the session is no longer this request's.
+    /// Adds the parked partitions that have changed. Returns false if a later request has taken over the
+    /// session.
     fn add_changed(&self, session: &SessionFetch, partitions: &mut Vec<FetchedPartition>) -> bool {
         let Some(changed) = session.unpark(self) else {
             return false;
@@ -250,13 +257,16 @@ impl ReplicaManager {
                 released_bytes: 0,
             })
         };
+        // The gate keeps a stalled disk from blocking this worker. `false` says that a read rarely waits for
+        // one.
         self.gate
             .run(log.parent_path(), false, work)
             .await
             .unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 
-    /// Counts the records of a fetch that a quota could have withheld.
+    /// Counts the bytes of `answers` for the metrics and the replication throttle. It is for a fetch with
+    /// `may_be_withheld`, whose response a quota can still drop. `response_data` counts those of all others.
     pub fn record_sent(&self, params: &FetchParams, answers: &[SessionResponse]) {
         for answer in answers.iter().filter(|answer| !answer.data.records.is_empty()) {
             let name = TopicPartition {

@@ -1,7 +1,13 @@
 //! Turns stored state into a window, and a window's changes into writes. Pure.
 //!
+//! A window has the records of one partition that are in flight in one share group, as *runs* of neighbouring
+//! offsets with the same status. A record is *finished* when it is acknowledged or archived. A run's
+//! `Storage` says how far its state is on the way to the share coordinator: `Due` for the next write, `Sent`
+//! in the write in flight, or `Settled`. After an acknowledgement, the first two carry the member's lock.
+//!
 //! One write is in flight at a time, and it carries all changes that have waited. It names the start that
-//! holds once it is applied, so records that are accepted in order need no batch at all.
+//! holds once it is applied, so records that are accepted in order need no batch at all. The window's `sent`
+//! is the `Progress` of that write, and `stored` is that of the last write that has succeeded.
 
 use super::runs::{RecordState, Runs, Storage};
 use super::{Cause, Rules, Window};
@@ -53,6 +59,7 @@ impl Window {
         let changes = batches.iter().map(|batch| (offsets_of(batch), batch));
         window.runs.change(changes, |status, batch| {
             status.delivery_count = batch.delivery_count.max(0);
+            // The batch stands for the portion in which these records were first delivered.
             status.first_portion = super::length_of(&offsets_of(batch));
             status.state = match batch.delivery_state {
                 ACKNOWLEDGED => RecordState::Acknowledged,
@@ -72,7 +79,8 @@ impl Window {
         window
     }
 
-    /// False if stored state lacks the start or the first acceptance that this window has had confirmed.
+    /// Checks that state which was read back from the share coordinator is still this window's. It must have
+    /// reached the start that this window has written, and hold the first accepted record that is settled.
     pub(in crate::share) fn is_reflected_in(&self, start_offset: i64, batches: &[StateBatch]) -> bool {
         let mut settled = self
             .runs
@@ -102,7 +110,9 @@ impl Window {
         }
     }
 
-    /// Progress alone is not written while records are acquired, because their acknowledgement carries it.
+    /// True if an acknowledgement waits for a write, if a change is due, or if the progress is new. Progress
+    /// alone is not written while records are acquired (some lock has an expiry), because their
+    /// acknowledgement carries it.
     pub(in crate::share) fn has_write(&self) -> bool {
         let mut runs = self.runs.iter();
         self.is_write_awaited
@@ -159,7 +169,8 @@ impl Window {
         })
     }
 
-    /// A write that is not confirmed may still have been applied.
+    /// `is_confirmed` is true if the share coordinator has answered the write without an error. Otherwise the
+    /// write may still have been applied.
     pub(in crate::share) fn end_write(&mut self, is_confirmed: bool) {
         assert!(
             self.sent.is_some(),

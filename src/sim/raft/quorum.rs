@@ -1,4 +1,6 @@
 //! A simulated quorum with its observers: it delivers the events and gives each node its turns.
+//!
+//! In a *turn*, a node's raft driver handles what has arrived and the timers that are due.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -28,6 +30,7 @@ pub struct QuorumShape {
     pub is_static: bool,
 }
 
+/// One request between two nodes.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
     caller: i32,
@@ -44,6 +47,7 @@ pub enum QuorumEvent {
     Answer(Call, SendResult),
     Turn(i32),
     Start(i32),
+    /// The node's disk stops failing.
     MakeRoom(i32),
 }
 
@@ -92,6 +96,7 @@ impl SimQuorum {
                 checkpoint.voters = (id <= shape.voters).then(|| (1..=shape.voters).map(voter).collect());
             }
             adjust(&mut config);
+            // Each clock runs at its own speed, in percent.
             let clock = DriftingClock::new(random.i64(85..=115));
             replicas.insert(id, SimReplica::formatted(config, &checkpoint, clock));
             scheduler.after(random.i64(0..50), QuorumEvent::Start(id));
@@ -265,6 +270,7 @@ impl SimQuorum {
             answers.push((*call, response));
             false
         });
+        // These are the states that the node has reached by applying records since the last check.
         let states = std::mem::take(&mut *process.unchecked.lock());
         process.applied = states.last().copied().unwrap_or(process.applied);
         for (call, response) in answers {
@@ -292,8 +298,10 @@ impl SimQuorum {
                 );
                 self.schedule_turn(id, time_ms.max(now_ms + 1));
             }
+            // Raft has shut down.
             Ok(None) => self.kill(id),
             Err(error) => {
+                // Raft may fail only if the test has set its disk to fail.
                 assert!(is_disk_doomed, "node {id} has stopped: {error}");
                 if self.random.bool() {
                     self.kill(id)

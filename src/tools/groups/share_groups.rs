@@ -45,6 +45,7 @@ async fn run(call: &Call) -> ToolResult {
             "reset-offsets" => reset::reset(session).await?,
             _ => offset_deletion::delete_start_offsets(session).await?,
         }
+        // This is the exit code.
         Ok(0)
     })
     .await
@@ -108,6 +109,7 @@ fn print_offsets(
         })
     });
     let rows: Vec<Value> = rows.collect();
+    // `fixed` takes a column's title, the key of its value in a row, and its width.
     let mut columns = vec![GROUP, TOPIC, PARTITION];
     columns.extend(
         session

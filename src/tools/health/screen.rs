@@ -32,6 +32,7 @@ pub(super) fn text(overview: &Overview, shows_all: bool) -> String {
     ] {
         let (heading, rows) = section.unwrap_or(("unknown".to_owned(), Vec::new()));
         text.push_str(&format!("\n{part:?}: {heading}\n"));
+        // Below the table stand the reasons for whatever could not be read of this part.
         let unread = overview.unread.iter().filter(|(each, _)| *each == part);
         let unread: Vec<&String> = unread.map(|(_, reason)| reason).collect();
         // A table that has only the names of its columns is left out.
@@ -120,6 +121,7 @@ fn disk(directory: &LogDir) -> String {
     }
 }
 
+/// A voter is "silent" if it has not fetched lately.
 fn quorum(overview: &Overview) -> Option<Section> {
     let voters = overview.voters.as_ref()?;
     let leader = or_unknown(voters.iter().find(|voter| voter.is_leader).map(|voter| voter.id));
@@ -190,6 +192,7 @@ fn groups(overview: &Overview) -> Option<Section> {
     let lagging = groups.iter().filter(|group| group.lag > 0);
     let heading = format!("{} of {} lagging", lagging.clone().count(), groups.len());
     let rows = lagging.map(|it| {
+        // A plus says that the lag may be higher, because the end of some partition is unknown.
         let lag = format!(
             "{}{}",
             it.lag,

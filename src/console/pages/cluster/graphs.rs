@@ -86,7 +86,8 @@ pub(super) async fn of_records(visit: &Visit, metadata: &Metadata, answers: impl
             .map(|end| Some(end.ok()? as f64))
             .sum::<Option<f64>>()
     });
-    // A partition that returns would look like a flood of records, so another set begins another series.
+    // `sample` adds the value to the series of that name, and returns the series so far. A partition that
+    // comes back would look like a flood of records, so the name changes with the number of partitions.
     let counts = ends.map(|sum| visit.sample(&format!("records of {count} partitions"), sum));
     let chart = Chart {
         title: "Records produced to all topics",

@@ -63,6 +63,7 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let lag = group.lag(|it| end_in(&logs, it));
     let listing = Listing::of(&visit.here, &visit.query);
     let table = match &group.positions {
+        // `widgets::unread` stands in for a part of the page that could not be read, and says why.
         Err(error) => widgets::unread(error),
         Ok(_) if all.is_empty() => widgets::empty(
             "No offsets to show",
@@ -85,6 +86,7 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
 fn figures(group: &Group, lag: &Lag) -> Markup {
     let description = group.description.as_ref().ok();
     let assignor = description.map(|it| &it.assignor).filter(|it| !it.is_empty());
+    // These are the partitions that could not be read, and those for which the group has no offset yet.
     let missing = lag.unknown + lag.unstarted;
     widgets::figures(&[
         (
@@ -142,6 +144,7 @@ async fn table(
     shown: &[&TopicPartition],
 ) -> Markup {
     let lag_of = |it: &TopicPartition| group.lag_of(it, end_in(logs, it));
+    // These are the offsets that the group has yet to consume. The time of the first gives the lag in time.
     let unread = shown
         .iter()
         .filter(|it| lag_of(it) != Some(0))
@@ -170,6 +173,7 @@ async fn table(
             }
         }
     };
+    // A `#` before the name of a column marks it as one of numbers.
     let offset = if group.kind == Kind::Share {
         "#Start offset"
     } else {

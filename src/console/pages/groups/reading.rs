@@ -1,4 +1,4 @@
-//! Asks about groups, and gives all types one form.
+//! Reads consumer, share and streams groups from the cluster, each into the same `Group`.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::tools::groups::logs::Logs;
 
 pub(super) const KINDS: [Kind; 3] = [Kind::Consumer, Kind::Share, Kind::Streams];
 
-/// The group that the address names. No request tells the type of one group, so each is tried.
+/// The group that the page's URL names. No request tells the type of one group, so each is tried.
 pub(super) async fn named(visit: &Visit) -> ConsoleResult<Group> {
     let id = visit.query.required("id")?;
     for kind in KINDS {
@@ -55,6 +55,8 @@ pub(super) async fn of_kind(cluster: &Cluster, kind: Kind, ids: &[String]) -> Ve
     ids.iter().map(group).collect()
 }
 
+/// Returns each group's description, and the input topics of a streams group. The `false` below leaves out
+/// the description of its topology.
 async fn describe(
     cluster: &Cluster,
     kind: Kind,

@@ -23,6 +23,7 @@ const GROUPS_MAX: usize = 20_000;
 /// No further groups are asked after this time.
 const TIME_MAX: Duration = Duration::from_millis(700);
 
+/// A group that has committed on the topic.
 pub(super) struct Reader {
     pub(super) id: String,
     state: String,
@@ -45,6 +46,7 @@ impl Readers {
     /// Looks at the groups in the order of their ids, from `first` on.
     pub(super) async fn of(visit: &Visit, subject: &Subject<'_>, first: &str) -> ConsoleResult<Self> {
         let _turn = visit.turn_at_heavy_work().await?;
+        // An `impatient` client has short timeouts, so that a dead broker does not hold up the page.
         let (cluster, partitions) = (impatient(visit), subject.partitions());
         let (listed, ends, coordinators) = tokio::join!(
             cluster.list_reachable_groups(),

@@ -25,6 +25,8 @@ mod truncation;
 use super::Route;
 use crate::console::view::Section::Topics;
 
+/// A route that `shows` only reads. One that `prepares` is the form or the preview of a change, and one that
+/// `changes` takes the POST that makes it.
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("topics", Topics, |visit| Box::pin(list::show(visit))),
     Route::prepares("topic-create", Topics, |visit| Box::pin(create::form(visit))),

@@ -93,6 +93,9 @@ impl ClassicOperation<'_> {
         Ok(())
     }
 
+    /// Removes the member, unless it waits for a JoinGroup or SyncGroup response and so need not send
+    /// heartbeats. A *pending* member has got its id (KIP-394) but has not joined with it, so its removal
+    /// starts no rebalance.
     pub(super) fn on_session_expired(&mut self, member_id: &StrBytes) {
         let member = self.group.member(member_id);
         let has_failed = member.is_some_and(|member| !member.has_satisfied_heartbeat());

@@ -36,7 +36,9 @@ impl GroupKind for ConsumerGroup {
         records::group_tombstones(self, None)
     }
 
+    /// `None` allows the whole commit. A `PartitionCheck` is then asked for each partition.
     fn validate_commit(&self, committer: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
+        // An admin client, or a producer that names no member, may commit without being one.
         let Some(member) = self.committing_member(committer)? else {
             return Ok(None);
         };
@@ -109,6 +111,7 @@ impl ReplayedKind for ConsumerGroup {
         records::change_of(self, key, value)
     }
 
+    /// Returns the change that undoes this one.
     fn apply(&mut self, change: GroupChange) -> GroupChange {
         self.swap(change)
     }

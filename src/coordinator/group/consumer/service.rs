@@ -90,7 +90,8 @@ impl GroupCoordinatorService {
         features.level("group.version") >= 1 && self.config.serves_consumer_protocol
     }
 
-    /// `needs_member_id` is true from version 1, in which the client generates its own id.
+    /// `needs_member_id` is true from version 1, in which the client generates its own id. `requester` limits
+    /// the topics that a regular expression matches, and is `None` if the client may describe all.
     pub async fn consumer_group_heartbeat(
         &self,
         client_id: StrBytes,
@@ -109,6 +110,7 @@ impl GroupCoordinatorService {
             new_member_id: StrBytes::from_string(directory_id_text(random_uuid())),
             requester,
         };
+        // The closure may run several times, because a large assignment is computed outside the shard.
         let result = self.write_assigning(&group_id, move |shard, operation| {
             shard.consumer_group_heartbeat(operation, &client, &request)
         });

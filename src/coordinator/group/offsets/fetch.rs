@@ -24,6 +24,7 @@ impl GroupShard {
     ) -> Result<OffsetFetchResponseGroup, ApiError> {
         let mut response = OffsetFetchResponseGroup::default().with_group_id(request.group_id.clone());
         let (group_id, epoch) = (&request.group_id.0, request.member_epoch);
+        // This is false for a share group, which keeps its progress elsewhere.
         let mut has_offsets = true;
         // A missing group is no shortcut, because its deletion may not be committed yet.
         if let Some(group) = self.groups.get(group_id) {

@@ -63,6 +63,7 @@ impl GroupShard {
             let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound);
             let error = match group.and_then(|group| group.validate_deletion().map(|()| group)) {
                 Err(error) => error,
+                // The request names this group twice, and its tombstones are there already.
                 Ok(_) if !deleted.insert(group_id) => ErrorCode::None,
                 Ok(group) => {
                     records.extend(self.offsets.tombstones_of_group(group_id));

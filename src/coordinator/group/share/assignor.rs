@@ -1,8 +1,9 @@
 //! The assignor `simple`, which spreads partitions evenly and moves as few as it can. Pure.
 //!
 //! Topics with the same subscribers form a pool. If a pool has more members than partitions, each partition
-//! gets the same number of members, and the least that leaves no member without a partition. The numbers of
-//! partitions that the members get from one pool differ by one at most.
+//! gets the same number of members: the smallest that leaves no member without a partition. With 5 members
+//! and 2 partitions, that is 3. The numbers of partitions that the members get from one pool differ by one at
+//! most.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ pub const ASSIGNOR_NAME: &str = "simple";
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ShareGroupSpec {
     pub members: BTreeMap<StrBytes, MemberSpec>,
-    /// The partitions of subscribed topics that have state.
+    /// The partitions of subscribed topics whose state the share coordinator has initialized.
     pub assignable: TopicPartitions,
 }
 
@@ -44,6 +45,7 @@ impl AssignorInput for ShareGroupSpec {
                 subscribers.entry(*topic_id).or_default().push(index);
             }
         }
+        // Each pool has the indexes of its members as its key, and its partitions as its value.
         let mut pools: BTreeMap<Vec<usize>, Vec<(Uuid, i32)>> = BTreeMap::new();
         for (topic_id, subscribers) in subscribers {
             if let Some(partitions) = self

@@ -1,8 +1,8 @@
 //! The description of a group's processors and stores, which a member pushes when it is asked to (KIP-1331).
 //! Pure.
 //!
-//! This is Kafka's `InMemoryTopologyDescriptionPlugin`. The description lives and ends with its group's
-//! memory, so a new coordinator asks for it again. Kafka's does not, and has none from then on.
+//! This is Kafka's `InMemoryTopologyDescriptionPlugin`. The description is never written to the log, so a new
+//! coordinator asks for it again. Kafka's coordinator does not ask again, and has none from then on.
 
 use indexmap::IndexSet;
 
@@ -50,7 +50,8 @@ impl DescriptionMemory {
 }
 
 impl GroupShard {
-    /// The inner error refuses the description for good, which the group's record then says.
+    /// The outer error writes nothing. The inner one refuses a description that is too large: the group's
+    /// record then has its topology epoch, and no member is asked again in that epoch.
     pub fn update_topology_description(
         &self,
         request: &StreamsGroupTopologyDescriptionUpdateRequest,

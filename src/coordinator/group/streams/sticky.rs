@@ -25,7 +25,9 @@ pub const ASSIGNOR_NAME: &str = "sticky";
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct AssigneeSpec {
     pub process_id: StrBytes,
+    /// The tasks that the member has now, each with its role.
     pub assigned: Arc<TaskEpochs>,
+    /// For each task whose state the member has, how far that state is restored.
     pub offsets: Arc<TaskOffsets>,
 }
 
@@ -83,6 +85,7 @@ impl AssignorInput for TaskSpec {
 struct TaskPlacement {
     id: TaskId,
     is_stateful: bool,
+    /// The member at which the task is active now.
     owner: Option<usize>,
     /// The members that have the task's state, the best first.
     candidates: Vec<usize>,

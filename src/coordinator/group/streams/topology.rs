@@ -10,7 +10,7 @@ use crate::protocol::messages::streams_group_heartbeat_request as request;
 use crate::protocol::records::group::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
 use crate::stable_sort::CollectByInsert;
 
-/// A repartition topic or a changelog, which the coordinator has created if it is missing.
+/// A repartition topic or a changelog. If it is missing, the coordinator asks for its creation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InternalTopic {
     pub name: StrBytes,

@@ -1,8 +1,9 @@
-//! A directory as a bucket, laid out like the plug-in's: an object is a file under its key.
+//! A directory as a bucket, laid out as by Aiven's plug-in: an object is a file under its key.
 //!
 //! The root is never created. If it is missing, a volume may not be mounted, and segments must then neither
-//! be stored on the wrong disk nor count as deleted. Every call fails until it is there. An unmounted
-//! volume may also leave an empty root behind, which only the catalog can tell from a new store.
+//! be stored on the wrong disk nor count as deleted. Every call fails until it is there. An unmounted volume
+//! may also leave an empty root behind, which looks like a new store. So a caller that knows of copied
+//! segments calls `check_not_replaced`, which refuses an empty root.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -135,7 +136,8 @@ impl Directory {
             }
             File::create(&path)
         };
-        // A deletion, also one of another broker, may remove a folder that is still empty.
+        // A deletion, also one of another broker, may remove a folder that is still empty. So there are three
+        // attempts.
         let created = attempt().or_else(|_| attempt()).or_else(|_| attempt());
         let file = created.map_err(|error| self.failure(&key, &error))?;
         Ok(NewFile {

@@ -1,4 +1,5 @@
-//! Builds the client of Google Cloud Storage.
+//! Builds the client of Google Cloud Storage from a `Recipe`: the keys of Aiven's plug-in, and the
+//! environment.
 
 use std::sync::Arc;
 
@@ -48,6 +49,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
+    // These are the texts that error messages must hide.
     let mut secrets = recipe.secrets();
     let with_token = |builder: GoogleCloudStorageBuilder, bearer| {
         builder.with_credentials(Arc::new(StaticCredentialProvider::new(GcpCredential { bearer })))
@@ -65,7 +67,8 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
             (None, _) => builder.with_service_account_key(text),
         };
     } else if by_default == Some(false) {
-        // Some requests ask for a token even if none is sent, and would ask the metadata service.
+        // The store is used without credentials. Some requests ask for a token even if none is sent, and
+        // would ask the metadata service, so they get an empty one.
         builder = with_token(builder, String::new()).with_skip_signature(true);
     }
     // The parser's error may quote the credentials.

@@ -1,4 +1,4 @@
-//! Builds the client of S3.
+//! Builds the client of S3 from a `Recipe`: the keys of Aiven's plug-in, and the environment.
 //!
 //! Credentials come from the plug-in's keys or its file. Otherwise they come from the first of these that
 //! is there: the variables, a web identity, a profile's keys, the container, and the instance.
@@ -147,7 +147,7 @@ fn credential_of([id, secret, token]: [Option<&str>; 3]) -> Result<Option<AwsCre
 fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
     let keys = &recipe.settings.keys;
     if let Some(path) = keys.text("storage.aws.credentials.file") {
-        return of_plug_ins_file(path.as_ref());
+        return of_credentials_file(path.as_ref());
     }
     if let Some(credential) = credential_of(CREDENTIAL_KEYS.map(|key| keys.text(&format!("storage.{key}"))))?
     {
@@ -182,9 +182,10 @@ fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
     found.ok_or_else(|| keys.invalid(PROVIDER_CLASS, "The environment has no credentials of this kind"))
 }
 
-fn of_plug_ins_file(path: &Path) -> Result<Source, ConfigError> {
+fn of_credentials_file(path: &Path) -> Result<Source, ConfigError> {
     let file = CredentialsFile::read(path)?;
-    // The text was read first, so a change in between is seen at the next look.
+    // The client is built again when the file differs from `file`. That was read first, so a change between
+    // the two reads is not missed.
     let values = properties::read(path).unwrap_or_default();
     let value = |key| {
         values

@@ -1,6 +1,7 @@
 //! The keys of a segment's objects, and its custom metadata. Pure.
 //!
-//! Custom metadata is a section of Kafka's tagged fields. Its prefix and key override the computed ones.
+//! Custom metadata (KIP-917) is kept with the segment's metadata, encoded like Kafka's tagged fields. If it
+//! has a prefix or a key, they override the computed ones.
 
 use bytes::Bytes;
 
@@ -26,6 +27,7 @@ pub(crate) enum Object {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ObjectKeys {
     pub(crate) prefix: String,
+    /// The part between the prefix and the suffix. Custom metadata calls it the key.
     main: String,
 }
 
@@ -89,7 +91,8 @@ impl ObjectKeys {
         format!("{}{}.{suffix}", self.prefix, self.main)
     }
 
-    /// What exceeds `bytes_max` loses the key, which every reader can compute, and then the size.
+    /// Encodes the chosen `fields`. If they exceed `bytes_max`, it leaves out the key, which every reader can
+    /// compute, and then the size too.
     pub(crate) fn custom_metadata(
         &self,
         fields: CustomFields,

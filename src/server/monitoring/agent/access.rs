@@ -1,6 +1,7 @@
-//! What the section `httpServer` of the agent's file demands of a client: a login, TLS and a certificate.
+//! Reads what a client of the metrics port needs: a login, TLS and a certificate.
 //!
-//! Any setting that is not known here is an error, because it may be a guard.
+//! kavka stands in for the Prometheus JMX agent, so these come from the section `httpServer` of that agent's
+//! YAML file. Any setting that is not known here is an error, because it may be meant to keep somebody out.
 
 use std::collections::BTreeMap;
 
@@ -98,6 +99,8 @@ fn read_tls(
         if !is_used {
             continue;
         }
+        // Each row has the key in the file, the end of the system property that replaces a missing key, and
+        // the end of the listener's key.
         for (key, property, listener_key) in [
             ("filename", "", "location"),
             ("type", "Type", "type"),

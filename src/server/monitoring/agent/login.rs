@@ -1,4 +1,5 @@
-//! The one user who may read the agent's port, with a password in plain text or as a hash.
+//! The one user who may read the port on which kavka stands in for the Prometheus JMX agent. The agent's file
+//! has the password in plain text or as a hash.
 
 use std::num::NonZeroU32;
 use std::sync::OnceLock;
@@ -49,6 +50,7 @@ impl Login {
         };
         let by_digest = |algorithm| Ok::<_, AgentError>(Password::Digest(algorithm, read_hash(basic)?));
         let algorithm = basic.get("algorithm");
+        // The numbers are the default iterations.
         let password = match algorithm.text()?.unwrap_or("plaintext").trim() {
             name if name.eq_ignore_ascii_case("plaintext") => Password::Plain(resolved("password")?),
             "SHA-1" => by_digest(&digest::SHA1_FOR_LEGACY_USE_ONLY)?,

@@ -64,7 +64,7 @@ impl Workload for RecreatedTopic {
     }
 }
 
-/// `batch` can be read from the topic with this id.
+/// Asserts that `batch`, which was found in the topic with this id, was produced for that topic.
 pub fn check_origin(name: &TopicPartition, topic_id: Uuid, batch: &StoredBatch) {
     if *name.topic == *RECREATED.name && batch.header.records_count > 0 {
         let value = records_of(&batch.bytes).unwrap().next().unwrap().unwrap().value;
@@ -78,7 +78,8 @@ pub fn check_origin(name: &TopicPartition, topic_id: Uuid, batch: &StoredBatch) 
 
 async fn keep_recreating(mut admin: Client, activity: &Activity, known: KnownId) {
     let name = RECREATED.partition(0);
-    // DeleteRecords names the topic, so a late request can hit a later topic.
+    // DeleteRecords names the topic, so a request that got no response can still hit a later topic. The
+    // invariants must then excuse the loss of that topic's records below this offset.
     let mut may_be_deleted_below = 0;
     loop {
         pause(200..pick(&[1500, 5000])).await;
@@ -86,7 +87,8 @@ async fn keep_recreating(mut admin: Client, activity: &Activity, known: KnownId)
         if !activity.goes_on() {
             return;
         }
-        // The next topic must not inherit the start of the log.
+        // Sometimes records are deleted first, to show that the next topic does not inherit the log start
+        // offset. `delete_records` returns false if it got no response.
         if fastrand::bool() && !admin.delete_records(name.clone()).await {
             may_be_deleted_below = admin.invariants.borrow().partitions[&name].deleted_below;
         }
@@ -126,6 +128,7 @@ async fn keep_producing(mut client: Client, activity: &Activity, known: KnownId)
             .with_acks(-1)
             .with_timeout_ms(3000)
             .with_topic_data(vec![topic]);
+        // Version 13 is the first that names the topic by its id.
         let response = client.send_to(broker, 13, request).await;
         let answer = response.map(|response| response.responses[0].partition_responses[0].clone());
         match answer.map(|answer| (ErrorCode::from_code(answer.error_code), answer.base_offset)) {
@@ -164,6 +167,7 @@ async fn keep_fetching(mut client: Client, activity: &Activity, known: KnownId) 
             .with_topic_id(topic_id)
             .with_partitions(vec![wanted]);
         let request = FetchRequest::default().with_topics(vec![topic]);
+        // Fetch names topics by id from version 13 on, too.
         let Ok(response) = client
             .send_to(client.guess_leader_of(topic_id), 13, request)
             .await
@@ -188,6 +192,7 @@ impl Client {
             let request = DeleteTopicsRequest::default()
                 .with_topics(vec![topic])
                 .with_timeout_ms(500);
+            // Version 6 is the first that takes a topic id.
             let response = self.send_to(pick(&self.setup.brokers), 6, request).await;
             if !response.is_ok_and(|response| response.responses[0].error_code == 0) {
                 pause(20..100).await;

@@ -199,7 +199,8 @@ fn timeout(call: &Call) -> ToolResult<Duration> {
     Ok(Duration::from_millis(milliseconds.try_into().unwrap_or(0)))
 }
 
-/// Returns a line for each partition that has failed.
+/// A target of `None` cancels the partition's reassignment. Returns a line for each partition that has
+/// failed.
 async fn reassign(
     cluster: &Cluster,
     targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -208,6 +209,7 @@ async fn reassign(
     let line = |partition: &TopicPartition, error: &ClusterError| format!("{partition}: {error}");
     match cluster.reassign(targets, allows_replication_factor_change).await {
         Ok(results) => {
+            // This waits briefly until all nodes have the change.
             cluster.settle().await;
             let failure = |(it, result): (_, &ClusterResult<()>)| Some(line(it, result.as_ref().err()?));
             results.iter().filter_map(failure).collect()
