@@ -134,12 +134,15 @@ impl LogLevels {
         }
     }
 
+    /// The filter for tracing. Operators may name a module without its folder, or the console by its former
+    /// path, so `targets` adds copies of such directives under the real paths.
     fn directives(&self) -> String {
         let root = level_of(&self.root).unwrap_or("info").to_owned();
         let directive = |module: &str| {
             let level = level_of(self.level_of_module(module)).unwrap_or("info");
             format!("{module}={level}")
         };
+        // These are the modules of all loggers that have a level of their own.
         let set: BTreeSet<&str> = loggers::all()
             .filter(|(name, _)| self.by_logger.contains_key(name))
             .flat_map(|(_, modules)| modules.iter().copied())

@@ -9,7 +9,8 @@ use crate::stable_sort::{CollectByInsert, StableSort};
 pub(super) const FULL_PERCENT: u64 = 85;
 /// Moves fill a disk only this far, so that the next writes do not make it full.
 pub(super) const FILL_PERCENT: u64 = 80;
-/// Only a drain, or a copy whose counterpart has not left yet, may fill a disk this far.
+/// Only a drain may fill a disk this far, or a move while the replica that makes room for it has not left
+/// yet.
 pub(super) const BRIM_PERCENT: u64 = 95;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -185,6 +186,7 @@ impl Drain {
         self.brokers.contains(&broker) && (self.paths.is_empty() || self.paths.contains(&disk.path))
     }
 
+    /// True if the replica lies on a broker or disk that is to be emptied.
     pub(super) fn covers(&self, layout: &Layout, replica: &Replica) -> bool {
         if !self.brokers.contains(&replica.broker) || self.paths.is_empty() {
             return self.brokers.contains(&replica.broker);

@@ -1,4 +1,5 @@
-//! Keeps the journal of one cluster in a file, and locks it against a second run.
+//! Keeps the journal of one cluster in a file, and locks it against a second run. The journal is what a run
+//! of `kavka balance` or `kavka drain` must leave to the next one if it is killed.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ impl StateFile {
 
     pub(super) fn lock(&self) -> ToolResult<Box<dyn DiskLock>> {
         let lock = || {
+            // The folders that are created here last only once their parents are synced.
             let missing: Vec<&Path> = self.directory.ancestors().take_while(|it| !it.exists()).collect();
             SystemDisk.create_dir_all(&self.directory)?;
             missing

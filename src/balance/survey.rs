@@ -18,12 +18,13 @@ use crate::tools::shell::ToolResult;
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The replicas that brokers have on their disks.
+/// The replicas that brokers have on their disks, by partition and broker id.
 type Stored = HashMap<(TopicPartition, i32), Replica>;
 
 pub(crate) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     // Metadata lists the old and the new replicas of a moving partition alike, and a broker's may be older
-    // than the controller's list. A partition counts as moving if it did so before or after.
+    // than the controller's list of reassignments. So that list is read before and after the other questions,
+    // and a partition counts as moving if it is in either. `settle` lets the brokers catch up.
     let mut reassignments = cluster.list_reassignments().await?;
     cluster.settle().await;
     let metadata = cluster.metadata(None).await?;
@@ -96,6 +97,7 @@ async fn refuse_hidden_topics(cluster: &Cluster, metadata: &Metadata, stored: &S
     Ok(())
 }
 
+/// Describes a broker that has answered, and enters its replicas in `stored`.
 fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker {
     log_dirs.stable_sort_by(|a, b| a.path.cmp(&b.path));
     let disk = |(position, log_dir): (usize, LogDir)| {
@@ -143,7 +145,8 @@ fn partition(
     let replica = |id: &i32| {
         let found = stored.get(&(name.clone(), *id));
         let broker = brokers.iter().find(|it| it.id == *id && it.is_live);
-        // The controller may not have heard of a failed disk yet.
+        // The controller may not have heard of a failed disk yet. So a replica also counts as offline if its
+        // broker has such a disk and does not list the replica.
         let is_lost = |broker: &Broker| found.is_none() && broker.disks.iter().any(|disk| disk.is_offline);
         let is_offline = described.offline_replicas.contains(id) || broker.is_none_or(is_lost);
         Replica {

@@ -9,9 +9,13 @@ use crate::tools::{cluster, configs, consume, groups, health, partitions, produc
 use crate::{balance, console};
 
 pub(super) enum Entry {
-    /// It chooses what runs, so `invocation.rs` carries it out.
+    /// It stands in for `kafka-server-start.sh` or `kafka-run-class.sh`. Its arguments choose what runs, so
+    /// `invocation.rs` carries it out.
     Launcher(&'static daemon::Launcher),
+    /// It runs a node or looks at one on this machine, and gets neither a client nor a runtime.
     Basic(&'static BasicCommand),
+    /// One of Kafka's stock tools, or one of kavka's in their manner. Its `classes` are the Java classes that
+    /// it stands in for.
     Tool(&'static Tool),
 }
 

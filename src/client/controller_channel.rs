@@ -163,7 +163,8 @@ impl ControllerChannel {
         Ok(response)
     }
 
-    /// Waits until the controller closes the idle connection. Without a connection it waits for ever.
+    /// Waits until the controller closes the idle connection, by which a broker's heartbeats notice its end
+    /// early. Without a connection it waits for ever.
     pub async fn closed(&self) {
         let mut borrowed = BorrowedPeer {
             peer: self.connections.idle.lock().pop(),

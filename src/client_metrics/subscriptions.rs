@@ -56,6 +56,7 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
+    /// True if the client is asked for the metric of this name.
     pub(super) fn requests(&self, name: &str) -> bool {
         let mut prefixes = self.metrics.iter();
         prefixes.any(|prefix| &**prefix == ALL_METRICS || name.starts_with(&**prefix))

@@ -17,6 +17,7 @@ pub(crate) type ByGroup<T> = BTreeMap<String, ClusterResult<T>>;
 impl Cluster {
     /// Each coordinator gets the request that `build` makes of its groups, and `read` splits its response.
     /// Each of `groups` has an entry in the result.
+    /// The first argument of `build` is the request's version.
     pub(crate) async fn call_coordinators<R: Request, T>(
         &self,
         max_version: i16,
@@ -36,6 +37,8 @@ impl Cluster {
                 };
                 for (group, answer) in answers {
                     match answer {
+                        // The coordinator has moved, is loading or cannot be reached, so the group stays
+                        // open.
                         Err(error) if error.is_misrouted() => failure = Some(error),
                         answer => {
                             open.remove(group.as_str());

@@ -79,6 +79,8 @@ async fn run(call: &Call) -> ToolResult {
     let mut properties = call.client_properties()?;
     properties.set_if_absent("client.id", CLIENT_ID);
     let (entrance, client) = entrance(call, properties, port.site.is_local())?;
+    // A console that other machines can reach always has a login here, hence `true`. So only TLS can be
+    // missing.
     if let Err(error) = port.site.check_exposure(true)
         && !call.flags.has("allow-insecure")
     {
@@ -153,7 +155,10 @@ fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
     Ok(Some(Box::new(move || tls.config())))
 }
 
-/// Only a client that has nothing to lend, neither a login nor an address, is open to all who reach it.
+/// Decides how visitors get in, and returns that with the settings of the console's client.
+///
+/// A visitor acts with that client's rights, which may come from its login or from this machine's address. So
+/// the console is open only if it serves this machine alone, and the client has neither SASL nor TLS.
 fn entrance(
     call: &Call,
     mut properties: Properties,
@@ -169,7 +174,7 @@ fn entrance(
             .keys()
             .any(|key| key.ends_with("sasl.jaas.config") || key.contains("ssl.keystore."));
     // With a password mechanism but no login of its own, the client is built without SASL, and each user's
-    // login is added later. A client that does have something to lend is guarded by a token.
+    // login is added later. Any other console that is not open demands a secret token.
     let entrance = match (protocol, mechanism) {
         (Some(protocol), Some(mechanism)) if protocol.uses_sasl() && !has_own_login => {
             properties.set(PROTOCOL, if protocol.uses_tls() { "SSL" } else { "PLAINTEXT" });

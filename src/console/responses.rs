@@ -18,6 +18,7 @@ const GUARDS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
+/// The name, the content type and the text of each file.
 const ASSETS: [(&str, &str, &str); 3] = [
     (
         "console.css",

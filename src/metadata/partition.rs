@@ -64,6 +64,7 @@ pub struct PartitionRegistration {
     pub adding_replicas: Vec<i32>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<i32>,
+    /// Despite its name, this holds the last leader while the partition has none.
     pub last_known_elr: Vec<i32>,
     pub leader: i32,
     pub leader_recovery_state: LeaderRecoveryState,

@@ -13,7 +13,9 @@ const BUCKETS: usize = 240;
 const WINDOW: Duration = Duration::from_secs(60);
 
 pub(super) struct Quantile {
+    /// The part of all durations that lie at or below it.
     share: f64,
+    /// Its names on the page for Prometheus, and in an MBean.
     pub label: &'static str,
     pub attribute: &'static str,
 }

@@ -22,7 +22,8 @@ use crate::io::threads;
 
 /// The most pages that one port makes at the same time.
 pub(crate) const PAGES_MAX: usize = 4;
-/// On a busy processor such a thread still gets a tenth of the time, so a page comes when it is needed most.
+/// The nice value of `lower_priority`. On a busy processor such a thread still gets a tenth of the time, so a
+/// page comes when it is needed most.
 const NICENESS: i32 = 10;
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -54,7 +55,8 @@ impl MetricsServer {
     }
 }
 
-/// Lets the calling thread give way to those that serve requests. If that is refused, its job is still due.
+/// Lets the calling thread give way to those that serve requests, for the rest of its life. A page's
+/// collector calls this once it is past the locks that requests need. A failure is ignored.
 pub(crate) fn lower_priority() {
     // On Linux this concerns only the calling thread.
     let _ = rustix::process::nice(NICENESS);

@@ -13,6 +13,7 @@ use crate::metrics::Page;
 #[derive(Debug, Clone)]
 pub struct ConnectionLimits {
     pub(super) broker_quota: Arc<ConnectionQuota>,
+    /// The limits on accepting connections, for the broker's listeners and for the controller's.
     pub(super) roles: [Arc<AcceptLimits>; 2],
 }
 
@@ -33,7 +34,8 @@ impl ConnectionLimits {
         self.broker_quota.may_shut_out(address)
     }
 
-    /// `None` stands for each address without a rate of its own.
+    /// Sets how many new connections each address may make per second. `None` stands for each address without
+    /// a rate of its own.
     pub fn set_address_rates(&self, rates: &HashMap<Option<IpAddr>, f64>) {
         for role in &self.roles {
             role.rates.lock().address_limits.clone_from(rates);

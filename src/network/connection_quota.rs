@@ -7,8 +7,9 @@
 //! | file descriptors | The least recently used connection is evicted, so that logs can still open files. |
 //! | request memory | The oldest partial request is evicted, or else the largest complete one. |
 //!
-//! The inter-broker listener is protected if there are other listeners. Kafka lacks the last two limits.
-//! If many connections have not logged in, they give up their descriptors first, even protected ones.
+//! The connections of the inter-broker listener are *protected* if there are other listeners. To *evict* a
+//! connection is to tell it to close. Kafka lacks the last two limits. If many connections have not logged
+//! in, they give up their descriptors first, even protected ones.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -148,7 +149,8 @@ pub struct RequestBytes {
 }
 
 impl RequestBytes {
-    /// Smaller partial requests are not counted, because even all of them together take little memory.
+    /// Smaller partial requests are not counted, because even all of them together take little memory. The
+    /// caller of `set_partial` applies this threshold.
     pub const LARGE: usize = 64 * 1024;
     /// The threshold for complete requests. It is higher so that a waiting JoinGroup or a follower's fetch is
     /// not evicted for other clients' megabytes.
@@ -273,6 +275,7 @@ impl ConnectionQuota {
         Ok(())
     }
 
+    /// True if the limit of `address` is 0. For an unknown address (`None`), true if any limit is.
     pub(super) fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
         let limits = &self.state.lock().limits;
         let is_any_shut_out =
@@ -331,6 +334,8 @@ impl ConnectionQuota {
 }
 
 impl OpenConnections {
+    /// Enters a connection among the evictable ones. A protected one is entered only for the sake of its
+    /// login.
     fn track(&mut self, is_protected: bool) -> (u64, Arc<Usage>) {
         let (id, usage) = (self.next_id, Usage::new(is_protected));
         self.next_id += 1;
@@ -338,7 +343,8 @@ impl OpenConnections {
         (id, usage)
     }
 
-    /// Clients without credentials must not be able to push out those that have logged in.
+    /// Evicts a connection, unless enough are leaving already. If many have not logged in, the oldest of
+    /// those goes, because clients without credentials must not be able to push out the others.
     fn free_descriptor(&mut self, open_max: usize) {
         if self.total - self.leaving.len() < open_max {
             return;

@@ -1,8 +1,8 @@
 //! The answers that a connection owes, in the order of its requests, and how far it may work ahead of them.
 //!
-//! A produce that is appended but not answered may survive its leader and be sent again. So only a few wait
-//! at a time. And when one has waited unusually long, a leader change has become likely, so no request is
-//! begun behind it.
+//! If the leader changes while a produce is appended but not answered, its records may survive although the
+//! client sends them again. To limit such duplicates, only a few wait at a time. And when one has waited
+//! unusually long, it is *late*: a leader change has become likely, so no request is begun behind it.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,8 +22,9 @@ const ANSWERS_TOGETHER_MAX: usize = 3;
 const SMALL_ANSWER_MAX: usize = 4096;
 /// A request is late when it has waited this many times as long as is usual on its connection.
 const LATE_FACTOR: u32 = 4;
+/// After this long, a request is late whatever is usual.
 const PATIENCE_MAX: Duration = Duration::from_millis(500);
-/// Each wait makes up one of so many parts of the usual wait.
+/// The usual wait is a moving average, in which the newest wait has a weight of one in this many.
 const AVERAGED_WAITS: u32 = 8;
 
 #[derive(Debug, Clone, Copy)]
@@ -106,7 +107,9 @@ impl PendingAnswers {
         move || late_at.is_none_or(|late_at| Instant::now() < late_at)
     }
 
-    /// True if the answers that are ready may wait for that of a request which has already arrived.
+    /// True if the answers that are ready may wait for that of a request which has already arrived, so that
+    /// all leave by one call. They must be few, the last must not be large, and that request must be allowed
+    /// to begin.
     pub(super) fn may_be_held_back(&self) -> bool {
         self.queue.len() < ANSWERS_TOGETHER_MAX
             && self.has_room()

@@ -74,6 +74,7 @@ pub async fn write_frame(
     Ok(())
 }
 
+/// Encrypts the frame in this process, and sends it as TLS records.
 async fn write_records(mut writer: RecordWriter<'_>, frame: &ResponseFrame) -> io::Result<()> {
     for part in &frame.parts {
         match part {

@@ -156,6 +156,7 @@ pub struct Records {
 enum Source {
     /// The uncompressed payload, whose bytes the records share.
     Payload(Bytes),
+    /// The records of a message of magic 0 or 1, which are all parsed at once.
     Ready(std::vec::IntoIter<Record>),
 }
 
@@ -217,7 +218,7 @@ impl Records {
         &self.header
     }
 
-    fn next_of(&mut self) -> Result<Option<Record>, RecordError> {
+    fn parse_next(&mut self) -> Result<Option<Record>, RecordError> {
         let payload = match &mut self.source {
             Source::Ready(records) => return Ok(records.next()),
             Source::Payload(payload) => payload,
@@ -261,7 +262,7 @@ impl Iterator for Records {
         if self.remaining <= 0 {
             return None;
         }
-        let record = self.next_of().transpose();
+        let record = self.parse_next().transpose();
         self.remaining = if matches!(record, Some(Ok(_))) {
             self.remaining - 1
         } else {

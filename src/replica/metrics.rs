@@ -113,8 +113,9 @@ pub(crate) struct BrokerTraffic {
 pub(crate) struct ReplicaCounters {
     pub isr_shrinks: Meter,
     pub isr_expands: Meter,
+    /// Threads count in several copies, the *stripes*, so that they do not contend. A reader sums them.
     pub traffic: Striped<BrokerTraffic>,
-    /// How often the pass of a fetch has looked at a partition, and how often it has read one.
+    /// How often a fetch has looked at a partition, and how often it has read one.
     #[cfg(test)]
     pub fetch_visits: Meter,
     #[cfg(test)]
@@ -313,6 +314,7 @@ impl ReplicaManager {
             let found = Vec::from_iter(fetcher.lags().map(|(id, lag)| (id.topic_partition.clone(), lag)));
             drop(fetcher);
             let rate = handle.fetch_rate.of(handle.fetches.total());
+            // A fetcher without partitions does not count for the lowest rate.
             rates.extend((!found.is_empty()).then_some(rate));
             let client_id = format!("ReplicaFetcherThread-{}-{}", handle.index, handle.leader_id);
             for (name, lag) in found {

@@ -4,6 +4,9 @@
 //! missing or not set up for dead letters. Apache Kafka archives it without a letter then. A letter is given
 //! up only if the group no longer names a topic, or if the topic refuses even a letter without the record.
 //! After a failure or a fail-over a letter may be written twice.
+//!
+//! The *window* holds the states of a share partition's records in flight. The *keeper* is the task that
+//! stores its changes. A *copy* is the key and the value of the original record, which a letter may carry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +40,7 @@ const ATTEMPTS_BEFORE_WARNING: u32 = 6;
 /// The keys and values of the original records, by offset.
 type Copies = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
 
+/// The task that writes the letters of `source` until none is left.
 pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<SharePartition>) {
     let writer = LetterWriter { service, source };
     let (group, partition) = (
@@ -85,8 +89,8 @@ struct LetterWriter {
 }
 
 impl LetterWriter {
-    /// Returns `None` when the window is closed or no letter is left. In the latter case it tells the keeper,
-    /// the task that owns the window's writes, that this writer ends.
+    /// Returns `None` when the window is closed or no letter is left. In the latter case it tells the keeper
+    /// that this writer ends.
     fn next_letters(&self) -> Option<Vec<DeadLetter>> {
         let mut state = self.source.state.lock();
         let letters = Vec::from_iter(state.open_window()?.dead_letters().take(LETTERS_IN_BATCH_MAX));
@@ -178,6 +182,7 @@ impl LetterWriter {
         ))
     }
 
+    /// The topic gets the cluster's default numbers of partitions and replicas, for which -1 stands.
     async fn create_topic(&self, name: &str, timeout_ms: i32) -> Result<(), ApiError> {
         let config = |(name, value)| {
             CreatableTopicConfig::default()
@@ -212,6 +217,8 @@ impl LetterWriter {
             Vec::from_iter(letters.iter().map(|letter| letter.offset)),
         );
         let log_dir = source.partition.log().parent_dir();
+        // Inflating batches can be long work. So it runs off the workers, first with a limited effort, and
+        // again without a limit if that was not enough. The result is `None` if the node shuts down.
         let copy = move |effort: Effort| {
             effort.attempt(|allowance| read_copies(&source, &offsets, size_max, allowance))
         };

@@ -1,6 +1,8 @@
 //! Reads a partition's log for a share group: the headers of batches, and single batches in full.
 //!
-//! All of this is file work, so the callers pass the disk gate first.
+//! All of this is file work, so the callers run it through the `DiskGate`, which keeps a stalled disk from
+//! blocking the workers. After each read, the slice's `guard` tells whether the log was truncated meanwhile,
+//! in which case the bytes may be those of other records.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,7 +30,7 @@ pub(super) fn error_code(error: &ReplicaError) -> ErrorCode {
     }
 }
 
-/// A download from remote storage has ended.
+/// `read_log` passes the partition as a waker, which is woken when a download from remote storage has ended.
 impl Wake for SharePartition {
     fn wake(self: Arc<Self>) {
         self.state.lock().wake_longest_waiter();
@@ -64,6 +66,7 @@ impl SharePartition {
             max_bytes,
             min_one_batch: true,
         };
+        // The `true` below is `is_first_read`, which matters only to the fetch of a follower.
         let waker = Waker::from(self.clone());
         let read = self
             .partition
@@ -146,7 +149,8 @@ impl Batches {
             .check()
             .map_err(|_| ErrorCode::NotLeaderOrFollower)?;
         let header = match found {
-            // No checksum covers the offset, and a wrong one would look like a gap, which is skipped.
+            // No checksum covers the offset, and a wrong one would look like a gap, which is skipped. So a
+            // batch that ends outside `offsets` counts as damage.
             Ok(Some(batch)) if self.offsets.contains(&batch.header.last_offset()) => batch.header,
             Ok(None) | Err(ScanError::Record(RecordError::Torn { .. })) => return Ok(None),
             // What is left is damage or an I/O error.
@@ -154,7 +158,8 @@ impl Batches {
             Err(ScanError::Io(_)) => return Err(ErrorCode::KafkaStorageError),
             _ => return Err(ErrorCode::CorruptMessage),
         };
-        // A compressed message of magic 0 or 1 names only its last offset.
+        // A compressed message of magic 0 or 1 names only its last offset, so it counts from where the walk
+        // stands. Of the other batches, only the first may begin below that.
         let first = match header.magic < 2 && header.is_compressed() {
             true => self.offsets.start,
             false if is_first => header.base_offset.min(header.last_offset()),
@@ -172,7 +177,8 @@ impl Batches {
             ..self.slice.clone()
         };
         let batch = LogBatch { header, span, slice };
-        // Such a batch is skipped, so no client would notice that only damage makes it look like one.
+        // A control batch or an empty one is never delivered, so no client checks its checksum. That is done
+        // here, or a batch that damage has made look like one would be skipped unnoticed.
         if (batch.header.is_control() || batch.header.records_count == 0) && !crc_is_valid(&batch.read()?) {
             return if is_first {
                 Err(ErrorCode::CorruptMessage)

@@ -18,6 +18,7 @@ pub async fn handle(
     context.authorize_cluster(AclOperation::AlterConfigs)?;
     let controller = context.controller()?;
     let unknown_hosts = unknown_hosts(&request).await?;
+    // The request has no timeout, so the 0 ms are dropped again.
     let caller = context.for_controller(0).without_deadline();
     let response = controller
         .submit(&caller, move |state, _| {
@@ -28,7 +29,8 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// The names are looked up beforehand, because the controller must not wait for a name server.
+/// Returns the names of `ip` entities that do not resolve. They are looked up beforehand, because the
+/// controller must not wait for a name server.
 async fn unknown_hosts(request: &AlterClientQuotasRequest) -> Result<BTreeSet<String>, ApiError> {
     let mut hosts = BTreeSet::new();
     for part in request.entries.iter().flat_map(|entry| &entry.entity) {

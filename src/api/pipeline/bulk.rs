@@ -55,7 +55,8 @@ pub(in crate::api) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
     }
 }
 
-/// A body that does not decode has none, and is refused later.
+/// The number of elements in all arrays of the request. A body that does not decode has none, and is refused
+/// later.
 fn elements(api_key: ApiKey, version: i16, body: &[u8]) -> usize {
     layout::check_request(api_key.code(), version, body).map_or(0, |checked| checked.elements)
 }

@@ -55,6 +55,8 @@ pub async fn handle(
     // A partition that is named twice gets one INVALID_REQUEST, whether its topic is named once or twice.
     let mut answered = HashSet::new();
     let mut listed: IndexMap<TopicName, Vec<ListOffsetsPartitionResponse>> = IndexMap::new();
+    // Searches that may wait for remote storage run first, side by side. The loop answers the others one by
+    // one, and puts all into the order of the request.
     let mut searched = Box::pin(search_side_by_side(context, &request, &duplicates)).await;
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&**topic.name);
@@ -194,7 +196,7 @@ async fn list_offset(
         (CONSUMER_REPLICA_ID, _) => Some(FetchIsolation::HighWatermark),
         _ => None,
     };
-    // Any other negative epoch counts as an old one (FENCED_LEADER_EPOCH).
+    // -1 means that the request names no epoch. Any other negative one counts as old (FENCED_LEADER_EPOCH).
     let current_leader_epoch =
         (partition.current_leader_epoch != -1).then_some(partition.current_leader_epoch);
     let only_from_leader = request.replica_id.0 != DEBUGGING_REPLICA_ID;

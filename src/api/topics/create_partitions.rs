@@ -14,6 +14,7 @@ pub async fn handle(
     let denied = take_denied(context, &mut request);
     let asker = context.for_controller(request.timeout_ms);
     let mut response = context.controller()?.create_partitions(&asker, request).await?;
+    // The response waits until this node has the new metadata, and has created its own new logs.
     context.broker.wait_until_logs_match().await;
     response.results.splice(..0, denied);
     Ok(Reply::Value(response))

@@ -42,7 +42,8 @@ struct BrokerClient {
 pub(super) struct Survey {
     pub cluster_id: String,
     node_id: i32,
-    /// The checked node if it is a running broker, because others may not yet know that it has restarted.
+    /// The broker that is asked about the whole cluster. That is the checked node if it is a running broker,
+    /// because others may not yet know that it has restarted. Otherwise it is the bootstrap server.
     source: BrokerClient,
     versions: ApiVersionsResponse,
     brokers: BTreeMap<i32, BrokerClient>,
@@ -69,6 +70,7 @@ impl Survey {
     }
 
     async fn begin_at(cluster: &Cluster, address: &Address, node_id: i32) -> Result<Self, CliError> {
+        // The bootstrap server tells the brokers' addresses and the cluster id. All else comes from `source`.
         let first = BrokerClient::at(cluster, address);
         let mut listed = first
             .answer("Metadata", first.client.metadata(Some(&[])).await)?
@@ -77,6 +79,7 @@ impl Survey {
         let node = listed.iter().find(|broker| broker.id == node_id);
         let source = node.map_or(first, |node| BrokerClient::at(cluster, &node.address));
         let metadata = source.answer("Metadata", source.client.metadata(None).await)?;
+        // A broker counts only if both list it.
         listed.retain(|broker| metadata.brokers.iter().any(|each| each.id == broker.id));
         Ok(Self {
             cluster_id: registrations.cluster_id,
@@ -225,6 +228,7 @@ impl Survey {
         })
     }
 
+    /// The number of ACLs, or `None` if no broker has an authorizer.
     async fn enforced_acls(&self) -> Result<Option<usize>, CliError> {
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY)
@@ -329,6 +333,7 @@ impl Survey {
             .answer("ListPartitionReassignments", client.list_reassignments().await)?;
         let min_isr = |topic: &str| settings.get(topic).map_or(1, |topic| topic.min_isr);
         let mut sets = ReplicaSet::of_partitions(&self.metadata, &moves, min_isr);
+        // The voters of the quorum are judged like the replicas of one more partition.
         if config.is_controller() {
             sets.push(
                 self.source
@@ -355,6 +360,7 @@ impl BrokerClient {
         self.answer("ListGroups", response)
     }
 
+    /// Passes a result on. Its error gets the check's wording, with the name of the API or of this broker.
     fn answer<T>(&self, api: &str, result: ClusterResult<T>) -> Result<T, CliError> {
         result.map_err(|error| match error {
             ClusterError::Api(error) => refusal(api, error.code),

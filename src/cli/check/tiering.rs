@@ -29,7 +29,8 @@ use crate::server::security::own_connector;
 const READ_AND_WRITE: i32 = 1 << 3 | 1 << 4;
 const INFLATED_BYTES_MAX: usize = 64 << 20;
 
-/// This asks the store nothing. It needs a runtime.
+/// Returns the store if the node is a broker with tiered storage, and reports settings that cannot work. It
+/// sends the store no request yet, but must be called within a tokio runtime.
 pub(super) fn open_store(config: &KafkaConfig, report: &mut Report) -> Option<SegmentStore> {
     if !config.is_broker() || !tiering::is_enabled(config) {
         return None;
@@ -68,6 +69,7 @@ pub(super) async fn check(
     let Some(store) = store else {
         return;
     };
+    // Only a node that runs can be asked. `unseen` reports what the check could not look at.
     let is_allowed = if survey.lists_node() {
         may_read_and_write(config).await
     } else {
@@ -83,7 +85,8 @@ pub(super) async fn check(
         None => report.unseen(Subject::Tiering, format!("The inter-broker principal must be allowed to read and write {TOPIC}.")),
     }
     let mut found = finished_segment(survey).await;
-    // Retention may have deleted the segment a moment ago.
+    // Then one segment is read. If a first try fails, retention may have deleted that segment a moment ago,
+    // so one is chosen again.
     if let Ok(Some(segment)) = &found
         && read(store, segment).await.is_err()
     {
@@ -186,7 +189,8 @@ async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>,
     Ok(None)
 }
 
-/// Reads from all three objects: the first batches, and what a new follower would need.
+/// Reads from the segment's records, indexes and manifest: the first batches, and what a new follower would
+/// need.
 async fn read(store: &SegmentStore, segment: &Arc<RemoteSegment>) -> StoreResult<()> {
     let request = ReadRequest {
         segment,

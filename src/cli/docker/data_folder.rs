@@ -1,7 +1,8 @@
 //! Finds a node's data folder when no setting names one.
 //!
-//! Each image has a default of its own, and users mount their volume there. The node must never pass over a
-//! folder with data, and a new node's data must land on the volume.
+//! Each image that this one can replace (the official apache/kafka, Confluent's cp-kafka and Bitnami's) has a
+//! default of its own, and users mount their volume there. The node must never pass over a folder with data,
+//! and a new node's data must land on the volume.
 
 use std::path::Path;
 
@@ -22,13 +23,15 @@ const MOUNTS: &str = "/proc/self/mountinfo";
 
 /// Sets `log.dirs` unless it is set: to the folder that holds data, or else to the best volume that can be
 /// used, or else to the image's own folder.
+/// A single node that finds the data of a static quorum also gets that quorum's setting.
 pub(super) fn choose(container: &Container, node: &mut Description) -> Result<(), CliError> {
     if node.properties.contains_key("log.dirs") {
         return Ok(());
     }
     let files = container.files;
     let [with_variables, without] = OFFICIAL_IMAGE_DIRS;
-    // Among new volumes the first wins. DATA_DIR is last, because it is a volume even if nobody mounts one.
+    // `source` says whose rules the container's settings follow, and that image's folder comes first. Among
+    // new volumes the first wins. DATA_DIR is last, because it is a volume even if nobody mounts one.
     let folders = match node.source {
         Source::SingleNode => [without, with_variables, BITNAMI_DIR, DATA_DIR],
         Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
@@ -138,6 +141,7 @@ fn has_moved_to_data_dir(files: &dyn Files, mounts: &[Mount], folder: &str) -> b
     };
     let identity = |folder: &str| files.text(&Path::new(folder).join(META_PROPERTIES_NAME)).ok();
     let epoch = |folder: &str| quorum_state(files, folder)["leaderEpoch"].as_i64();
+    // A copy has the same `meta.properties`. The one with the lower epoch of the quorum is out of use.
     let is_same_volume = device_and_source(folder).is_some_and(|it| Some(it) == device_and_source(DATA_DIR));
     is_same_volume || (identity(folder) == identity(DATA_DIR) && epoch(folder) < epoch(DATA_DIR))
 }

@@ -213,7 +213,7 @@ fn write_config(path: &Path, node: &Description) -> Result<(), CliError> {
     write(path, &node.properties)
 }
 
-/// Flags go before variables.
+/// Fills in from the variables what the flags have left open about formatting.
 fn format_options(
     mut options: FormatOptions,
     node: &Description,
@@ -254,6 +254,8 @@ fn initial_controllers(config: &KafkaConfig, may_guess: bool) -> InitialControll
         return InitialControllers::None;
     };
     // A single node often bootstraps from the name of its service, and advertises no address to other voters.
+    // So a combined node that does not join by itself counts as single if its bootstrap server has its own
+    // port, and is either loopback or, as a guess, any host while the node advertises none or loopback.
     let looks_single = config.is_broker()
         && !config.controller_quorum_auto_join_enable
         && own.port == *port
@@ -287,7 +289,8 @@ pub(super) struct DescribedNode {
     pub(super) is_default: bool,
 }
 
-/// They describe none unless they name a listener, because a variable such as KAFKA_HOME may be set anywhere.
+/// Returns `None` unless the variables or the file name a listener, because a variable such as KAFKA_HOME may
+/// be set anywhere.
 pub(super) fn described_node(variables: &Settings) -> Result<Option<DescribedNode>, CliError> {
     let node = Container {
         variables,

@@ -18,7 +18,8 @@ use crate::protocol::messages::{
 };
 use crate::security::Principal;
 
-/// A JVM that has just started takes seconds for the credentials of its first tokens.
+/// How long `settle_token` waits. A broker of Apache Kafka that has just started takes seconds to derive the
+/// credentials of its first tokens.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -150,8 +151,8 @@ impl Cluster {
     }
 
     /// Returns when each broker shows the token with this expiry (for `None`, not at all), or after a short
-    /// time. [`Self::settle`] is not enough: Apache Kafka derives a token's credentials only after it
-    /// has announced the new metadata.
+    /// time. [`Self::settle`], which waits until the brokers have the new metadata, is not enough: Apache
+    /// Kafka derives a token's credentials only after it has announced that metadata.
     pub(crate) async fn settle_token(&self, hmac: &Bytes, expiry_ms: Option<i64>) {
         let wait_for = |id: i32| async move {
             let request = |_| DescribeDelegationTokenRequest::default().with_owners(None);

@@ -11,7 +11,9 @@ use crate::record::RECORD_BATCH_OVERHEAD;
 #[derive(Debug, Default)]
 pub(super) struct Partitioner {
     sticky: Option<usize>,
+    /// The size that a batch of all records sent to `sticky` since it was drawn would have.
     sticky_bytes: usize,
+    /// Counts the records of a round robin.
     turns: usize,
 }
 

@@ -9,6 +9,11 @@
 //! | unfenced | wants to shut down and leads partitions | controlled shutdown |
 //! | fenced, unfenced | wants to shut down and leads nothing | shut down now |
 //! | controlled shutdown | any, once all active brokers have seen the new leaders | shut down now |
+//!
+//! Unlike in Apache Kafka, a broker can be fenced before its session expires. It is *found dead* if it has no
+//! connection to this controller and its listeners accept none. Its *silent peers* are the brokers that share
+//! an ISR or an ELR with it and have shown no life since. Its fencing waits for them, or one that has died
+//! earlier could be elected in its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -240,9 +245,9 @@ impl Heartbeats {
         session.is_some_and(|session| now_ms <= session.last_contact_ms + self.session_timeout_ms)
     }
 
-    /// The session that has expired first, so that brokers are fenced in the order of their deaths. A dead
-    /// broker that is still unfenced waits for a silent peer, which must go first even if its last heartbeat
-    /// happened to be the later one.
+    /// The session that has expired first, so that brokers are fenced in the order of their deaths. A broker
+    /// that was found dead but is still unfenced is passed over: it waits for a silent peer, which must be
+    /// fenced first even if its last heartbeat happened to be the later one.
     pub fn first_expired(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
         let is_unfenced = |id| self.brokers.get(id).is_some_and(|broker| !broker.fenced);
         let all = self.sessions.iter();
@@ -301,6 +306,7 @@ impl Heartbeats {
                 (false, false) => BrokerControlState::Unfenced,
             },
             BrokerControlState::ControlledShutdown => {
+                // All active brokers have read the records that moved this broker's leaderships.
                 let reached = broker
                     .controlled_shutdown_offset
                     .is_some_and(|offset| offset <= self.lowest_active_offset());

@@ -5,8 +5,10 @@
 //!
 //! The high watermark stands still while the ISR is below its minimum. A replica that leaves the ISR then
 //! still has all committed records, so it joins the ELR and may be elected once the ISR is empty. While a
-//! partition has no leader, `last_known_elr` holds its last one. When the ELR is empty too, the verdict of
-//! `log_reports.rs` decides.
+//! partition has no leader, `last_known_elr` holds its last one. When the ELR is empty too, no replica is
+//! known to be complete. The controller then *compares* the logs that the brokers report (`log_reports.rs`),
+//! and its `LogVerdict` names the `winner`, which has all records that are left, and the `best_present`,
+//! which leads if records may be lost.
 
 use std::collections::BTreeSet;
 

@@ -33,6 +33,7 @@ impl ControllerState {
     ) -> ControllerResult<AlterPartitionReassignmentsResponse> {
         let may_change_factor = request.allow_replication_factor_change;
         let mut records = Vec::new();
+        // A request may name a partition twice, so each change must see those before it.
         let mut changed = PendingChanges::default();
         // Starts or cancels the move of one partition. A null list of replicas cancels.
         let mut alter = |name: &str, requested: &ReassignablePartition| {
@@ -95,8 +96,9 @@ impl ControllerState {
         let mut removing = without(&partition.replicas, &target);
         let mut adding = without(&target, &partition.replicas);
         if adding.is_empty() {
-            // The target replaces that of a move in progress, whose new replicas still have to catch up.
-            // Kafka also keeps waiting for those that the new target removes, and then never finishes.
+            // The target adds no broker, but it may replace that of a move in progress, whose new replicas
+            // still have to catch up. Those that the new target removes are not waited for. Kafka does wait
+            // for them, and then never finishes.
             adding = without(&partition.adding_replicas, &removing);
         }
         removing.sort_unstable();

@@ -92,7 +92,8 @@ impl ControllerState {
         }
         records.extend(bootstrap);
         if elr_level > 0 {
-            // Eligible leader replicas are only safe if all brokers use the same minimum.
+            // Eligible leader replicas are only safe if all brokers use the same minimum. So it becomes a
+            // default of the cluster, for which the empty name stands.
             let minimum = self.config.config.min_insync_replicas.to_string();
             let record = ConfigRecord {
                 resource_type: ConfigResourceType::Broker.id(),

@@ -77,8 +77,9 @@ impl ControllerCounters {
                     self.elections_from_elr += 1;
                 } else if !completes_move {
                     self.unclean_elections += 1;
-                    // A sole replica is elected this way after every crash, and no other could have more.
-                    // After a complete comparison, the new leader has all records that are left.
+                    // Two cases get no warning. A sole replica is elected this way after every crash, and no
+                    // other could have more records. And if the controller has compared the logs that the
+                    // replicas report, and waits for none, the new leader has all records that are left.
                     let was_compared = before.needs_comparison()
                         && is_comparable(image, before)
                         && state
@@ -152,6 +153,7 @@ impl ControllerService {
                 [(&[][..], value as f64)],
             );
         }
+        // These have no leader, and wait for an absent replica or for the comparison of their replicas' logs.
         let all = image.topics.partitions();
         let waiting = all.filter(|(_, _, partition)| is_waiting(image, partition));
         page.gauge(

@@ -35,6 +35,7 @@ impl ControllerState {
         inputs: &mut Inputs<'_>,
         request: &CreateAclsRequest,
     ) -> Result<ControllerResult<CreateAclsResponse>, ApiError> {
+        // One such creation fails the whole request.
         if request.creations.iter().any(has_code_of_a_filter) {
             return Err(ErrorCode::UnknownServerError.into());
         }

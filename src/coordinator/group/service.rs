@@ -2,6 +2,10 @@
 //!
 //! The handlers in `api/` deal with request versions and with topics that do not exist. An `Err` from here
 //! applies to the whole request, or in OffsetFetch to the whole group.
+//!
+//! A *shard* holds the groups of one partition of `__consumer_offsets`, and runs one operation at a time. A
+//! JoinGroup or SyncGroup is *parked* there under a token, until a later operation answers it. A parameter
+//! `knows_x` says that the request's version is new enough to be told x.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +51,8 @@ pub struct GroupCoordinatorService {
     pub(super) metadata: MetadataCache,
     partitions: CoordinatorPartitions,
     pub(super) runtime: Arc<CoordinatorRuntime<GroupShard>>,
+    /// While a large assignment of a group is computed on the blocking pool, its other requests that may
+    /// assign wait in line here.
     assignor_lines: AssignorLines,
     pub(super) executor: Handle,
     pub(super) share: ShareGroupWork,
@@ -126,8 +132,9 @@ impl GroupCoordinatorService {
         written.await.map_err(|error| coordinator_error(error.code))
     }
 
-    /// Like `runtime.write`, for an operation that may run an assignor. It is repeated if that runs outside
-    /// the shard's turn.
+    /// Like `runtime.write`, for an operation that may run an assignor. A large assignment is computed on the
+    /// blocking pool, so that it does not hold up the shard, and the operation is then run again with the
+    /// result.
     pub(super) async fn write_assigning<T: Send + 'static>(
         &self,
         group_id: &StrBytes,
@@ -277,6 +284,7 @@ impl GroupCoordinatorService {
                 | ErrorCode::RequestTimedOut => ErrorCode::NotCoordinator,
                 code => coordinator_error(code),
             })?;
+            // Nothing was written, so only this check shows that no other coordinator has taken over.
             self.runtime.confirm_leadership(partition).await?;
             return Ok(response);
         }

@@ -34,7 +34,8 @@ use super::segment::batch_scanner::ScanError;
 use super::{LogDirFailureListener, LogError};
 use crate::io::disk::{Disk, OpenMode};
 
-/// A checkpoint with at most this many entries costs little more than its syncs, so no write of it is saved.
+/// A checkpoint with at most this many entries costs little more than its syncs, so it is rewritten for each
+/// change.
 pub(super) const SMALL_CHECKPOINT_ENTRIES: usize = 64;
 
 /// True if a checkpoint should be written now for changes that could also wait. A series of changes then
@@ -50,15 +51,19 @@ pub(crate) struct LogDir {
     /// The first error. It is set before anybody can see that the directory is offline.
     failure: OnceLock<LogError>,
     on_failure: LogDirFailureListener,
+    /// Whether folders were created or renamed since the directory's last sync.
     unsynced: Unsynced,
     /// Those of the unsynced changes that renamed the folder of a deleted log.
     unsynced_deletions: Unsynced,
+    /// Whether the disk is full.
     space: SpaceGate,
     /// Read at its first use. The lock is held while the file is written.
     cleaner_checkpoint: Mutex<Option<CleanerCheckpoint>>,
-    /// Read at its first use, too.
+    /// The id of the topic to which the logs of each name belong. Read at its first use, too.
     topic_ids: Mutex<Option<TopicIds>>,
+    /// The queue of the directory's background thread.
     pub deferred: DeferredWork,
+    /// A file by which the next start knows that even the unflushed records have survived in the page cache.
     pub boot_marker: BootMarker,
 }
 
@@ -119,7 +124,8 @@ impl LogDir {
         self.failure.get_or_init(|| error.clone());
         if self.is_online.swap(false, Ordering::AcqRel) {
             tracing::error!("{error}; the log directory is now offline");
-            // Pages whose write has failed are lost even without a reboot.
+            // Pages whose write has failed are lost even without a reboot, so the next start must not trust
+            // the page cache.
             let _ = self.boot_marker.remove();
             (self.on_failure)(&self.path, &error);
         }

@@ -1,4 +1,5 @@
-//! The gauges of Kafka's log manager and cleaner, and our own for damaged ranges and stray logs.
+//! The gauges of Kafka's log manager and cleaner, and our own for damaged ranges of records and for stray
+//! logs, which are kept on disk although they do not belong on this node.
 
 use std::path::Path;
 use std::sync::Arc;

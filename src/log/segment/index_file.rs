@@ -7,6 +7,8 @@
 //! Kafka preallocates these files, so one that it left after a kill ends in zeros, which are not entries.
 //!
 //! Invariant: every counted entry is in the file or among the recent ones.
+//!
+//! A *slot* is the number of an entry, from 0 on.
 
 use std::io;
 use std::sync::Arc;
@@ -177,6 +179,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(entries)
     }
 
+    /// Like `push`, but it also writes the waiting entries once they are `UNWRITTEN_MAX`.
     pub fn append(&self, entry: [u8; N]) -> io::Result<()> {
         let entries = self.push(entry)?;
         let mut cached = self.cached.lock();
@@ -244,6 +247,7 @@ impl<const N: usize> IndexFile<N> {
             let guess = cached.recent.last().map_or(0, |last| guess(last, entries));
             (0, first_recent, guess, first_recent, cached.truncations)
         };
+        // The block around the guess is tried next. If the target is not inside, it still narrows the range.
         if high > SEARCH_BLOCK_ENTRIES {
             // Most of the block lies after the guess, because readers move forward.
             let start = guess
@@ -271,7 +275,9 @@ impl<const N: usize> IndexFile<N> {
         Ok(self.cache_block(low, block, count, truncations))
     }
 
-    /// Returns the neighbours in `block`, and keeps the block for the next search.
+    /// Returns the neighbours in `block`, and keeps the block for the next search. It begins at the slot
+    /// `start`, and `count` of its entries are at or before the target. `truncations` is the count from
+    /// before it was read.
     fn cache_block(
         &self,
         start: usize,

@@ -30,7 +30,8 @@ use crate::record::{
     BatchHeader, Batches, NO_PARTITION_LEADER_EPOCH, NO_TIMESTAMP, RecordError, crc_is_valid,
 };
 
-/// The broker sets the first 16 bytes of a batch, which the checksum does not cover.
+/// The broker sets the first 16 bytes of a batch, which the checksum does not cover: the base offset, the
+/// length and the leader epoch.
 const PREFIX_BYTES: usize = 16;
 
 /// How long appends may be acknowledged after another program has removed the active segment's file.
@@ -82,7 +83,9 @@ impl UnifiedLog {
         )
     }
 
-    /// Like `append_as_leader`, with the checks that a transactional batch or a marker needs.
+    /// Like `append_as_leader`, with the checks that a transactional batch or a marker needs. Both do all in
+    /// one call. A partition calls `validate`, `append_validated` and `flush_if_due` apart instead, so that
+    /// it can choose the thread for each.
     pub fn append_checked(
         &self,
         records: &Bytes,
@@ -105,7 +108,8 @@ impl UnifiedLog {
         Ok(info)
     }
 
-    /// The part of an append that can be long work. It takes no lock and changes nothing.
+    /// The part of an append that can be long work, which `allowance` limits. It takes no lock and changes
+    /// nothing. The offsets count from 0 until `append_validated` assigns them.
     pub(crate) fn validate(
         &self,
         records: Bytes,
@@ -137,6 +141,7 @@ impl UnifiedLog {
         if records.is_empty() {
             return Ok(self.nothing_appended());
         }
+        // The validation may have been long ago, and the times in the log must not go back.
         if let Ok(validated) = &mut outcome {
             validated.raise_log_append_time(now_ms);
         }
@@ -157,6 +162,7 @@ impl UnifiedLog {
             duplicate: false,
             log_end_offset: first_offset,
         };
+        // The new prefix is written in the place of the producer's, so the batch need not be copied.
         let prefix = header.prefix();
         let batch = [(header, validated.records)];
         let parts = [&prefix[..], &batch[0].1[PREFIX_BYTES..header.size_in_bytes()]];
@@ -225,19 +231,23 @@ impl UnifiedLog {
                 expected,
             });
         }
-        // An epoch without records is left by a leader that appended nothing. If it stayed, the older
-        // epoch of these batches would seem to start here. Apache Kafka's recovery would find it in the file.
+        // A leader that has appended nothing leaves an epoch without records at the log end. It must go
+        // before batches of an older epoch follow, or that older epoch would seem to start only here.
         let first_epoch = Some(first.partition_leader_epoch);
-        // A start drops such an epoch from memory only, so the file may need a write even if nothing changes.
-        let is_in_file = writer.epoch_file.dropped_epoch > first_epoch;
-        if is_in_file || self.latest_epoch() > first_epoch {
+        // A start drops such an epoch from memory only. Apache Kafka's recovery would still find it in the
+        // checkpoint file, so that needs a write even if nothing changes in memory.
+        let file_has_empty_epoch = writer.epoch_file.dropped_epoch > first_epoch;
+        if file_has_empty_epoch || self.latest_epoch() > first_epoch {
+            // The closure returns whether the file must be written.
             self.change_epochs(&mut writer, |epochs| {
-                epochs.truncate_from_end(expected) || is_in_file
+                epochs.truncate_from_end(expected) || file_has_empty_epoch
             })?;
         }
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
         if origin == AppendOrigin::Replication {
+            // A follower distrusts a jump ahead of its own clock, which would expire producers early. The
+            // leader's timestamps show how late it really is.
             self.files.context.on_replicated_timestamp(info.max_timestamp);
         }
         let origin = (origin, &TransactionCheck::default());
@@ -329,20 +339,22 @@ impl UnifiedLog {
         }
         let should_roll = self.setting(|config| segment.should_roll(config, info, now_ms));
         if should_roll.map_err(self.files.failed("reading", &segment))? {
-            // A gap before a follower's batch goes into the new segment. Between two segments it would look
-            // like lost records to a recovery, and a failed write would leave a segment above the log end.
+            // Compaction may have left a gap before a follower's batch. The new segment begins before that
+            // gap, because a gap between two segments looks like lost records to a recovery. Only if its
+            // offsets would then span more than 31 bits does it begin behind the gap.
             let base_offset = match fits_in_segment(self.log_end_offset(), info.last_offset) {
                 true => self.log_end_offset(),
                 false => info.first_offset,
             };
             self.roll_at(writer, base_offset, RollSnapshot::Required)?;
             segment = self.active_segment();
-            // After a gap the new segment starts above the log end. If the append failed now, another leader
-            // could send offsets below that segment.
+            // The log end passes any gap now, and not only after the write. If that failed, the log could end
+            // below its new segment, and another leader could send offsets that lie below it.
             writer.producer_state.update_map_end_offset(info.first_offset);
             self.publish_log_end(info.first_offset, &segment);
         }
 
+        // A producer's retry of a batch that the log has already gets the offsets of the first copy.
         let changes = self.check_producers(writer, batches, origin, &segment)?;
         if let Some(duplicate) = changes.duplicate {
             info.duplicate = true;

@@ -40,15 +40,18 @@ pub(crate) struct SegmentCopy {
     /// The epochs within `offsets`.
     pub(crate) epochs: Vec<EpochEntry>,
     pub(crate) largest_timestamp_ms: i64,
-    /// The first two are complete when the last piece has been read.
+    /// Its offset index and time index are complete only when the last piece has been read.
     pub(crate) indexes: SegmentIndexes,
     log: Arc<UnifiedLog>,
     segment: Arc<LogSegment>,
     file: Arc<dyn DiskFile>,
+    /// The log's count of truncations at the start. The copy fails if it changes.
     truncations: u64,
+    /// The part of the file that is copied.
     bytes: Range<u64>,
     position: u64,
     next_offset: i64,
+    /// The position of the last entry of the offset index.
     indexed_position: u64,
     /// The largest timestamp so far with the last offset of its batch, and the largest that is indexed.
     latest: (i64, i64),
@@ -81,12 +84,14 @@ impl UnifiedLog {
         let start = first
             .as_ref()
             .map_or(offset, |batch| batch.header.base_offset.min(offset));
+        // The copy gets two lists of epochs: all up to its end, and those within it.
         let mut all_epochs = self.epochs.read().clone();
         all_epochs.truncate_from_end(end);
         let mut own_epochs = all_epochs.clone();
         own_epochs.truncate_from_start(start);
         if own_epochs.epoch_for_offset(offset).is_none() {
-            // Old message formats have none, nor has the gap before a replica's first compacted batch.
+            // Records in the old message formats have no leader epoch. Nor has the gap before the first batch
+            // of a replica that was copied from a compacted log.
             let until = self
                 .epoch_entries()
                 .first()
@@ -94,7 +99,7 @@ impl UnifiedLog {
             let reason = format!("the offsets below {until} have no leader epoch; delete the records there");
             return Err(LogError::CorruptRecord { reason });
         }
-        // The copy waits until the indexes have been rebuilt.
+        // The background thread rebuilds broken indexes. Until then there is no copy.
         if segment.has_unusable_indexes() || !segment.txn_index.sanity_check(end).map_err(failed)? {
             segment.mark_indexes_unusable();
             self.log_dir().deferred.maintain_soon(&self.weak);
@@ -139,6 +144,7 @@ impl UnifiedLog {
         if let Some(stored) = stored.ok().filter(|bytes| decode_snapshot(bytes).is_ok()) {
             return Ok(stored);
         }
+        // The state is rebuilt from an earlier snapshot and the batches after it.
         let earlier = self
             .writer
             .lock()

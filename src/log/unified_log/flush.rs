@@ -37,7 +37,8 @@ impl UnifiedLog {
         now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Acquire)) >= self.config().flush_ms
     }
 
-    /// Runs `work` while no flush runs. A flush finds small files by path, so a rename would hide them.
+    /// Runs `work`, such as a rename of the folder, while no flush runs. A flush finds checkpoints and
+    /// snapshots by their paths, so a rename would hide them.
     pub(crate) fn without_flushes<T>(&self, work: impl FnOnce() -> T) -> T {
         let _flushing = self.flushing.lock();
         work()
@@ -92,6 +93,7 @@ impl UnifiedLog {
     fn flush_segment(&self, segment: &LogSegment, next: Option<&Arc<LogSegment>>) -> Result<(), LogError> {
         let files = &self.files;
         self.sync_records(segment)?;
+        // Only a closed segment has final indexes, and a producer snapshot at its end.
         if let Some(next) = next {
             self.unless_deleted(segment, segment.flush_indexes())
                 .map_err(files.write_failed("flushing", segment))?;
@@ -102,6 +104,7 @@ impl UnifiedLog {
 
     /// Makes `leader-epoch-checkpoint` and `partition.metadata` current and durable.
     pub(super) fn sync_small_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
+        // The file lags behind the epochs in memory. With `true` it is written durably.
         if writer.epoch_file.differs_from.is_some() || writer.epoch_file.is_stale {
             self.write_epochs(writer, true)?;
         }

@@ -21,8 +21,9 @@ use crate::log::segment::LogSegment;
 use crate::log::{LogError, UnifiedLog};
 
 impl UnifiedLog {
-    /// The last committed record of each producer that has none at or above `end_offset`. Kafka's cleaner
-    /// counts uncommitted batches too, so a truncation can leave its log without the producer's sequence.
+    /// For the cleaner, which keeps each producer's last batch: the last committed record of each producer
+    /// that has no committed one at or above `end_offset`. Kafka's cleaner takes an uncommitted batch for the
+    /// last one too, so a truncation can leave its log without the producer's sequence.
     ///
     /// A producer comes with `None` if that record is older than the batches that the log remembers.
     pub(crate) fn last_records_of_producers(&self, end_offset: i64) -> Vec<(i64, Option<LastRecord>)> {
@@ -48,6 +49,7 @@ impl UnifiedLog {
 
     /// Puts `cleaned`, whose files are synced, in the place of `old`. Does nothing and returns false if the
     /// log was closed, was truncated or lost one of these segments since the cleaning began.
+    /// `truncations` is the log's count of them from that time.
     pub(crate) fn replace_segments(
         &self,
         cleaned: &Arc<LogSegment>,
@@ -61,10 +63,13 @@ impl UnifiedLog {
         }
         self.log_dir().check_online()?;
         let files = &self.files;
+        // If the new segment ends earlier than the old ones, a file must note that gap first. Otherwise a
+        // start would take it for records that a power loss has cost.
         if let Some(end_offset) = old.last().and_then(|last| self.end_offset_of(last)) {
             self.mark_before_swap(cleaned, end_offset)?;
         }
         files.sync_folder()?;
+        // This is step 2 of the table above.
         files.rename_segment(cleaned, SWAP_SUFFIX)?;
         {
             let _writer = self.writer.lock();
@@ -73,6 +78,7 @@ impl UnifiedLog {
             segments.splice(first..first + old.len(), [Arc::clone(cleaned)]);
             self.segments.store(Arc::new(segments));
         }
+        // Step 3. The producer snapshot at the start of the new segment is still right, and stays.
         for segment in old {
             files.delete_segment(segment, &self.config())?;
             if segment.base_offset() != cleaned.base_offset() {
@@ -80,6 +86,7 @@ impl UnifiedLog {
             }
         }
         files.sync_folder()?;
+        // Step 4 takes the suffix away.
         files.rename_segment(cleaned, "")?;
         Ok(true)
     }

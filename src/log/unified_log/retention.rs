@@ -4,8 +4,11 @@
 //! files are renamed. There is always an active segment. A follower deletes by age only below the log start
 //! offset, which it gets from its leader.
 //!
-//! The ages of segments are read, and their files are renamed, without the `writer` lock. `removal` keeps a
-//! truncation from creating files of the same names meanwhile, and is released after every few segments.
+//! The ages of segments are read, and their files are renamed, without the `writer` lock. The lock `removal`
+//! keeps a truncation from creating files of the same names meanwhile, and is released after every few
+//! segments.
+//!
+//! A log is *tiered* if its topic keeps old segments in remote storage. It then has a `TierPolicy`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,7 +47,8 @@ impl UnifiedLog {
     /// Applies retention, and returns the number of deleted segments.
     pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, LogError> {
         let policy = self.tier_policy();
-        // A tiered segment may go only after a flush. Its roll has asked for one, which a crash forgets.
+        // Remote storage has the records below `tiered_end`, but their local segments may go only after a
+        // flush. The roll of a segment asks for one, and a crash forgets that request.
         if self.tiered_end() > self.recovery_point() {
             self.flush_rolled_segments()?;
         }
@@ -58,6 +62,7 @@ impl UnifiedLog {
     fn delete_expired(&self, policy: Option<TierPolicy>, now_ms: i64) -> Result<usize, LogError> {
         let mut removal = self.removal.lock();
         let mut writer = self.lock_open()?;
+        // A full disk has refused the producer snapshot of a roll. It is made up for here.
         if writer.lacks_snapshot && !self.log_dir().is_full() {
             writer.lacks_snapshot = !unless_disk_full(self.files.take_snapshot(&mut writer.producer_state))?;
         }
@@ -73,6 +78,7 @@ impl UnifiedLog {
                 self.delete_snapshot(segment.base_offset())?;
             }
             deleted += expired.len();
+            // This releases the lock for a moment, so that a waiting truncation gets its turn.
             MutexGuard::bump(&mut removal);
             // The files of a log that was closed meanwhile may be gone.
             if self.is_closed() {
@@ -96,7 +102,8 @@ impl UnifiedLog {
         if count == 0 {
             return Ok(Vec::new());
         }
-        // A tiered log keeps these records remotely, so it must go on knowing their producers.
+        // A tiered log keeps these records remotely, so it must go on knowing their producers. For that, the
+        // producer snapshot at the first kept segment is made durable.
         if let Some(kept) = policy.and(seen.get(count)) {
             self.secure_producers(&seen[..count], kept.base_offset())?;
         }
@@ -123,8 +130,8 @@ impl UnifiedLog {
         Ok(expired.to_vec())
     }
 
-    /// Counts the leading segments, up to one step, that lie below the log start or exceed `retention.bytes`
-    /// or `retention.ms`.
+    /// Counts the leading segments, at most `SEGMENTS_A_STEP`, that lie below the log start or exceed
+    /// `retention.bytes` or `retention.ms`.
     fn count_expired(&self, segments: &[Arc<LogSegment>], now_ms: i64) -> Result<usize, LogError> {
         let config = self.config();
         let mut bytes_after: i64 = segments.iter().map(|segment| segment.size() as i64).sum();
@@ -146,7 +153,8 @@ impl UnifiedLog {
             if !config.is_deleting() {
                 return Ok(index);
             }
-            // A negative `retention.bytes` means no limit.
+            // The segment is expired if those after it still reach `retention.bytes`. A negative limit means
+            // none.
             if (0..=bytes_after).contains(&config.retention_bytes) {
                 continue;
             }

@@ -229,6 +229,8 @@ impl TokenExchange {
     }
 
     fn refusal(&self, head: &RequestHead, error: SaslError) -> LoginFailure {
+        // `reason` is for the log and `message` for the client, which must not learn why its credentials are
+        // invalid.
         let (reason, message) = match error {
             SaslError::Refused(message) => (message.clone(), message),
             SaslError::Invalid(cause) => {
@@ -272,6 +274,7 @@ impl TokenExchange {
                 previous.principal_type, previous.name, principal.principal_type, principal.name
             )));
         }
+        // The session ends with its credential or after `connections.max.reauth.ms`, whichever comes first.
         let credential_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms).max(0));
         let session = SaslSession {
             principal,

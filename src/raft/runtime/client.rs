@@ -37,8 +37,9 @@ use crate::raft::{
 /// What the handles and the driver share.
 pub(in crate::raft) struct RaftShared {
     pub(in crate::raft) node_id: i32,
-    /// Whether this node has ever seen a quorum, for `founding`. It covers what the status does not show: the
-    /// stored epoch before the first turn, and the fetches of other nodes.
+    /// Whether this node has ever seen a quorum, which decides whether a new one may be founded. It covers
+    /// what the status does not show: the stored epoch before the driver's first turn, and the fetches of
+    /// other nodes.
     pub(super) past: Mutex<QuorumPast>,
     pub(in crate::raft) log: Arc<MetadataLog>,
     pub(in crate::raft) clock: Arc<dyn Clock>,
@@ -165,6 +166,7 @@ impl RaftClient {
         validate_only: bool,
     ) -> Result<(), ApiError> {
         let status = self.shared.status.lock().clone();
+        // Only a leader has these: the voters that the upgrade would write.
         let voters = status
             .reported_voters
             .filter(|_| status.leader.epoch == epoch)
@@ -219,8 +221,8 @@ impl RaftClient {
         self.shared.status.lock().contact
     }
 
-    /// Whether this node has ever seen a quorum. Records and voters come only from a leader, so the epoch
-    /// rises before them.
+    /// Whether this node has ever seen a quorum. Any epoch above 0 proves that. Records and voters need no
+    /// check of their own, because they come only from a leader, so the epoch rises before them.
     pub(crate) fn past(&self) -> QuorumPast {
         match self.leader_and_epoch().epoch {
             0 => *self.shared.past.lock(),
@@ -259,7 +261,8 @@ impl RaftClient {
             .gauges(self.shared.clock.monotonic_ms());
         let log_end = self.shared.log.end_offset();
         status.write_metrics(("raft-metrics", "state"), log_end, &timings, page);
-        // Many dashboards spell the quorum's metrics in this way.
+        // Many dashboards spell the quorum's metrics in this way. A page that is made for the rules of a JMX
+        // agent does not get this second spelling.
         if page.is_own() {
             status.write_metrics(("raftmetrics", "current_state"), log_end, &timings, page);
         }
@@ -382,6 +385,7 @@ impl RaftClient {
         self.try_send(RaftCommand::Answered(id, result));
     }
 
+    /// Drops the command if the queue is full or raft has stopped.
     fn try_send(&self, command: RaftCommand) {
         let _ = self.shared.commands.try_send(command);
     }

@@ -58,13 +58,16 @@ pub struct RaftDriver {
     commands: Receiver<RaftCommand>,
     node: RaftNode,
     quorum_state: QuorumStateFile,
+    /// An offset below which this node has seen every record committed. No truncation may go below it.
     committed: CommittedOffsetFile,
     /// The content of `quorum-state`, until the first turn.
     stored: Option<ElectionState>,
+    /// Hands committed batches and changes of the leader to the listeners.
     delivery: CommitDelivery,
     unanswered: HashMap<ResponseToken, (RaftRequest, oneshot::Sender<RaftResponse>)>,
     next_token: u64,
     outgoing: Vec<OutgoingRequest>,
+    /// The snapshot that is being fetched from the leader.
     download: Option<PartialSnapshot>,
     /// The batches that a full disk has refused, with their end offsets. They are tried again at `retry_ms`.
     unwritten: VecDeque<(Bytes, i64)>,
@@ -179,6 +182,7 @@ impl RaftDriver {
             handled += 1;
         }
         self.step(Input::Tick)?;
+        // The disk is full. This does not wait, but ends the turn and says when to try again.
         if !self.blocked.is_empty() {
             return self.wait_for_room();
         }
@@ -269,11 +273,13 @@ impl RaftDriver {
             .send_if_modified(|known| known.take().is_some());
     }
 
+    /// Shows the state after a turn to the handles, and tells the node which controller is active.
     fn publish(&self) {
         self.shared.timings.lock().note_turn(&self.node);
         *self.shared.status.lock() = QuorumStatus::of(&self.node);
-        // A broker that cannot store metadata must stop its heartbeats and be fenced. Otherwise the
-        // controller would make it the leader of partitions, and it would never learn of that.
+        // A node that has been unable to store fetched metadata for a fetch timeout names no active
+        // controller. So its broker stops its heartbeats and is fenced. Otherwise the controller would make
+        // it the leader of partitions, and it would never learn of that.
         let stale_ms = self.node.now.monotonic_ms - self.node.config.fetch_timeout_ms;
         let is_stale =
             !self.node.role.is_leader() && self.replication_failing_since_ms.is_some_and(|ms| ms < stale_ms);

@@ -108,6 +108,8 @@ impl Objects {
         self.call(keys, WRITE_TIMEOUT, step).await
     }
 
+    /// Applies the time limit, unless the settings have their own. With `key.prefix.mask` it also hides the
+    /// prefix of the keys in an error's text.
     async fn call<T>(
         &self,
         keys: &ObjectKeys,

@@ -26,6 +26,7 @@ pub(super) struct MemoryBucket {
     pub(super) gets: AtomicUsize,
 }
 
+/// The objects of the bucket, the key of the new one, and its bytes so far.
 struct MemoryUpload(Stored, String, Vec<u8>);
 
 impl MemoryBucket {
@@ -95,10 +96,13 @@ pub(super) struct Sample {
     pub(super) segment: Arc<RemoteSegment>,
     pub(super) batches: Vec<Bytes>,
     pub(super) indexes: SegmentIndexes,
+    /// How often an upload has asked for the next batch.
     taken: usize,
 }
 
 impl Sample {
+    /// The segment spans `offsets`, and has a batch at each offset of `present`. Every fourth batch is
+    /// indexed.
     pub(super) fn new(offsets: Range<i64>, present: impl Iterator<Item = i64>, value_bytes: usize) -> Self {
         let epochs = vec![EpochEntry {
             epoch: 3,
@@ -169,7 +173,7 @@ impl SegmentSource for Sample {
     }
 }
 
-/// A key that does not begin with `kavka.` is one of the plug-in.
+/// A key that does not begin with `kavka.` is one of Aiven's plug-in, and gets the prefix of those.
 pub(super) fn config_with(keys: &[(&str, &str)]) -> KafkaConfig {
     let full = |key: &str| {
         if key.starts_with("kavka.") {

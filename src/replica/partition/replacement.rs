@@ -1,9 +1,14 @@
-//! Fetches a follower's log anew, because it is damaged or has missed a compaction.
+//! Fetches a follower's log anew, because it is damaged (a *repair*), or because it has missed a compaction:
+//! it was away while the leader dropped a tombstone, and would keep the deleted value for ever.
 //!
 //! The records go to a *replacement* beside the old log. Until that has reached the old end, the old log
 //! stays the partition's, unchanged: it is what a restart finds, what the controller is told about and what
-//! an election gets. A replacement begins only after the present leader has matched the old log, and it ends
-//! with that leader's epoch. So the old log has every record that the fetches vouch for.
+//! an election gets. A replacement begins only after the present leader has found that the old log is a
+//! prefix of its own (`matched_epoch`), and it ends with that leader's epoch. So the old log has every record
+//! below the replacement's fetch offset, which the leader takes this replica to hold.
+//!
+//! The partition's `handover` decides when a damaged replica leaves the ISR for a repair, and when it
+//! returns.
 
 use std::sync::Arc;
 
@@ -18,8 +23,9 @@ use crate::replica::fetcher::{LogChange, LogUpdate};
 
 pub(super) struct Replacement {
     log: Arc<UnifiedLog>,
-    /// A repair ends when `handover` gives it up.
+    /// A repair is discarded when `handover` no longer asks for it.
     is_repair: bool,
+    /// True if the fetched records have left out an offset.
     has_gap: bool,
 }
 
@@ -37,7 +43,8 @@ impl Partition {
         replacement.map_or_else(|| self.log(), |replacement| replacement.log.clone())
     }
 
-    /// True if the next update may end with a swap of the logs, which syncs. This never waits.
+    /// True if the next fetched records may end in a swap of the logs, which syncs. This never waits: while
+    /// an update holds the lock, the answer is true.
     pub(crate) fn may_swap_logs(&self) -> bool {
         self.updating
             .try_lock()
@@ -70,8 +77,9 @@ impl Partition {
             let last_write_ms = log.last_write_ms().unwrap_or(i64::MIN);
             self.context.clock.now_ms().saturating_sub(last_write_ms)
         };
-        // The topic's cleanup policy may have changed since the leader dropped a tombstone.
-        // A tiered log begins after the store's records, so fetching it anew would meet the same gap again.
+        // A topic that is not compacted now may have been when the leader dropped a tombstone. The signs are
+        // a batch that has lost records, or a checkpoint of the cleaner. Tiered logs are left out: they begin
+        // after the store's records, so fetching them anew would meet the same gap again.
         let was_compacted = || {
             if log.tier_policy().is_some() || log.has_remote_part() {
                 return false;
@@ -79,6 +87,8 @@ impl Partition {
             let cleaned_to = log.log_dir().cleaned_to(self.topic_partition());
             has_thinned_batch(records) || cleaned_to.is_ok_and(|offset| offset.is_some())
         };
+        // A large log is fetched anew only if its last write is old enough for a tombstone to have expired
+        // since.
         let has_missed = !first_copy.goes_on(leader, now_ms, config.delete_retention_ms)
             && has_gap(records, end_offset)
             && (config.is_compacted() || was_compacted())
@@ -141,7 +151,8 @@ impl Partition {
                 self.discard_replacement(following);
                 Ok(())
             }
-            // A second copy must not keep the disk full for all other partitions.
+            // The error discards the replacement below, because a second copy must not keep the disk full for
+            // all other partitions.
             (Some(_), Err(ReplicaError::Log(error))) if error.is_no_space() => applied.clone(),
             (Some(replacement), _) => {
                 let end_offset = replacement.log.log_end_offset();
@@ -181,6 +192,7 @@ impl Partition {
             .swap_in_replacement(&old, &replacement.log, keeps_old)?;
         self.swap_log(replacement.log.clone());
         following.replacement = None;
+        // The mirror passed the old log's appends on to its copy in another log directory.
         *self.mirror.lock() = None;
         self.handover.lock().on_repaired();
         self.context.check_requested.notify_one();

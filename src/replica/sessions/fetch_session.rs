@@ -3,7 +3,7 @@
 //! A session remembers a fetcher's partitions and the offsets that it was last sent. Requests and responses
 //! then name only the partitions that have changed. A partition that returned records moves to the end of the
 //! session's order, so that a busy partition cannot starve the others. A *parked* partition keeps its place
-//! in that order, but is not read: see `idle_partitions`.
+//! in that order, its `Turn`, but is not read: `idle_partitions` watches it and unparks it when it has news.
 //!
 //! `max.incremental.fetch.session.cache.slots` limits the number of sessions. As in Kafka, they are split
 //! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
@@ -148,6 +148,8 @@ struct CachedPartition {
     partition: SessionPartition,
     request: FetchPartition,
     high_watermark: i64,
+    /// This broker's log start offset, as opposed to the follower's in `request`. It is not about tiered
+    /// storage.
     local_log_start_offset: i64,
 }
 
@@ -223,6 +225,7 @@ impl OrderedPartitions {
         Some(self.active.entry(turn).or_insert(cached))
     }
 
+    /// Returns the partition, after unparking it if need be.
     fn activate(&mut self, turn: Turn) -> Option<&mut CachedPartition> {
         self.unpark(turn);
         self.active.get_mut(&turn)
@@ -241,7 +244,7 @@ struct FetchSession {
     partitions: OrderedPartitions,
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
-    /// The watches of the parked partitions. They are only kept here, so that they end with the session.
+    /// What waits for news of the parked partitions. It is only kept here, so that it ends with the session.
     idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
 }
 
@@ -359,7 +362,7 @@ impl FetchSessionShard {
             return self.evict_oversized(metadata.session_id);
         }
         // If the request empties the session, the partitions that it names are still read.
-        let left = if forgotten.is_empty() {
+        let named_partitions = if forgotten.is_empty() {
             Vec::new()
         } else {
             fetch.clone()
@@ -367,7 +370,7 @@ impl FetchSessionShard {
         session.update(fetch, forgotten);
         if session.partitions.len() == 0 {
             self.remove(metadata.session_id);
-            return FetchContext::Sessionless(left);
+            return FetchContext::Sessionless(named_partitions);
         }
         if self.partitions - session.cached_size + session.partitions.len() > SHARD_PARTITIONS_MAX {
             return self.evict_oversized(metadata.session_id);
@@ -420,6 +423,7 @@ impl FetchSessionShard {
         if self.partitions + answers.len() > SHARD_PARTITIONS_MAX || !answers.iter().all(is_cacheable) {
             return INVALID_SESSION_ID;
         }
+        // The new session competes with the key that it would have. It has no id yet, so 0 stands in.
         let room = self.sessions.len() < self.slots
             || self.try_evict(privileged, (privileged, answers.len(), 0), now_ms);
         if !room {
@@ -513,13 +517,15 @@ impl FetchSessionShard {
     }
 
     /// Leaves the partition out of the session's fetches until it is unparked or a request names it.
+    /// This and `unpark` take keys. The node itself uses `park_turn` and `unpark_turns`, which spare the
+    /// lookup.
     pub fn park(&mut self, session_id: i32, (topic_id, index): PartitionKey) {
         if let Some(turn) = self.turn_of_key(session_id, &SessionKey::Id(topic_id, index)) {
             self.park_turn(session_id, turn);
         }
     }
 
-    /// Returns those of the partitions that were parked.
+    /// Unparks the partitions, and returns those that were parked.
     pub fn unpark(
         &mut self,
         session_id: i32,
@@ -555,7 +561,8 @@ impl FetchSessionShard {
         }
     }
 
-    /// Returns those that were parked, in the session's order, or `None` if the session is gone.
+    /// Unparks the partitions. Returns those that were parked, in the session's order, or `None` if the
+    /// session is gone.
     pub(super) fn unpark_turns(
         &mut self,
         session_id: i32,

@@ -38,6 +38,7 @@ impl TestSession {
         }
     }
 
+    /// Names the partition in the next request. Only `fetch` sends that.
     pub fn request(&mut self, (id, request): (TopicIdPartition, FetchPartition)) {
         let partition = SessionPartition::of(id);
         self.requested.retain(|(other, _)| *other != partition);

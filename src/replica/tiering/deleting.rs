@@ -1,6 +1,7 @@
 //! Deletes remote segments: expired and abandoned ones, and all of a topic that is gone.
 //!
-//! The catalog alone says what there is to delete. The bucket is never listed.
+//! The catalog, which is what this broker has read of `__remote_log_metadata`, alone says what there is to
+//! delete. The bucket is never listed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +12,22 @@ use crate::remote::events::Event;
 use crate::remote::{RemoteSegment, SegmentState};
 use crate::replica::PartitionKey;
 
-/// Their events fit well into one batch.
+/// The events of so many segments fit well into one batch.
 const SEGMENTS_PER_STEP: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>, is_due: impl Fn() -> bool) {
+/// Deletes these segments of the job's partition, step by step. It stops as soon as `is_still_wanted` returns
+/// false.
+pub(super) async fn of_garbage(
+    job: Job,
+    garbage: Vec<Arc<RemoteSegment>>,
+    is_still_wanted: impl Fn() -> bool,
+) {
     let (tiering, key) = (&job.tiering, job.key.0);
     for segments in garbage.chunks(SEGMENTS_PER_STEP) {
+        // Only a few jobs of each kind work at a time.
         let _slot = job.take_slot().await;
-        if !is_due() {
+        if !is_still_wanted() {
             return;
         }
         let deleted = async {
@@ -34,12 +42,14 @@ pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>, is_du
 }
 
 pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
-    // This broker may only not have heard of these topics yet.
+    // A topic that this broker's metadata lacks may be new instead of deleted, so the metadata must be up to
+    // date first.
     if let Err(error) = tiering.catch_up_with_controller().await {
         return warn("delete the segments of a deleted topic", &error);
     }
     for job in jobs {
         let (key, image) = (job.key.0, tiering.parts.metadata.image());
+        // The key is the topic id and the partition. The topic must still be unknown.
         if let Some(remote) = tiering
             .catalogs
             .log(key)
@@ -51,7 +61,8 @@ pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
 }
 
 impl Tiering {
-    /// Copies to a wrong store would be out of reach later, and deletions there would leak the real objects.
+    /// Fails if the store should have objects, but looks as if something else stood in its place. Copies to a
+    /// wrong store would be out of reach later, and deletions there would leak the real objects.
     pub(super) async fn check_store(&self) -> Result<(), TierError> {
         if !self.catalogs.has_finished_segment() {
             return Ok(());
@@ -59,6 +70,7 @@ impl Tiering {
         Ok(self.parts.store.check_not_replaced().await?)
     }
 
+    /// Writes the new state of the segments to `__remote_log_metadata`.
     pub(super) async fn mark(
         &self,
         key: PartitionKey,

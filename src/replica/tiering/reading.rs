@@ -4,6 +4,7 @@
 //! local partitions are answered without the remote ones.
 //!
 //! Remote segments may overlap. A *piece* is the part of one that belongs to this log, by its leader epochs.
+//! The *catalog* is what this broker has read about them in `__remote_log_metadata`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::replica::partition::ReadLimits;
 use crate::replica::{OffsetSpec, PartitionKey};
 use crate::stable_sort::StableSort;
 
+/// For this long after the start, a missing catalog is no reason for a warning.
 const START_PATIENCE_MS: i64 = 30_000;
 const ABORT_SEARCHES_MAX: usize = 1024;
 
@@ -159,8 +161,8 @@ impl RemotePart<'_> {
         limits: ReadLimits,
         waker: &Waker,
     ) -> Poll<Result<RemoteFetch, TierError>> {
-        let is_committed = isolation == FetchIsolation::TxnCommitted;
-        let visible_end = if is_committed {
+        let is_read_committed = isolation == FetchIsolation::TxnCommitted;
+        let visible_end = if is_read_committed {
             self.log.last_stable_offset()
         } else {
             self.log.high_watermark()
@@ -184,13 +186,18 @@ impl RemotePart<'_> {
                     next_offset,
                     has_transactions,
                 } => {
-                    let aborted = match is_committed && has_transactions {
+                    let aborted = match is_read_committed && has_transactions {
                         true => ready!(self.aborted(offset..next_offset, waker))?,
                         false => Vec::new(),
                     };
-                    return Poll::Ready(Ok(RemoteFetch::Records(slice, is_committed.then_some(aborted))));
+                    return Poll::Ready(Ok(RemoteFetch::Records(
+                        slice,
+                        is_read_committed.then_some(aborted),
+                    )));
                 }
+                // The first batch does not fit into the response.
                 RemoteRead::TooLarge => break,
+                // Compaction has left no record in the rest of this piece.
                 RemoteRead::Gap => offset = request.offsets.end,
             }
         }
@@ -216,7 +223,9 @@ impl RemotePart<'_> {
         }))
     }
 
-    /// An abort is recorded in the segment of its marker, which may be many segments later, or local.
+    /// Returns the aborted transactions that overlap `offsets`. An abort is recorded in the segment of its
+    /// marker, which may be many segments later, or local. So this walks on, piece by piece, from the first
+    /// offset.
     fn aborted(
         &self,
         offsets: Range<i64>,
@@ -232,7 +241,7 @@ impl RemotePart<'_> {
         let (mut found, mut position) = begun.unwrap_or((Vec::new(), offsets.start));
         // Adds to `found` the transactions whose markers lie in `markers`. Returns true if no later marker
         // can end a transaction that began within the offsets.
-        let mut take = |all: &[AbortedTxn], markers: Range<i64>| {
+        let mut collect_until_done = |all: &[AbortedTxn], markers: Range<i64>| {
             let mut within = all.iter().filter(|txn| markers.contains(&txn.last_offset));
             within.any(|txn| {
                 found.extend((txn.first_offset < offsets.end).then(|| txn.as_aborted_transaction()));
@@ -242,9 +251,10 @@ impl RemotePart<'_> {
         loop {
             if position >= self.log.local_log_start_offset() {
                 let (first_local, local) = self.log.locally_aborted(offsets.clone())?;
-                // Retention may just have taken that segment from the disk, and then the store is asked.
+                // The disk has the markers from `first_local` on. That lies above `position` if retention has
+                // just deleted a local segment, and then the store is asked.
                 if first_local <= position {
-                    take(&local, position..i64::MAX);
+                    collect_until_done(&local, position..i64::MAX);
                     break;
                 }
             }
@@ -261,7 +271,7 @@ impl RemotePart<'_> {
                 return Poll::Pending;
             };
             position = piece.offsets.end;
-            if take(&all, piece.offsets) {
+            if collect_until_done(&all, piece.offsets) {
                 break;
             }
         }
@@ -280,6 +290,7 @@ impl RemotePart<'_> {
             .iter()
             .map(|piece| piece.offsets.end - piece.offsets.start)
             .sum();
+        // The pieces must cover all offsets, or the search could miss the record.
         if count < offsets.end - offsets.start {
             return Err(TierError::NoSegment);
         }
@@ -288,6 +299,7 @@ impl RemotePart<'_> {
             OffsetSpec::Timestamp(timestamp) => Some(timestamp),
             _ => None,
         };
+        // A piece counts only if it reaches the wanted time, or else the largest timestamp on disk.
         pieces.retain(|piece| Some(piece.segment.max_timestamp_ms) >= wanted.or(local));
         if wanted.is_none() {
             pieces.stable_sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));

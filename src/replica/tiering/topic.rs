@@ -1,6 +1,11 @@
 //! Creates, reads and writes `__remote_log_metadata`, as a client of the inter-broker listener.
 //!
 //! Each broker reads all of it. So a new replica needs no second reading, and deleted topics are noticed.
+//!
+//! The events of one of its partitions make up a *catalog* of remote segments. A `Cursor` is a copy of how
+//! far that partition has been read. To know that a catalog is up to date, this broker asks the leader for
+//! the partition's end, and reads that far. A `Moment` is a counter from 1 on that orders these questions,
+//! and `position.end` holds the moment of the last one with its answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -196,6 +201,7 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
     }
 }
 
+/// The tiering of this broker, and its connection to one leader.
 struct Reader<'a>(&'a Tiering, &'a mut Peer);
 
 impl Reader<'_> {
@@ -203,9 +209,10 @@ impl Reader<'_> {
     /// are wanted, or else fetches. The error is that of one of the partitions.
     async fn read(&mut self, led: Vec<(Cursor, i32)>) -> Result<(), TierError> {
         let needing_end = Vec::from_iter(led.iter().copied().filter(|(cursor, _)| cursor.needs_end));
-        // A partition is fetched only once its end has been asked for.
+        // A partition is fetched only after its end has been asked for at least once.
         let known = Vec::from_iter(led.into_iter().filter(|(cursor, _)| cursor.position.end.0 > 0));
-        // A new leader's high watermark may be too low, and then it refuses this question (KIP-207).
+        // A new leader's high watermark may be too low. It then refuses ListOffsets (KIP-207), so the end
+        // that it does tell can be trusted.
         let ends = self
             .offsets(&needing_end, LATEST, |position, moment, end| {
                 position.end = (moment, end)
@@ -239,7 +246,8 @@ impl Reader<'_> {
             ]);
         let timeout = self.0.request_timeout() + FETCH_WAIT;
         let response = self.1.send(timeout, |_| request).await?;
-        // Out of range above offset 0, a partition is read again. At 0 it goes on at its log start.
+        // If an offset above 0 is out of range, records that were read may be gone, and the partition is read
+        // again from 0. If 0 is out of range, the reading goes on at the log start.
         let (mut outcome, mut out_of_range) = (ends, Vec::new());
         for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             let Some(asked) = known
@@ -262,7 +270,7 @@ impl Reader<'_> {
             self.start_again(cursor);
         }
         out_of_range.retain(|(cursor, _)| cursor.position.offset == 0);
-        // Retention removes the records of segments that have been deleted.
+        // It is normal that the log starts above 0: retention removes the events of deleted segments.
         let starts = self.offsets(&out_of_range, EARLIEST, |position, _, start| {
             position.offset = start
         });
@@ -299,6 +307,8 @@ impl Reader<'_> {
         self.0.has_news.notify_one();
     }
 
+    /// Does nothing if the partition has moved on since `cursor`. It signals a catalog that has become up to
+    /// date.
     fn change(&self, cursor: &Cursor, change: impl FnOnce(&mut Position, &mut Catalog)) {
         if self.0.catalogs.change(cursor, change) {
             self.0.has_news.notify_one();
@@ -347,6 +357,7 @@ impl Reader<'_> {
 }
 
 impl Tiering {
+    /// True if the topic exists.
     pub(in crate::replica) fn has_catalog(&self) -> bool {
         self.parts
             .metadata
@@ -381,12 +392,14 @@ impl Tiering {
             .ok_or(ApiError::from(ErrorCode::UnknownTopicOrPartition))?;
         let target = TopicIdPartition::new(cursor.topic_id, REMOTE_LOG_METADATA_TOPIC, cursor.partition);
         let end = self.parts.producer.produce(&target, batch).await? + count;
-        let is_read = || {
+        let cursor_past_batch = || {
             self.catalogs
                 .cursor_of(key)
                 .filter(|cursor| cursor.position.offset >= end)
         };
-        let read = self.await_catalog(self.request_timeout(), is_read).await;
+        let read = self
+            .await_catalog(self.request_timeout(), cursor_past_batch)
+            .await;
         Ok(read.map(drop).ok_or(ApiError::from(ErrorCode::RequestTimedOut))?)
     }
 

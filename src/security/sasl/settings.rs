@@ -46,7 +46,8 @@ impl MechanismKind {
             .map_or(Ok(()), Err)
     }
 
-    /// OAUTHBEARER and GSSAPI judge their classes themselves.
+    /// Returns an error for each setting that names a *foreign* class: a Java class other than Kafka's own,
+    /// whose work kavka has built in. OAUTHBEARER and GSSAPI judge their classes themselves.
     fn foreign_classes(self, settings: &ListenerSettings<'_>) -> Vec<ConfigError> {
         let mut faults = Vec::new();
         let server_handler = match self {
@@ -66,7 +67,8 @@ impl MechanismKind {
             ),
             ("sasl.login.class", "authenticator.DefaultLogin"),
         ] {
-            // A key without a mechanism in its name may be meant for another mechanism.
+            // Kafka's classes for OAUTHBEARER and Kerberos pass too, because a key without a mechanism in its
+            // name may be meant for those.
             let is_kafkas = |name: &str| {
                 name == default || name.starts_with("oauthbearer.") || name.starts_with("kerberos.")
             };
@@ -263,8 +265,9 @@ pub fn validate_change(changed: &KafkaConfig) -> Result<(), ConfigError> {
     faults_of(changed).into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Apache Kafka stores any SASL value, and one that it has left must not block other changes. So this excuses
-/// each fault that was there before and does not come from one of `set_keys`, which the request sets.
+/// Like `validate_change`, for a request that alters configs. Apache Kafka stores any SASL value, and one
+/// that it has left must not block other changes. So this excuses each fault that was there before and does
+/// not come from one of `set_keys`, which the request sets.
 pub(crate) fn validate_request(
     current: &KafkaConfig,
     changed: &KafkaConfig,
@@ -288,6 +291,8 @@ fn concerns_sasl(key: &str) -> bool {
     key.contains("sasl.") || key.ends_with(".reauth.ms")
 }
 
+/// All that is wrong with the SASL settings of the broker's listeners. It finds nothing unless a dynamic
+/// config of this broker concerns SASL.
 fn faults_of(config: &KafkaConfig) -> Vec<ConfigError> {
     let (stored, mut faults) = (config.dynamic_broker(), Vec::new());
     if !stored.keys().any(|key| concerns_sasl(key)) {

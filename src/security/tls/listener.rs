@@ -1,6 +1,11 @@
 //! The TLS of one listener, for the connections that it accepts and for those that are made to it elsewhere.
 //!
 //! New stores apply to new connections. Stores that fail a check never replace those in force.
+//! The *stores* are the key store and the trust store. A thread *looks* at their files at intervals, and
+//! notices a change by their *stamps*: the inode, the size and the time of the last change.
+//!
+//! `is_start` is true for the stores of the node's file, and for those of the dynamic configs that the node
+//! finds in its first metadata. Neither has to be compatible with the stores before it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -40,7 +45,8 @@ impl fmt::Debug for TlsClient {
 }
 
 impl TlsClient {
-    /// Returns a client whose stores are read once.
+    /// Returns a client whose stores are read once. For each client, the options are those without SASL
+    /// (`false`), and the stores are loaded for one that verifies its peers (`true`).
     pub fn new(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         Self::with_options(settings, &TlsOptions::new(settings, false)?)
     }
@@ -97,10 +103,12 @@ pub struct ListenerTls {
     pub authenticated: AtomicU64,
     pub refused: AtomicU64,
     has_sasl: bool,
-    /// A client without a certificate gets in, and no login follows.
+    /// True if certificates are optional and no SASL login follows, so that a client without one is
+    /// anonymous.
     requests_certificates: AtomicBool,
     /// The log has said of these hosts that a client showed no certificate in TLS 1.2.
     anonymous_hosts: Mutex<BTreeSet<IpAddr>>,
+    /// This node listens under this name itself.
     pub(super) is_bound: bool,
     is_inter_broker: bool,
     /// This node connects to the listener of this name on other nodes.
@@ -272,7 +280,8 @@ impl ListenerTls {
         state.settings = settings;
         let reloaded = self.reload(&mut state, is_start);
         if is_start {
-            // The stores of the file may trust an authority that the stored ones were meant to drop.
+            // The node must not start with the stores of its file instead. They may trust an authority that
+            // those of the dynamic configs were meant to drop.
             state.start_failure = reloaded.clone().err();
         }
         reloaded

@@ -41,7 +41,9 @@ impl PrincipalMapper {
         }
     }
 
-    /// Returns the result of the first rule that matches the whole name.
+    /// Returns the result of the first rule that matches the whole name. As in Kafka, it replaces all
+    /// matches. If Java might match the name otherwise than kavka, `judge` returns `None`, and the name is
+    /// refused.
     pub(super) fn map(&self, name: &str) -> Option<String> {
         for rule in &self.rules {
             match rule {
@@ -95,6 +97,7 @@ fn parse_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
     Ok((rule, rest))
 }
 
+/// Splits at the first slash that no backslash escapes.
 fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     text.split_once(|letter: char| {

@@ -99,12 +99,13 @@ const TIER_SETTINGS: &[(&str, &str)] = &[
 ];
 pub const TIERED_RETENTION_BYTES: usize = 4000;
 
-/// With this, each topic that is not compacted is tiered.
+/// The settings of tiered storage. In a cluster that has them, each topic that is not compacted is tiered.
 #[derive(Debug, Clone, Copy)]
 pub struct Tiers {
     pub local_retention_bytes: i64,
-    /// It applies to the topic of the plain producers.
+    /// True if the topic of the plain producers also has a limit on its whole size.
     pub has_retention: bool,
+    /// An empty follower then begins after the tiered records (`follower.fetch.last.tiered.offset.enable`).
     pub followers_skip_tiered: bool,
 }
 
@@ -131,6 +132,7 @@ pub struct Setup {
 }
 
 impl Setup {
+    /// A choice that is listed twice is twice as likely. The ids 5 and 6 are controllers that are no brokers.
     pub fn random() -> Self {
         let replicas = pick(&[1, 2, 2, 3, 3, 3, 3]);
         let brokers = Vec::from_iter(1..=pick(&[3, 3, 4]));
@@ -238,6 +240,8 @@ impl Setup {
             let mut directory_id = Uuid::from_u128(fastrand::u128(1000..));
             if dir == Path::new(METADATA_DIR) && self.voters.contains(&id) {
                 let mut checkpoint = self.bootstrap_checkpoint();
+                // A founding voter has the directory id that all voters know. A disk that is replaced later
+                // gets a new one, and learns the voters from the leader.
                 match is_new_cluster {
                     true => directory_id = voter_directory(id),
                     false => checkpoint.voters = None,
@@ -285,6 +289,7 @@ impl Setup {
     }
 }
 
+/// The high bit keeps the id out of those that Kafka reserves.
 fn voter_directory(id: i32) -> Uuid {
     Uuid::from_u128((1 << 100) + id as u128)
 }

@@ -2,6 +2,8 @@
 //!
 //! A transaction hangs if it is open in a partition, but no coordinator has that partition in a transaction
 //! of its producer. Nothing will end it, so consumers with `read_committed` cannot pass it.
+//!
+//! "Java's order" is that of the hash maps in Kafka's tool, which shows in its output.
 
 use std::collections::{HashMap, HashSet};
 

@@ -49,7 +49,7 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let topic = client::topic(call)?;
-    let taken = match (call.flags.has("reject"), call.flags.has("release")) {
+    let acknowledgement = match (call.flags.has("reject"), call.flags.has("release")) {
         (true, true) => misuse!("At most one of --reject and --release may be specified."),
         (true, false) => Acknowledgement::Reject,
         (false, true) => Acknowledgement::Release,
@@ -62,6 +62,12 @@ async fn run(call: &Call) -> ToolResult {
     let console = Console::new(call, call.flags.has("reject-message-on-error"))?;
     let settings = ConsumerSettings::for_share_group(&properties)?;
     let cluster = client::cluster(call, &properties)?;
-    let consumer = ShareConsumer::new(cluster.clone(), settings, topic, taken, console.max_records)?;
+    let consumer = ShareConsumer::new(
+        cluster.clone(),
+        settings,
+        topic,
+        acknowledgement,
+        console.max_records,
+    )?;
     console.run(&cluster, &consumer).await
 }

@@ -1,4 +1,6 @@
 //! `--delete` for consumer, share and streams groups. A coordinator refuses to delete a group with members.
+//!
+//! "Java's order" is that of the `HashMap` in which Kafka's tool keeps the groups.
 
 use std::collections::HashMap;
 
@@ -48,7 +50,8 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
     Ok(())
 }
 
-/// DeleteGroups deletes a group of any type, so the groups of other kinds must be kept from it.
+/// Leaves in `groups` only the empty groups of the tool's kind, and returns the others. DeleteGroups itself
+/// would delete a group of any type.
 async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<Unfit> {
     let listed = session.all_groups().await?;
     let states: HashMap<&str, &'static str> = listed

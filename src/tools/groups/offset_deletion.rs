@@ -24,6 +24,8 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
             .await
             .map_err(failed_at(Stage::DescribeForChange))?;
     } else {
+        // The flag is `--topic`, or `--input-topic` for streams. It names single partitions, or whole topics
+        // whose partitions have to be looked up.
         let selection = Selection::of(session.call.flags.texts(session.kind.topic_flags().0))?;
         let metadata = metadata_of(&session.cluster, &selection.topics).await;
         partitions.extend(selection.partitions);
@@ -154,6 +156,7 @@ fn status(width: usize) -> Column {
     fixed("STATUS", "error", width).shown_as(show)
 }
 
+/// Prints the rows as a table, or as JSON if that was asked for.
 fn print(session: &Session<'_>, columns: &[Column], rows: Vec<Value>) {
     session.print_table(columns, &rows);
     if session.call.out.is_json() && rows.iter().any(|row| !row["error"].is_null()) {

@@ -90,15 +90,16 @@ pub(super) fn print_plans(session: &Session<'_>, mut plans: Vec<(&String, Offset
     let call = session.call;
     plans.retain(|(_, offsets)| session.kind != Kind::Share || !offsets.is_empty());
     sort_as_java_hash_map(&mut plans, |(name, _)| name);
-    let steps = plans
+    let new_offsets = plans
         .iter()
         .flat_map(|(name, offsets)| offsets.iter().map(move |(it, at)| (*name, it, *at)));
     if session.has("export") && !call.out.is_json() {
+        // The lines of an export name their group, unless exactly one `--group` was given.
         let names_groups = call.flags.texts("group").len() != 1;
-        let lines = steps.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
+        let lines = new_offsets.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
         return call.out.line(&lines.collect::<String>());
     }
-    let rows = steps.map(|(name, it, at)| {
+    let rows = new_offsets.map(|(name, it, at)| {
         json!({"group": name, "topic": &*it.topic, "partition": it.partition, "new_offset": at})
     });
     let rows: Vec<Value> = rows.collect();

@@ -53,7 +53,9 @@ pub(crate) fn controller_flag() -> Arg {
     flag.global(true).help_heading(HEADING)
 }
 
-/// The client that the [`broker_flags`] among `words` describe. The words need not be a whole command line.
+/// The client that the [`broker_flags`] among `words` describe. It serves the shell's completion, so the
+/// words need not be a whole command line. `old_spellings` has pairs of a former and a present name of a
+/// flag.
 pub(crate) fn cluster_of_partial_line(
     words: Vec<String>,
     old_spellings: &[(&str, &str)],
@@ -78,7 +80,8 @@ pub(crate) fn cluster_of_partial_line(
         out: Output::new(Manner::Kavka),
         manner: Manner::Kavka,
     };
-    // The address for a login may be still to come, and the login must not go to the default one meanwhile.
+    // The default address applies only without properties. They may hold a login, which must not go to that
+    // address just because the right one has not been typed yet.
     let has_properties = call.flags.has("command-config") || call.flags.has("command-property");
     call.cluster_with(&call.properties_with(!has_properties)?)
 }
@@ -100,6 +103,8 @@ impl Call {
     pub(crate) fn cluster_with(&self, properties: &Properties) -> ToolResult<Cluster> {
         jvm_options::check()?;
         let mut settings = ClientSettings::new(properties)?;
+        // `kavka topics` gives up soon. Under a stock name such as `kafka-topics.sh`, or with a timeout of
+        // the user's, a tool keeps trying and says so.
         match self.manner {
             Manner::Kavka if properties.text("default.api.timeout.ms").is_none() => {
                 settings.first_contact_timeout = FIRST_CONTACT_TIMEOUT;

@@ -53,9 +53,10 @@ pub(super) fn normalize(
             Syntax::Jopt if word != "-h" => word.strip_prefix("--").or(word.strip_prefix('-')),
             _ => word.strip_prefix("--"),
         };
+        // The word is no long flag. Jopt ignores it, and in the other syntaxes clap decides.
         let Some(long) = long.filter(|long| !long.is_empty()) else {
             match syntax == Syntax::Jopt && word != "-h" {
-                // The word may be a piece of an unquoted password, so it is not repeated.
+                // After a flag, the word may be a piece of an unquoted password, so it is not repeated.
                 true => normalized.warnings.push(match names.last() {
                     Some(name) => {
                         format!("Warning: a word after --{name} belongs to no flag and is ignored.")

@@ -25,7 +25,8 @@ pub(super) fn matching<'a>(pattern: &str, mut names: Vec<&'a str>) -> ToolResult
     Ok(names)
 }
 
-/// Java's order decides which of several errors is reported, and not only how topics are shown.
+/// Puts topics into the order of the hash map in which Java's admin client returns them. That order decides
+/// which of several errors is reported, and not only how topics are shown.
 pub(super) fn sort_as_admin_client<T>(topics: &mut [(String, T)]) {
     // Java's admin client copies its map of topics twice, and the first copy may have more buckets than the
     // second. These are their capacities.

@@ -2,6 +2,9 @@
 //!
 //! One loop sends heartbeats, which report the owned partitions and bring the target. Another makes the owned
 //! partitions follow the target, and may have to wait for the application.
+//!
+//! The *target* is the assignment that the coordinator has sent. Both loops share the consumer's `Progress`,
+//! whose `is_assigned` is false while more partitions are expected.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -36,7 +39,7 @@ impl Consumer {
     async fn send_heartbeats(&self, group: &GroupSettings) -> ClusterResult<()> {
         let (mut pace, mut joined) = (Pace::new(), Instant::now());
         loop {
-            let (request, sent) = self
+            let (request, reported_count) = self
                 .progress
                 .get(|it| (self.heartbeat_of(it, group), news_count(it)));
             let response = match self.send_heartbeat(group, &request).await {
@@ -63,7 +66,8 @@ impl Consumer {
                 eager.unwrap_or(interval)
             });
             // A change is reported at once, without waiting for the interval.
-            let _ = tokio::time::timeout(pause, self.progress.until(|it| news_count(it) != sent)).await;
+            let _ =
+                tokio::time::timeout(pause, self.progress.until(|it| news_count(it) != reported_count)).await;
         }
     }
 
@@ -100,7 +104,7 @@ impl Consumer {
 
     async fn follow_target(&self, group: &GroupSettings) {
         loop {
-            let (seen, wanted, revoked) = self.progress.get(|progress| {
+            let (seen_count, wanted, revoked) = self.progress.get(|progress| {
                 let wanted = named_target(progress);
                 let mut revoked = progress.all_partitions();
                 revoked.retain(|partition| !wanted.contains_key(partition));
@@ -111,7 +115,9 @@ impl Consumer {
                 continue;
             }
             self.progress.update(|progress| take_over(progress, wanted));
-            self.progress.until(|progress| news_count(progress) != seen).await;
+            self.progress
+                .until(|progress| news_count(progress) != seen_count)
+                .await;
         }
     }
 
@@ -161,6 +167,8 @@ fn receive(progress: &mut Progress, response: ConsumerGroupHeartbeatResponse) {
     }
 }
 
+/// Drops all partitions without a commit, and makes the next heartbeat a join. The time of the rebalance
+/// counts from here until `take_over` gets partitions.
 fn begin_again(progress: &mut Progress) {
     progress.lose_partitions();
     let membership = &mut progress.membership;

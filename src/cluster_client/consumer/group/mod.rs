@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A member gives up a partition in three steps: it reads no more of it, waits until what was read is
-//! confirmed, and commits that. Heartbeats go on meanwhile.
+//! confirmed, and commits that. Heartbeats go on meanwhile. The application *confirms* records when they
+//! have reached their destination, and only such offsets are committed.
 
 mod classic;
 mod heartbeats;
@@ -36,9 +37,11 @@ const OFFSET_COMMIT_VERSION: i16 = 9;
 pub(super) const LEAVE_EPOCH: i32 = -1;
 /// A member that cannot say goodbye is removed when its session ends.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A new member asks this often for its first partitions, which a heartbeat does not wait for.
+/// The interval of a new member's heartbeats until it has partitions. The coordinator does not hold a
+/// heartbeat back until it has some, so the member has to ask again.
 const EAGER_INTERVAL: Duration = Duration::from_millis(100);
-/// A coordinator may put off the next assignment for a second.
+/// A new member expects partitions for one interval and this long, because a coordinator may put off the next
+/// assignment for a second.
 const ASSIGNMENT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -51,6 +54,7 @@ pub(super) struct Membership {
     owned: BTreeSet<(Uuid, i32)>,
     /// Counts the changes of `target` and of `owned`.
     change_count: u64,
+    /// Since when the member has been waiting in a rebalance, and the sum of its finished waits.
     waiting_since: Option<Instant>,
     waited: Duration,
 }
@@ -117,6 +121,7 @@ impl Consumer {
         let Some(group) = &self.settings.group else {
             return Ok(());
         };
+        // The member joins once metadata has arrived, and its subscription names a topic.
         let knows_topics = |it: &Progress| it.metadata_count > 0 && !it.subscribed_topics().is_empty();
         self.progress.until(knows_topics).await;
         let result = match group.protocol {
@@ -156,6 +161,7 @@ impl Consumer {
         self.commit(group).await
     }
 
+    /// Gives up the partitions, in the three steps that the header names.
     async fn release(&self, group: &GroupSettings, partitions: &BTreeSet<TopicPartition>) {
         self.progress.update(|progress| {
             progress.is_assigned = false;

@@ -1,4 +1,7 @@
 //! The records that a share consumer has acquired of one partition, and what it will say about them. Pure.
+//!
+//! The application first *reads* the records, and gives each a `Verdict`. Later it *confirms* that all it has
+//! read has reached its destination. Only confirmed offsets are acknowledged to the broker.
 
 use std::collections::VecDeque;
 
@@ -24,9 +27,11 @@ pub(super) struct Delivery {
     pub(super) leader: i32,
     fetched: Fetched,
     ledger: Ledger,
+    /// True once the records have been read to the end.
     pub(super) is_read: bool,
     /// The offsets before this one are confirmed.
     confirmed_end: i64,
+    /// True once they have been read to the end, and that has been confirmed.
     pub(super) is_confirmed: bool,
 }
 
@@ -55,20 +60,24 @@ impl Delivery {
         }
     }
 
-    /// A batch can hold records that other members have acquired. `visit` does not see those.
+    /// Shows `visit` the unread records, until it leaves one. A record that it takes is acknowledged with
+    /// `kind_if_taken`. A batch can also hold records that other members have acquired, which `visit` does
+    /// not see.
     pub(super) fn read(
         &mut self,
-        taken: Acknowledgement,
+        kind_if_taken: Acknowledgement,
         visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
     ) -> ClusterResult<()> {
         let ledger = &mut self.ledger;
         self.is_read = self.fetched.read(&mut |record| {
+            // Acquired offsets that the walk has passed without meeting a record are gaps.
             ledger.note_until(record.offset, Acknowledgement::Gap);
             let Some(range) = ledger
                 .unread
                 .front()
                 .filter(|it| it.first_offset <= record.offset)
             else {
+                // This member has not acquired the record. `Take` only moves the walk past it.
                 return Verdict::Take;
             };
             let verdict = visit(&ConsumerRecord {
@@ -76,7 +85,7 @@ impl Delivery {
                 ..*record
             });
             match verdict {
-                Verdict::Take => ledger.note_until(record.offset + 1, taken),
+                Verdict::Take => ledger.note_until(record.offset + 1, kind_if_taken),
                 Verdict::Reject => ledger.note_until(record.offset + 1, Acknowledgement::Reject),
                 Verdict::Leave => {}
             }
@@ -86,13 +95,15 @@ impl Delivery {
             return Ok(());
         }
         ledger.note_until(self.fetched.next_fetch.offset, Acknowledgement::Gap);
-        // The offsets behind the last whole batch may hold records. They are released, because the broker
-        // would never deliver a gap again.
+        // Acquired offsets that are still unread lie behind the last whole batch, and may hold records. They
+        // are released, because the broker would never deliver a gap again. A damaged batch is an error only
+        // if there are such offsets.
         let damage = self.fetched.damage().filter(|_| !ledger.unread.is_empty());
         ledger.note_until(i64::MAX, Acknowledgement::Release);
         damage.map_or(Ok(()), Err)
     }
 
+    /// Confirms all that has been read so far.
     pub(super) fn confirm(&mut self) {
         self.confirmed_end = self.ledger.runs.last().map_or(0, |(_, last, _)| last + 1);
         self.is_confirmed = self.is_read;

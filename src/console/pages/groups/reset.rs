@@ -32,6 +32,7 @@ const TARGETS: [(&str, &str); 5] = [
 struct Row {
     partition: TopicPartition,
     old: Option<i64>,
+    /// The new offset, and how it was found.
     step: Step,
     log: LogRange,
 }
@@ -47,7 +48,7 @@ impl Row {
     }
 }
 
-fn require_fit(group: &Group) -> ConsoleResult<()> {
+fn require_resettable(group: &Group) -> ConsoleResult<()> {
     let protocol = &group.description.as_ref()?.protocol_type;
     if group.kind == Kind::Consumer && !is_consumer_protocol(protocol) {
         return Err(Problem::invalid(format!(
@@ -59,7 +60,7 @@ fn require_fit(group: &Group) -> ConsoleResult<()> {
 
 pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
-    let warning = require_fit(&group).err();
+    let warning = require_resettable(&group).err();
     Ok(form_page(visit, &group, warning).into())
 }
 
@@ -120,6 +121,7 @@ fn target_of(query: &Fields, kind: Kind) -> ConsoleResult<Target> {
     }
 }
 
+/// Puts the topic or partition that a problem concerns in front of its message.
 fn about(subject: impl std::fmt::Display, problem: impl Into<Problem>) -> Problem {
     let problem = problem.into();
     Problem::new(problem.kind, format!("{subject}: {}", problem.message))
@@ -157,7 +159,7 @@ async fn scope(visit: &Visit, group: &Group) -> ConsoleResult<Vec<TopicPartition
 
 /// The rows of the preview, and the fingerprint of the state that they are based on.
 async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
-    require_fit(group)?;
+    require_resettable(group)?;
     let target = target_of(&visit.query, group.kind)?;
     let partitions = scope(visit, group).await?;
     let wanted = Wanted {
@@ -185,7 +187,8 @@ async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
     Ok((rows, seen))
 }
 
-/// The offsets of a preview mean nothing in a topic that was created again.
+/// A hash of the group's state for these topics, by which `commit` notices a change since the preview. It
+/// includes the topic ids, because the offsets of a preview mean nothing in a topic that was created again.
 fn fingerprint(group: &Group, topics: &[&str], metadata: &Metadata) -> u64 {
     let ids = Vec::from_iter(topics.iter().map(|it| metadata.topic(it).ok().map(|it| it.id)));
     let topics = BTreeSet::from_iter(topics.iter().copied());
@@ -208,6 +211,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     };
     let new = rows.iter().filter(|it| it.old.is_none()).count();
     let listing = Listing::of(&visit.here, &visit.query);
+    // A `#` marks a column of numbers.
     let columns = ["Topic", "#Partition", "#Now", "#Afterwards", "Effect"];
     let back = Link::to("group-reset").with_all(visit.query.pairs().to_vec());
     let body = html! {
@@ -270,7 +274,7 @@ pub(super) async fn commit(visit: &Visit) -> ConsoleResult {
         return Err(Problem::invalid("An offset cannot be negative."));
     }
     let group = reading::named(visit).await?;
-    require_fit(&group)?;
+    require_resettable(&group)?;
     let topics = confirmation::topics_of(offsets.iter().map(|(it, _)| it));
     let metadata = visit.cluster.metadata(Some(&topics)).await?;
     confirmation::require_unchanged(&visit.form, fingerprint(&group, &topics, &metadata))?;

@@ -17,6 +17,7 @@ use crate::stable_sort::CollectByInsert;
 
 const NAMED_MAX: usize = 5;
 
+/// A hash of the replicas before and after the move. The preview's form carries it to `cancel`.
 fn fingerprint(reassignment: &Reassignment) -> u64 {
     confirmation::fingerprint(ends_of(reassignment))
 }
@@ -114,6 +115,7 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
     let mut running = visit.cluster.list_reassignments().await?;
     running.retain(|partition, it| shown.get(partition) == Some(&fingerprint(it)));
     take_out_lossy(visit, &mut running).await?;
+    // A target of `None` cancels. The `true` below allows the replication factor to change.
     let targets: BTreeMap<_, _> = running.into_keys().map(|it| (it, None)).collect_by_insert();
     if targets.is_empty() {
         return Err(Problem::invalid(
@@ -121,6 +123,7 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
         ));
     }
     let results = visit.cluster.reassign(&targets, true).await?;
+    // The next page must show the change, so this waits until the brokers know of it.
     visit.cluster.settle().await;
     confirmation::require_all(&results)?;
     let mut done = format!("Cancelled {}.", text::counted(targets.len(), "move"));

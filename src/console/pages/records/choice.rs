@@ -1,4 +1,4 @@
-//! What an address asks of the list of records. Pure.
+//! Reads from a page's address (its URL) which records the list is to show. Pure.
 
 use std::fmt::{self, Display};
 use std::ops::Range;
@@ -13,6 +13,7 @@ use crate::console::view::text;
 
 /// An address holds an offset for each partition, and must pass through proxies.
 pub(super) const PARTITIONS_MAX: usize = 500;
+/// The parameters that hold a cursor, from which the page goes to older or to newer records.
 pub(super) const BEFORE: &str = "before";
 pub(super) const AFTER: &str = "after";
 
@@ -24,7 +25,8 @@ pub(super) enum Origin {
     Time(i64),
 }
 
-/// An offset for each chosen partition. It lacks one for a partition that no page could read so far.
+/// Where a page begins: an offset for each chosen partition, or `None` for a partition that no page could
+/// read so far. An address has it as `12._.7`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cursor(pub(super) Vec<Option<i64>>);
 
@@ -37,7 +39,7 @@ impl Cursor {
         text.split('.').map(offset).collect::<Option<_>>().map(Self)
     }
 
-    /// A partition that was added since the cursor was made has only newer records.
+    /// A partition that was added since the cursor was made has only newer records, so it gets offset 0.
     pub(super) fn offset(&self, position: usize) -> Option<i64> {
         self.0.get(position).copied().unwrap_or(Some(0))
     }

@@ -37,6 +37,7 @@ struct MostLoaded {
 
 impl Balancer {
     /// Starts on a topic that has at least one subscriber. Returns the highest load minus the lowest.
+    /// `sizes` holds the load of each member, by its index.
     pub fn begin(&mut self, subscribers: &[usize], sizes: &[usize]) -> isize {
         self.members.clear();
         self.members.extend_from_slice(subscribers);
@@ -44,6 +45,7 @@ impl Balancer {
             .stable_sort_by_key(|member| (sizes[*member], *member));
         let count = self.members.len();
         let (lowest, highest) = (self.load(0, sizes), self.load(count - 1, sizes));
+        // Both ranges begin empty and one level outside, so that the first call fills each.
         self.least = LeastLoaded {
             end: 0,
             level: lowest - 1,

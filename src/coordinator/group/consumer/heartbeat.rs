@@ -6,6 +6,9 @@
 //! 4. `reconcile` moves the member one step towards its target.
 //!
 //! No request waits for another member: each one advances through its own heartbeats.
+//!
+//! These steps only read the group, and collect records and timers (`effects`). The group changes afterwards,
+//! when the records are replayed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -188,6 +191,7 @@ fn check_member_epoch(
     Err(ApiError::new(ErrorCode::FencedMemberEpoch, message))
 }
 
+/// True if the member has reported its partitions, and all of them are assigned to it.
 fn is_subset(owned: Option<&TopicPartitions>, assigned: &PartitionEpochs) -> bool {
     owned.is_some_and(|owned| {
         owned.iter().all(|(topic_id, partitions)| {
@@ -219,7 +223,8 @@ impl ConsumerOperation<'_> {
         }
         let is_regex_changed = member.subscribed_topic_regex != updated.subscribed_topic_regex;
         let is_regex_resolved = self.update_regexes(member, updated, requester)?;
-        // A new pattern raises the epoch only once it is resolved. A classic member can only drop a pattern.
+        // `bump` says that the group epoch must rise. A new pattern raises it only once it is resolved, which
+        // means that its topics are known. A classic member can only drop a pattern.
         let bump = match updated.uses_classic_protocol() {
             true => is_names_changed || is_regex_changed,
             false => is_names_changed || is_regex_resolved || self.is_assignor_changed(member, updated),
@@ -271,6 +276,7 @@ impl ConsumerOperation<'_> {
             );
         }
         self.group.set_refreshed(self.now_ms, change.group_epoch);
+        // Only Kafka before 4.1 writes this record, so it is deleted.
         if self.group.has_subscription_metadata_record() {
             let record = records::subscription_metadata_tombstone(self.group.group_id());
             self.records.push(record);

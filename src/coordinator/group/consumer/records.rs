@@ -194,7 +194,7 @@ pub fn group_tombstones(group: &ConsumerGroup, renamed: Option<(&StrBytes, &StrB
     records
 }
 
-/// All records of a group that was just upgraded.
+/// All records of a group that was just upgraded from the classic protocol.
 pub fn whole_group(group: &ConsumerGroup) -> Vec<GroupRecord> {
     let group_id = group.group_id();
     let members = || group.members().values();

@@ -24,7 +24,8 @@ pub struct EpochDetails {
     /// The topology's epoch if the topics fit it, and otherwise -1.
     pub validated_topology_epoch: i32,
     pub assignment_configs: AssignmentConfigs,
-    /// The topology epoch whose description the plug-in has stored, or a negative number.
+    /// The topology epoch whose description is stored, or a negative number. A member pushes such a
+    /// description of its processors and stores, and Kafka keeps it in a plug-in (KIP-1331).
     pub stored_description_epoch: i32,
     /// The topology epoch whose description the plug-in has refused for good, or -1.
     pub failed_description_epoch: i32,
@@ -48,6 +49,7 @@ pub struct ReportedOffsets {
 /// What is not in the log. Heartbeats restore it after a load.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct GroupMemory {
+    /// The topology fitted to the topics that exist: its numbers of tasks and of partitions.
     pub configured: Option<Arc<ConfiguredTopology>>,
     /// The time in which a group that was empty waits for more members.
     pub initial_delay_ms: Range<i64>,
@@ -72,8 +74,8 @@ pub struct StreamsGroup {
     membership: Membership<StreamsMember>,
     details: EpochDetails,
     topology: Option<Arc<StreamsTopology>>,
-    /// Follows from the members alone, whatever the order of their records. While a compacted log is
-    /// replayed, a task can have two active holders for a while.
+    /// The members that hold each task. This follows from the members alone, whatever the order of their
+    /// records. While a compacted log is replayed, a task can have two active holders for a while.
     holders: HashMap<TaskId, Vec<TaskHolder>>,
     pub(super) memory: RefCell<GroupMemory>,
 }
@@ -111,6 +113,7 @@ impl StreamsGroup {
         self.topology.as_ref()
     }
 
+    /// A group with members is not ready until the topics fit its topology.
     pub fn state(&self) -> &'static str {
         let epoch = self.topology.as_ref().map(|topology| topology.epoch);
         match self.is_empty() || epoch == Some(self.details.validated_topology_epoch) {
@@ -186,6 +189,7 @@ impl StreamsGroup {
                 member_id: member_id.clone(),
                 process_id: member.process_id.clone(),
             });
+            // The list must not depend on the order of the records.
             holders.stable_sort();
         }
     }

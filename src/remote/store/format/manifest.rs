@@ -1,6 +1,8 @@
-//! A segment's manifest. Pure.
+//! A remote segment's manifest: the JSON object that says how its records are cut into chunks, where each
+//! index lies in its indexes object, and with which key both are encrypted. Pure.
 //!
-//! The plug-in fails on a field that it does not know, so kavka writes exactly its fields, in its order.
+//! The format is that of Aiven's plug-in for tiered storage. The plug-in fails on a field that it does not
+//! know, so kavka writes exactly its fields, in its order.
 
 use std::ops::Range;
 
@@ -78,6 +80,7 @@ impl Manifest {
         let mut parts = [const { 0..0 }; 5];
         for (part, name) in parts.iter_mut().zip(PART_NAMES) {
             let place = json["segmentIndexes"].get(name)?;
+            // Only the transaction index may be null.
             if !place.is_null() || name != "transaction" {
                 let position = place["position"].as_u64()?;
                 *part = position..position.checked_add(place["size"].as_u64()?)?;

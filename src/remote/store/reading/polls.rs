@@ -1,4 +1,9 @@
 //! Answers reads from the cache. This runs on the threads for requests, so it never waits for anything.
+//!
+//! A read *walks* over the cached blocks of a segment, and checks their batches. What is missing is loaded by
+//! a *job*, whose end (a `Flight`) wakes the reader to poll again. A `Cursor` remembers for an offset the
+//! `Place` in the segment that its walk has reached, how many bytes are read ahead (`window`), and how often
+//! bytes were loaded for it but evicted before it came back (`loads`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,11 +21,12 @@ use crate::remote::RemoteSegment;
 use crate::remote::store::format::indexes::Indexes;
 use crate::remote::store::{ReadRequest, RemoteRead, StoreError, StoreResult, damaged};
 
-/// What was loaded waits this long for its reader. The time doubles whenever the reader has come too late.
+/// What was loaded stays in the cache this long for its reader. The time doubles whenever the reader has come
+/// too late.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 const DOUBLINGS_MAX: u32 = 6;
 
-/// A job that has succeeded meanwhile makes the reader come again at once.
+/// Returns the job's error, or else `Pending`. If the job has succeeded already, the reader is woken at once.
 fn wait_for<T>(job: &Flight<()>, waker: &Waker) -> Poll<StoreResult<T>> {
     ready!(job.poll(waker))?;
     waker.wake_by_ref();
@@ -94,8 +100,8 @@ impl Reader {
             has_transactions,
             ..
         } = walk;
-        // The walk has found batches, and whatever has stopped it behind them is left to the next read. One
-        // cursor serves a retry of this read, and one the read that follows.
+        // `first` is the place of the first batch that the walk has found. Whatever has stopped it later is
+        // left to the next read. One cursor serves a retry of this read, and one the read that follows.
         if let Some(first) = first {
             let window = self.grown_window(cursor.window, place.position - first.position);
             let after = Cursor {
@@ -158,7 +164,8 @@ impl Reader {
         answer
     }
 
-    /// Any of the three objects may be the one that is wrong, so the next read gets them all anew.
+    /// Drops what is cached of a damaged read, and returns its error. The fault may lie in the records, the
+    /// indexes or the manifest (`layouts`), so the next read gets them all anew.
     fn discard(&self, request: &ReadRequest<'_>, place: Place, span: &Span, what: &str) -> StoreError {
         let key = SegmentKey::of(request.segment);
         let error = damaged(format!("{what} at position {}", place.position));

@@ -16,6 +16,8 @@ use crate::remote::store::{ReadRequest, RemoteRead, StoreResult, blocking, damag
 const READ_BYTES: Range<usize> = 16 << 10..1 << 20;
 
 impl Reader {
+    /// Returns the first record within `offsets` that is at least as new as `timestamp_ms`. The time index
+    /// says where to begin.
     pub(crate) async fn search(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,

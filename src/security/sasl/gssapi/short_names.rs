@@ -58,8 +58,8 @@ impl ShortNamer {
                     return Some(parts[1].to_owned());
                 }
                 KerberosRule::Rewrite(rewrite) if rewrite.component_count == parts.len() - 1 => {
-                    // A rule without a filter applies. If Java's answer for a filter is not known, the name
-                    // is refused.
+                    // A rule without a filter applies. `judge` returns `None` if Java might match the text
+                    // otherwise than kavka, and then the name is refused.
                     let text = fill_in(&rewrite.format, &parts)?;
                     if rewrite
                         .filter
@@ -81,7 +81,7 @@ impl NameRewrite {
         let (head, mut rest) = text.strip_prefix("RULE:[")?.split_once(']')?;
         let (count, format) = head.split_once(':')?;
         let component_count = usize::from(count.parse::<u8>().ok()?);
-        // A trial finds a number that is out of range.
+        // A trial with empty parts refuses a format whose `$n` exceeds the number of components.
         fill_in(format, &vec![""; component_count + 1])?;
         let (mut filter, mut substitution) = (None, None);
         if let Some(inside) = rest.strip_prefix('(') {

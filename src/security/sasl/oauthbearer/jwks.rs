@@ -69,11 +69,13 @@ impl Jwks {
             .as_str()
             .and_then(JwsAlgorithm::named)
             .ok_or(TokenError::Algorithm)?;
+        // Neither critical extensions nor a token nested in this one are supported.
         let content_type = header["cty"].as_str().unwrap_or_default().to_ascii_lowercase();
         if !header["crit"].is_null() || matches!(content_type.as_str(), "jwt" | "application/jwt") {
             return Err(TokenError::Header);
         }
-        // A key id that could not be decoded is an object here, and must not count as none.
+        // Our JSON parser turns a text that it cannot decode into an empty object. Such a key id must not
+        // count as a missing one, with which every key is tried.
         if header["kid"].is_object() {
             return Err(TokenError::UnknownKey);
         }

@@ -32,6 +32,7 @@ impl TokenRequest {
         options: &ModuleOptions,
         uses_jwt_bearer_grant: bool,
     ) -> Result<Self, ConfigError> {
+        // The listener's key wins over the option of the JAAS line.
         let either = |key, option| {
             non_blank(settings, key)
                 .or_else(|| options.text(option))
@@ -67,6 +68,7 @@ impl TokenRequest {
         })
     }
 
+    /// Returns the token that the provider has issued.
     pub fn send(&self, now_ms: i64) -> Result<String, ProviderError> {
         let body = match &self.proof {
             ProofOfIdentity::AuthorizationHeader(value) => self.endpoint.post(&self.form, Some(value))?,

@@ -32,6 +32,7 @@ struct SaltedPassword {
     bytes: Vec<u8>,
 }
 
+/// `bare` is the first message without the GS2 header (`client-first-message-bare` in RFC 5802).
 #[derive(Clone)]
 enum ScramClientState {
     Initial,

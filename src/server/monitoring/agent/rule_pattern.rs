@@ -1,4 +1,5 @@
-//! The pattern of a rule, and the texts into which its groups are inserted. Pure.
+//! The pattern of a rule in the file of the Prometheus JMX agent, and the texts into which its groups are
+//! inserted. Pure.
 //!
 //! A pattern is looked for in `domain<key=value, ...><>attribute: value`.
 
@@ -21,8 +22,11 @@ pub(super) struct GaveUp;
 pub(super) struct RulePattern {
     /// It ignores look-around, so it may match more than `exact`. But it sorts out most texts quickly.
     quick: Regex,
+    /// Only a pattern with look-around has this.
     exact: Option<fancy_regex::Regex>,
-    /// If the pattern goes on after a colon, this finds the attributes whose value it may look at.
+    /// If the pattern goes on after a colon, it may look at the value. This is then the part before the
+    /// colon, which finds the attributes concerned. For all others, a match holds whatever their values
+    /// become.
     before_value: Option<Regex>,
 }
 

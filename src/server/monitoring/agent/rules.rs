@@ -1,6 +1,8 @@
-//! Decides, as the agent does, which series an attribute of an MBean becomes. Pure.
+//! Decides which series an attribute of an MBean becomes, by the YAML file of the Prometheus JMX agent and as
+//! that agent does. Pure.
 //!
-//! The lists of names come first. Then the first rule whose pattern matches counts.
+//! The lists of included and excluded names come first. Then the first rule whose pattern matches counts. A
+//! pattern sees the text `domain<key=value, ...><>attribute: value`.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,8 @@ pub(super) struct Series {
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     pub series: Option<Series>,
-    /// True if another value of the attribute could lead to another verdict.
+    /// True if another value of the attribute could lead to another verdict. Otherwise the caller may reuse
+    /// this one for later pages.
     pub depends_on_value: bool,
 }
 
@@ -94,6 +97,7 @@ impl Rules {
                 .copied()
                 .find(is_near)
                 .filter(|_| !KEYS.contains(&&*key));
+            // To ignore this typo could leave the port without its login.
             if meant == Some("httpServer") {
                 return Err(setting.error("may ask for a login, but the setting is httpServer"));
             }

@@ -36,6 +36,7 @@ impl Holders {
         }
     }
 
+    /// Notes the intact batches of broker `id` that a fault has destroyed, from its log before and after.
     pub fn observe_destruction(&mut self, id: i32, before: &[StoredBatch], after: &[StoredBatch]) {
         let survivors = after.iter().filter(|batch| batch.is_intact());
         let survivors = BTreeSet::from_iter(survivors.map(StoredBatch::id));
@@ -46,10 +47,12 @@ impl Holders {
         }
     }
 
+    /// Panics if the log that broker `id` has recovered goes on behind a destroyed batch.
     pub fn observe_recovery(&mut self, id: i32, log: &UnifiedLog) {
         let destroyed = self.holes.remove(&id).unwrap_or_default();
         let offsets = log.local_log_start_offset()..log.log_end_offset();
-        // A start may take the copy of a move in the log's place, and that copy may be whole.
+        // A destroyed batch may be back: during a move between log directories, a start may take the copy in
+        // the log's place, and that copy may be whole.
         let is_there = |offset: i64| {
             let bytes = log
                 .read_bytes(offset, 1, FetchIsolation::LogEnd, true)
@@ -97,6 +100,7 @@ impl Holders {
         let first_destroyed = self.holes.get(&machine.host).and_then(BTreeSet::first);
         let hole = first_destroyed.copied().unwrap_or(i64::MAX);
         // A log forks at its first batch that is not a committed one. Nothing from there on counts as held.
+        // The `id` of a batch is its base offset and its leader epoch.
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
         for segment in log_files::segments_of_topic(&machine.disk, name, self.topic_id) {
             // Deletion and compaction have removed what is missing below the segment.
@@ -118,9 +122,12 @@ impl Holders {
     }
 }
 
-/// The exception to the promise. A record that only a later leader has committed loses against a stale
-/// replica's record of an epoch in between, once every log that has gone on from it is destroyed. Disks and
-/// metadata would look the same if that rival had been committed instead.
+/// Returns the first offset that may be lost although a replica still holds it.
+///
+/// For example, a record is written in epoch 1 and committed only by the leader of epoch 3, while a stale
+/// replica, the *rival*, has another record of epoch 2 in its place. If every log that went on in epoch 3 is
+/// destroyed, the rival has the highest last epoch and wins. Disks and metadata would look the same if the
+/// rival's record had been committed instead, so no election could do better.
 fn first_with_stronger_rival(holdings: &[Holding], committed: &CommittedRecords) -> Option<i64> {
     let mut batches = committed.batches.iter();
     let found = batches.find(|(offset, committed)| {

@@ -1,7 +1,7 @@
 //! Members of a share group accept, release, reject and forget records.
 //!
-//! No record whose acceptance was confirmed comes again from the partition's leader. Every record is accepted
-//! in the end, or has a dead letter.
+//! An acceptance is *confirmed* when the broker has answered it without an error. Such a record never comes
+//! again from the partition's leader. Every record is accepted in the end, or has a dead letter.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +57,7 @@ struct Ledger {
     accepted: BTreeSet<RecordId>,
     /// The confirmed acceptances, numbered in their order.
     confirmed: BTreeMap<RecordId, usize>,
+    /// How often brokers have sent each record. No delivery count may be higher.
     sent: SentRecords,
 }
 
@@ -95,7 +96,8 @@ impl Workload for ShareGroup {
         let ledger = self.0.clone();
         activities.spawn(world, "a process that dies", async move |client, activity| {
             while activity.goes_on() {
-                // The members first give the group its dead-letter topic.
+                // This process has many consumers, and dies while their fetches wait. It begins after the
+                // first delivery, because the members first have to give the group its dead-letter topic.
                 if !ledger.borrow().delivered.is_empty() {
                     live_and_die(&client).await;
                 }
@@ -121,11 +123,12 @@ impl Workload for ShareGroup {
     }
 }
 
+/// True if a fault has cost one of the topics committed records, which excuses the group from its promises.
 fn has_lost(invariants: &Invariants) -> bool {
     TOPICS.iter().any(|topic| invariants.has_lost(topic.name))
 }
 
-/// Each has its delivery count.
+/// The records that have a committed dead letter, each with the delivery count that the letter names.
 fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
     let batches = invariants
         .partition(&LETTERS.partition(0))
@@ -147,7 +150,8 @@ fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
     letters.map(entry_of).collect()
 }
 
-/// The request opens a session, unless it gets another epoch.
+/// A fetch of partition `index` that acknowledges `chosen`, which are offsets with their types of
+/// acknowledgement. It opens a session, unless the caller sets another epoch.
 pub fn fetch_request(client: &Client, member: &str, index: i32, chosen: &[(i64, i8)]) -> ShareFetchRequest {
     let batch = |(offset, kind): &(i64, i8)| {
         let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]);
@@ -173,6 +177,7 @@ struct Session {
     broker: i32,
     index: i32,
     epoch: i32,
+    /// The offsets that the last fetch has acquired.
     held: Vec<i64>,
 }
 
@@ -322,7 +327,8 @@ impl Member {
         invariants.partition(&name).epoch_led_by(session.broker) >= Some(newest_epoch)
     }
 
-    /// Acknowledges the held records and fetches. Returns how many acceptances were confirmed.
+    /// Acknowledges each held record as `choose` says, where `None` forgets it, and fetches with version 2.
+    /// Returns how many acceptances were confirmed.
     async fn fetch(&mut self, choose: impl Fn() -> Option<i8>) -> usize {
         let Some(mut session) = self.session.take() else {
             return 0;
@@ -336,6 +342,7 @@ impl Member {
         let accepted = chosen.iter().filter(|(_, kind)| *kind == ACCEPT);
         let accepted = Vec::from_iter(accepted.map(|(offset, _)| (session.index, *offset)));
         self.ledger.borrow_mut().accepted.extend(&accepted);
+        // A true leader must know all acceptances that are confirmed by now, and a deposed one need not.
         let confirmed_before = match self.is_true_leader(&session) {
             true => self.ledger.borrow().confirmed.len(),
             false => 0,

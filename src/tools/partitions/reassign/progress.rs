@@ -102,7 +102,8 @@ pub(super) async fn verify(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
         call.out
             .line(&joined(moves.iter().map(LogDirProgress::text), "\n"));
     }
-    // The rates of the brokers are shared, so they stay as long as any partition moves, of whichever plan.
+    // A broker has one throttle rate for all moves, so it stays as long as any partition moves, of whichever
+    // plan.
     let has_ended = |it: &LogDirProgress<'_>| matches!(it.state(), State::Completed | State::Elsewhere);
     let clears = under_way.is_empty() && moves.iter().all(has_ended) && !call.flags.has("preserve-throttles");
     if clears {

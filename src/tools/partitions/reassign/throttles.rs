@@ -29,7 +29,8 @@ pub(super) struct Throttled<'a> {
 }
 
 impl<'a> Throttled<'a> {
-    /// The lists of a topic are replaced as a whole, so they must also name the moves that are under way.
+    /// `current` and `proposed` are the replicas of the plan's partitions now and afterwards. A topic's lists
+    /// of throttled replicas are replaced as a whole, so they must also name the moves that are under way.
     pub(super) fn of(
         under_way: &'a BTreeMap<TopicPartition, Reassignment>,
         current: &'a Assignment,
@@ -125,6 +126,7 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
             .map(|name| (ConfigResource::topic(name), deletions(&lists))),
     )
     .await;
+    // The tool ends only when the brokers know of the changes.
     cluster.settle().await;
     Ok(result?)
 }
