@@ -24,6 +24,8 @@ impl Router {
     ) -> Result<(ResponseFrame, bool), RequestError> {
         let head = RequestHead::decode(&mut frame)?;
         let (row, version) = route(&head, connection.scope)?;
+        // The versions differ if the request is too new. It is then answered in version 0, without reading
+        // its body (KIP-511).
         let request = match version == head.api_version {
             true => decode(row.key, version, frame)?,
             false => ApiVersionsRequest::default(),
@@ -46,6 +48,7 @@ impl Router {
     ) -> Result<ResponseFrame, RequestError> {
         let head = RequestHead::decode(&mut frame)?;
         let (row, version) = route(&head, connection.scope)?;
+        // The request's row in the router table knows how to build its response.
         (row.refuse)(
             &RequestContext::new(&self.broker, connection, head, version),
             frame,

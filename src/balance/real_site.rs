@@ -1,4 +1,8 @@
-//! The executor's door to a real cluster, the state file, the terminal and signals.
+//! Connects the executor of moves to a real cluster, the state file, the terminal and signals.
+//!
+//! A *look* reads the layout of the whole cluster. The *journal*, in the state file, has what the next run
+//! needs if this one is killed. The *owner* of a throttle config is its topic or broker. `Cluster::settle`
+//! waits until the brokers show the changes of metadata that were made so far.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +44,11 @@ pub(super) struct RealSite<'a> {
     began: Instant,
     stop: watch::Receiver<Option<Stop>>,
     has_told_of_stop: Cell<bool>,
+    /// How long the last look took.
     look_time: Cell<Duration>,
+    /// When the progress was last printed, if stderr is no terminal.
     last_line: Cell<Option<Instant>>,
+    /// True while a terminal shows the line of progress, which has no line end.
     has_open_line: Cell<bool>,
 }
 
@@ -61,7 +68,8 @@ impl<'a> RealSite<'a> {
                 sender.send_replace(Some(match earlier {
                     None if is_interrupt => Stop::AfterRunningMoves,
                     None | Some(Stop::AfterRunningMoves) => Stop::Now,
-                    // The cluster may not answer, and the journal is always fit for a kill.
+                    // The user insists, perhaps because the cluster does not answer. The journal lets the
+                    // next run go on from any point.
                     Some(Stop::Now) => {
                         crate::io::print_error("\nThrottles may be left. Run this again to remove them.");
                         std::process::exit(1)
@@ -89,7 +97,8 @@ impl<'a> RealSite<'a> {
         }
     }
 
-    /// Each broker is asked by itself, so that one that does not answer fails alone.
+    /// Calls `ask` for the owners of `keys`, and leaves deleted topics out of the result. Each broker is
+    /// asked by itself, so that one that does not answer fails alone.
     async fn ask_owners<'k, T, F>(
         keys: impl Iterator<Item = &'k Key>,
         ask: impl Fn(Vec<ConfigResource>) -> F,
@@ -245,6 +254,7 @@ impl Site for RealSite<'_> {
         paths: &BTreeMap<TopicPartition, String>,
     ) -> ToolResult<Refusals> {
         let results = self.cluster.move_to_log_dirs(broker, paths).await?;
+        // A broker that has no replica yet answers so, and remembers the directory for it.
         Ok(refusals(results, ErrorCode::ReplicaNotAvailable))
     }
 

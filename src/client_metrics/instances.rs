@@ -2,6 +2,9 @@
 //!
 //! An instance ends with the connection that made it, or when it has been silent for too long. No timer runs
 //! for that: an instance that has ended counts as absent, and later requests and pages remove it.
+//!
+//! A client *subscribes* (GetTelemetrySubscriptions) to learn its *terms*: which metrics to push, and how
+//! often. Each push then replaces its *series*, which are its lines on the metrics page (KIP-714).
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -14,7 +17,7 @@ use super::subscriptions::{Client, Settings, Subscriptions, Terms};
 use crate::protocol::ErrorCode;
 use crate::record::Compression;
 
-/// As in Kafka, one more instance replaces the one that has been silent for longest.
+/// As in Kafka, an instance beyond this replaces the one that has been silent for longest.
 pub(super) const INSTANCES_MAX: usize = 16_384;
 /// An instance may be silent for three of its intervals, and at least for this long.
 const SILENCE_MIN_MS: i64 = 60_000;
@@ -87,6 +90,7 @@ impl Instance {
         self.series.as_ref().map_or(0, |series| series.count())
     }
 
+    /// Refuses a client that asks again within an interval of its last subscription or push.
     fn subscribe(&mut self, now_ms: i64) -> Result<Arc<Terms>, ErrorCode> {
         if now_ms - self.subscribed_ms.max(self.pushed_ms) >= i64::from(self.terms.interval_ms) {
             self.subscribed_ms = now_ms;
@@ -220,7 +224,8 @@ impl Instances {
     fn check_owner(&self, client: &Client<'_>, now_ms: i64) -> Result<(), ErrorCode> {
         match self.by_id.get(&client.instance_id) {
             Some(known) if !known.has_ended(now_ms) && known.principal != client.principal => {
-                // The owner may be the one who comes second. At INVALID_REQUEST it would stop for good.
+                // The refused client may be the true owner, whose id was taken first. It retries after this
+                // error, but would stop for good after INVALID_REQUEST.
                 Err(ErrorCode::ThrottlingQuotaExceeded)
             }
             _ => Ok(()),

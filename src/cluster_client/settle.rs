@@ -27,7 +27,7 @@ impl Cluster {
         } else {
             SETTLE_TIMEOUT
         };
-        // The change was made, so a failure here is none of the caller's.
+        // The change was made, so the caller is not told if the wait fails.
         let _ = tokio::time::timeout(timeout, self.wait_for_nodes()).await;
     }
 
@@ -35,6 +35,7 @@ impl Cluster {
         let nodes = self.nodes().await?;
         let committed = match self.describe_committed_quorum().await {
             Ok(quorum) => quorum.partition.high_watermark.saturating_sub(1),
+            // Without the high watermark, the offset of the quickest node stands for what is committed.
             Err(_) => {
                 tokio::time::sleep(BLIND_WAIT).await;
                 let offsets = join_all(nodes.iter().map(|node| self.applied_offset(node.id))).await;

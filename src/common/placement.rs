@@ -52,12 +52,14 @@ pub fn place(
         .collect())
 }
 
-/// A ring of brokers. Each round (epoch) starts one position after the previous round.
+/// A ring of brokers. An *epoch* is the placing of one partition, in which each broker is given at most once.
+/// Each epoch that uses the ring starts one position after the previous one.
 #[derive(Default)]
 struct BrokerList {
     brokers: Vec<i32>,
     /// How many were taken in this epoch.
     index: usize,
+    /// The position at which this epoch has started.
     offset: usize,
     epoch: usize,
 }
@@ -156,6 +158,7 @@ impl RackList {
         placed
     }
 
+    /// Returns the rack of the leader.
     fn place_leader(&mut self, placed: &mut Vec<i32>) -> usize {
         let mut rack = self.offset;
         loop {

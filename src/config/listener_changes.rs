@@ -1,7 +1,8 @@
 //! The rules for a change of `listeners` on a running broker (Kafka's `DynamicListenerConfig`). Pure.
 //!
-//! Listeners are told apart by name. Those that the node has registered, and those of the quorum, are fixed:
-//! they stay as the file has them.
+//! Listeners are told apart by name. Those that the node advertises, and those of the quorum, are *fixed*:
+//! they stay as the file has them. The *stored* configs are the broker's dynamic ones in the metadata. One of
+//! them is *in force* unless the broker has left it out of its running configuration.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +26,8 @@ fn prefix_of(name: &str) -> String {
     format!("listener.name.{}.", name.to_lowercase())
 }
 
-/// Refuses another protocol for the listeners of `before` that `is_kept`, and for the one by which it reaches
-/// the controllers.
+/// Refuses a change of the security protocol of a listener for which `is_kept` is true, or of the one by
+/// which the node reaches the controllers.
 pub(super) fn check_protocols(
     before: &KafkaConfig,
     changed: &KafkaConfig,
@@ -150,13 +151,13 @@ pub(crate) fn check_protection(
     }
     let prefix = prefix_of(name);
     // Each stored key that may protect this listener must be in force, with a value that kavka serves.
-    let is_guard = |key: &str| {
+    let may_protect = |key: &str| {
         key.starts_with(&prefix)
             || key == "principal.builder.class"
             || (protocol.uses_tls() && key.starts_with("ssl."))
             || (protocol.uses_sasl() && key.starts_with("sasl."))
     };
-    for (key, text) in stored.iter().filter(|(key, _)| is_guard(key)) {
+    for (key, text) in stored.iter().filter(|(key, _)| may_protect(key)) {
         if !now.dynamic_broker().contains_key(key) || support::refusal_of(key, text).is_some() {
             return not_in_force(key);
         }

@@ -24,14 +24,15 @@ const SAME_AS_WHOLE: i64 = -2;
 
 /// A controller needs no store. It only has to know that the brokers have one.
 pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
+    // The store's URL must be well formed on any node that has one.
     store_settings::url_of(config)?;
     if !config.is_broker() || !tiering::is_enabled(config) {
         return Ok(());
     }
     for (key, built_in) in [STORAGE_MANAGER, METADATA_MANAGER] {
         if let Some(class) = config.original(key).filter(|class| class.trim() != built_in) {
-            // The message does not advise to switch tiered storage off, because such a node would make the
-            // others delete remote segments.
+            // The message does not advise to switch tiered storage off, because a node that runs without it
+            // would make the others delete remote segments.
             let expected = format!(
                 "kavka cannot load Java classes, and stands in only for {built_in}; run this node with Apache \
                  Kafka as long as any topic is tiered with another class"
@@ -50,6 +51,7 @@ pub(super) enum ManagerKey {
     Unknown,
 }
 
+/// Returns `None` if `name` has neither prefix. The prefixes are themselves settings.
 pub(super) fn manager_key(config: &KafkaConfig, name: &str) -> Option<ManagerKey> {
     let after = |prefix_key| name.strip_prefix(&config.get::<String>(prefix_key).ok()?);
     let of_store = after(store_settings::PREFIX_KEY).map(|key| match key {
@@ -157,7 +159,8 @@ impl Limits {
     }
 }
 
-/// Like Kafka, it looks only at a change that touches the defaults of logs.
+/// Checks a change of a node's dynamic configs. Like Kafka, it looks only at one that touches the defaults of
+/// logs.
 pub(super) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
     let limits_of = |config| ["ms", "bytes"].map(|unit| Limits::of(config, None, unit));
     let limits = limits_of(changed);
@@ -168,6 +171,7 @@ pub(super) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Resu
     limits.iter().try_for_each(Limits::check_copy_lag)
 }
 
+/// Checks the configs that a topic is to have, `overrides`. `existing` are those that it has now.
 pub(super) fn check_topic(
     config: &KafkaConfig,
     existing: &BTreeMap<String, String>,

@@ -1,7 +1,9 @@
 //! Starts the work that may block: threads, and jobs on the blocking pool.
 //!
 //! Each simulated part of a node starts such work here, so that the simulation can run it on its one thread
-//! (`sim_threads`). Asynchronous tasks need no such door, because a simulated process has its own runtime.
+//! (`sim_threads`). Asynchronous tasks do not start here, because a simulated process has its own runtime.
+//!
+//! These are all threads of a node:
 //!
 //! | threads | work |
 //! | --- | --- |
@@ -9,7 +11,8 @@
 //! | blocking pool | syncs, cold reads, long work, assignors, stalled disks (`disk_gate.rs`) |
 //! | bulk: two to four | large requests, small ones with large answers (`bulk.rs`), remote reads |
 //! | control: three | controller listeners, the controller, heartbeats, raft's requests |
-//! | one each | raft, the loader, log lines, HTTP, the console, each page or look-up, each `lookout.rs` |
+//! | one each | raft, the metadata loader, log lines, HTTP, the console, each page or look-up |
+//! | one for each `lookout.rs` | has a runtime's sockets polled while a worker is busy |
 //! | background | retention, checkpoints, the cleaner, the scrub, log moves, heap trimming, key stores |
 
 use std::io;

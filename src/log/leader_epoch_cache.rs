@@ -41,7 +41,8 @@ impl LeaderEpochCache {
         if epoch < 0 || start_offset < 0 {
             return false;
         }
-        // The epoch goes on where a later one had begun without records, so its start stays.
+        // If the record before is of this epoch too, the epoch keeps its start. Only later epochs that had
+        // begun here without records are removed.
         if self.epoch_for_offset(start_offset - 1) == Some(epoch) {
             return self.truncate_from_end(start_offset);
         }

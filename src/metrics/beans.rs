@@ -4,6 +4,9 @@
 //! | --- | --- | --- |
 //! | Yammer | `kafka.log:type=Log,name=Size,topic=t` | `Value`, or those of a meter or a histogram |
 //! | its own | `kafka.server:type=raft-metrics` | the name of each metric, such as `current-epoch` |
+//!
+//! The tuple `MBean` is a domain, a type and a name. A *page* is one reading of all metrics. The rates of a
+//! meter are computed from its counts on successive pages.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};
@@ -122,7 +125,7 @@ impl Beans {
         let values = rates.update(count, self.now);
         self.meters.insert(name, rates);
         self.add(&bean, "Count", AttributeValue::Whole(count));
-        // Such a meter counts nanoseconds, and its rates are shares of the time.
+        // A meter named `...Percent` counts nanoseconds, and its rates are shares of the time.
         let unit = if mbean.2.ends_with("Percent") { 1e-9 } else { 1.0 };
         for (name, rate) in RATES.into_iter().zip(values) {
             self.add(&bean, name, AttributeValue::Real(rate * unit));
@@ -169,7 +172,7 @@ impl Beans {
     }
 }
 
-/// An `MBean` is a domain, a type and a name. Its type tells which library of the header Kafka uses for it.
+/// The type of an MBean tells whether Kafka makes it with Yammer or with its own library.
 fn is_yammer((_, kind, _): MBean<'_>) -> bool {
     !kind.ends_with("-metrics") && !QUOTA_TYPES.contains(&kind)
 }

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use crate::api::ConnectionContext;
 use crate::metrics::{Page, RecentRate};
 
-/// Clients choose these names, so further or longer ones count as unknown.
+/// Clients choose the name and version of their software. So a listener tells only this many apart, up to
+/// the length below, and counts the other connections as "unknown".
 const SOFTWARE_MAX: usize = 256;
 const SOFTWARE_BYTES_MAX: usize = 128;
 const TYPE: &str = "socket-server-metrics";
@@ -33,6 +34,7 @@ pub(super) struct ListenerMetrics {
     creation_rate: RecentRate,
     close_rate: RecentRate,
     blocked_nanoseconds: AtomicU64,
+    /// The responses that are not yet sent in full, summed over the connections.
     responses_in_writing: AtomicU64,
     open_by_software: Mutex<BTreeMap<Software, u64>>,
 }
@@ -54,7 +56,7 @@ impl ListenerMetrics {
         }
     }
 
-    /// The open connections, and the rates and totals of creations and closes.
+    /// The open connections, the rate and the total of creations, and the rate and the total of closes.
     fn readings(&self) -> [f64; 5] {
         let closed = self.closed.load(Relaxed) as f64;
         let created = self.created.load(Relaxed) as f64;
@@ -72,7 +74,8 @@ pub(super) struct CountedConnection {
 }
 
 impl CountedConnection {
-    /// It takes a lock only once, after the client has named its software.
+    /// Counts the connection for its client's software. Only the first call after the client has named that
+    /// does anything, so that the others take no lock.
     pub(super) fn note_software(&mut self, context: &ConnectionContext) {
         let Some(client) = context
             .client_information
@@ -142,6 +145,7 @@ impl ConnectionMetrics {
             open.insert(("unknown".to_owned(), "unknown".to_owned()), unknown);
             by_software.extend(open.into_iter().map(|(software, count)| (software, keys, count)));
         }
+        // These are in the order of `readings`.
         let names = [
             "count",
             "creation-rate",
@@ -164,6 +168,7 @@ impl ConnectionMetrics {
         }));
         let samples = by_software.iter().map(|(keys, count)| (&keys[..], *count));
         page.gauge(("kafka.server", TYPE, "connections"), samples);
+        // This metric has only the first label, the listener.
         let blocked = rows
             .iter()
             .map(|(keys, _, nanoseconds)| (&keys[..1], *nanoseconds));

@@ -138,6 +138,7 @@ impl BoundSocket {
 }
 
 impl BoundListener {
+    /// Binds the port and listens on it at once. `reserve` and `listen` are the two steps apart.
     pub fn bind(
         endpoint: &Endpoint,
         scope: ListenerScope,
@@ -196,6 +197,7 @@ impl BoundListener {
 }
 
 /// The addresses to try. Like Java, it prefers a host's IPv4 address, and binds a wildcard for both families.
+/// With `shares_port`, a listener at an IPv6 address has this port, so a wildcard does not take IPv6.
 fn addresses(endpoint: &Endpoint, shares_port: bool) -> io::Result<Vec<SocketAddr>> {
     if matches!(endpoint.host.as_str(), "" | "0.0.0.0") && !shares_port {
         return Ok(vec![
@@ -480,7 +482,7 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self, mut stop: watch::Receiver<bool>) {
-        // The listener appears on the page before its first connection.
+        // This call creates the listener's metrics, so that they show before its first connection.
         self.metrics();
         let mut connections = JoinSet::new();
         let mut stopped = pin!(super::wait_for_signal(&mut stop));
@@ -531,12 +533,14 @@ impl Acceptor {
         )
     }
 
+    /// While the listener's `open` connections are at its own limit, this waits.
     async fn accept(&self, open: usize) -> io::Result<(TcpStream, SocketAddr)> {
         let limits = &self.shared.limits(self.scope).accept;
         limits.accept(&self.listener, &self.listener_name, open).await
     }
 
-    /// At max.connections the accepted socket waits here until another connection ends.
+    /// Applies the limits on the rate and the number of connections. At max.connections the accepted socket
+    /// waits here until another connection ends. `None` means that its address is above a limit.
     async fn admit(&self, stream: TcpStream, address: IpAddr) -> Option<(TcpStream, ConnectionSlot)> {
         let RoleLimits {
             accept,
@@ -597,6 +601,7 @@ impl Acceptor {
         let shared = self.shared.clone();
         let Ok(local) = self.prepare(&stream) else { return };
         if self.tls.is_some() || self.sasl.is_some() {
+            // Until its login is complete, the connection may be closed to make room for another.
             slot.begin_login();
         }
         let reader = FrameReader::new(

@@ -1,4 +1,5 @@
-//! The rates of new connections of one role: in all, by listener and by address (KIP-612). Pure.
+//! The rates of new connections of a broker or a controller: in all, by listener and by address (KIP-612).
+//! Pure.
 //!
 //! Connections of the protected listener, the one between brokers, count for that listener alone.
 
@@ -47,8 +48,9 @@ impl ConnectionRates {
         time_ms
     }
 
-    /// Counts a recorded connection for its address. The error is the time after which to close it. Such a
-    /// connection counts nowhere, so that one address cannot use up the rates of the others.
+    /// Follows `record`, and counts the connection for its address. If the address is above its limit, the
+    /// error is the time in milliseconds after which to close the connection. It is then subtracted from all
+    /// rates again, so that one address cannot use up the rates of the others.
     pub fn admit(
         &mut self,
         now_ms: i64,
@@ -106,7 +108,7 @@ impl ConnectionRates {
     }
 }
 
-/// Returns the throttle time, which is at most one sample.
+/// Counts one connection. Returns the throttle time, which is at most the length of one sample.
 fn count(rate: &mut SampledRate, window: QuotaWindow, now_ms: i64, limit: Option<f64>) -> i32 {
     rate.record(window, now_ms, 1.0);
     let time_ms = limit.map_or(0, |limit| rate.throttle_time_ms(window, now_ms, limit));

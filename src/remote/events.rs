@@ -29,13 +29,14 @@ pub(crate) struct SegmentUpdate {
     pub(crate) topic_id: Uuid,
     pub(crate) partition: TopicPartition,
     pub(crate) state: SegmentState,
-    /// It replaces the segment's, so each update repeats it.
+    /// An update replaces the segment's custom metadata with this, so each update has to repeat it.
     pub(crate) custom_metadata: Option<Bytes>,
     pub(crate) broker_id: i32,
     pub(crate) time_ms: i64,
 }
 
-/// The partition of the topic that has the events of this partition, as Kafka's Java hash codes make it.
+/// Which of the `partitions` of `__remote_log_metadata` has the events of a tiered partition. The key is
+/// Java's `Objects.hash` of the two halves of the topic id and the index, as in Kafka.
 pub(crate) fn partition_of(topic_id: Uuid, partition: i32, partitions: usize) -> i32 {
     let (high, low) = topic_id.as_u64_pair();
     let parts = [
@@ -147,11 +148,12 @@ fn framed(frame: [u8; 3], message: &impl Encodable) -> Option<Bytes> {
     Some(value.freeze())
 }
 
-/// A slice would keep the whole response in memory.
+/// Copies the bytes, because a slice would keep the whole fetch response that they came in alive.
 fn detached(bytes: Option<Bytes>) -> Option<Bytes> {
     bytes.map(|bytes| Bytes::copy_from_slice(&bytes))
 }
 
+/// Returns `None` for a record that makes no sense, such as one without offsets or leader epochs.
 fn segment_of(record: announcement::RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
     let offsets = record.start_offset..record.end_offset.checked_add(1)?;
     let entries = record.segment_leader_epochs.iter();

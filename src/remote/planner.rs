@@ -2,6 +2,11 @@
 //!
 //! Nothing is deleted for its age or size directly. Retention raises the log start offset, and each tier
 //! then deletes what lies below it. So retention works while the store is down, and no offset counts twice.
+//!
+//! The *catalog* lists the remote segments. They may overlap, so the log's remote part is a row of *pieces*,
+//! in which each offset occurs once. A segment is *retired* if it was announced before tiering was last
+//! switched off: it can be read, but no longer counts as a copy. `readable_until` says how far the segments
+//! reach without a hole, and `covered_until` does the same without the retired ones.
 
 use std::sync::Arc;
 
@@ -35,7 +40,8 @@ pub(crate) struct Retention {
 pub(crate) struct Deleter<'a> {
     pub(crate) broker_id: i32,
     pub(crate) leader_epoch: i32,
-    /// The copies that have taken too long. Another broker's objects that arrive after their deletion stay.
+    /// The copies that have taken too long. Another broker's copy is not deleted sooner, because objects that
+    /// arrive after the deletion would stay in the store.
     pub(crate) overdue: &'a [Uuid],
 }
 
@@ -51,14 +57,15 @@ impl Situation<'_> {
     /// Remote storage has all local records below this offset, and the next copy begins here.
     pub(crate) fn tiered_end(&self) -> i64 {
         let (mut start, epochs) = (self.log.local_log_start_offset(), &self.log.epochs);
-        // A retired segment was announced before tiering was last switched off, and usually does not count.
-        // It does below the leader's first local offset: nobody copies those records anew or deletes them.
+        // Retired segments do count below the leader's first local offset, because nobody copies those
+        // records anew or deletes them.
         if self.log.leader_local_start > start {
             start = self
                 .remote
                 .readable_until(start, epochs)
                 .min(self.log.leader_local_start);
         }
+        // Only tests switch a rule off.
         if is_off(Rule::RetireSegments) {
             return self.remote.readable_until(start, epochs);
         }
@@ -145,11 +152,13 @@ impl Situation<'_> {
         lost
     }
 
-    /// The log start offset that retention and earlier leaders call for. No epochs may be lost.
+    /// The log start offset that retention and earlier leaders call for. The caller must first have restored
+    /// the `lost_epochs`.
     pub(crate) fn log_start_offset(&self, retention: Retention) -> i64 {
         let (start, local_start) = (self.log.log_start_offset, self.log.local_log_start_offset());
-        // A crash can take the start back below what is left. The catalog's silence alone does not prove
-        // that, for its records may have been lost: a deletion or the log's first epoch must say so too.
+        // After a crash, the start can be back below the first record that any tier still has. That the
+        // catalog has nothing there does not prove it, because the catalog may have lost records. So the
+        // start rises only as far as a deletion or the log's first epoch shows too.
         let first = self.remote.pieces(start..local_start, &self.log.epochs).next();
         let first_kept = first.map_or(local_start, |piece| piece.offsets.start);
         let first_epoch = self.log.epochs.first().map_or(0, |first| first.start_offset);
@@ -186,8 +195,9 @@ impl Situation<'_> {
         start
     }
 
-    /// True if an abandoned copy reaches into the active segment, because its broker had rolled elsewhere.
-    /// It is garbage only once its records are copied anew, which an idle partition would put off for ever.
+    /// True if an abandoned copy reaches into the active segment, because its broker had rolled at another
+    /// offset. That copy is garbage only once its records are copied anew, and without a roll an idle
+    /// partition would put that off for ever.
     pub(crate) fn needs_roll(&self, deleter: Deleter<'_>, policy: &TierPolicy) -> bool {
         let active_start = self.log.segments.last().map_or(i64::MAX, |it| it.offsets.start);
         let copied_or_closed = active_start.max(self.tiered_end());
@@ -218,7 +228,8 @@ impl Situation<'_> {
             SegmentState::CopyFinished => {
                 segment.offsets.end <= start || self.remote.is_retired(segment) && is_copied_anew(segment)
             }
-            // The copy may still finish, and be counted on at once. So its records must be safe without it.
+            // The copy may still finish, and a replica may then delete its local segment at once. So other
+            // segments must hold its records before it is deleted.
             SegmentState::CopyStarted => {
                 deleter.has_given_up(segment) && (is_copied_anew(segment) || is_retired_twin(segment))
             }

@@ -17,7 +17,7 @@ pub(crate) enum SegmentState {
     DeleteFinished = 3,
 }
 
-/// Whoever may write to the topic can have chosen any of these values.
+/// These values cannot be trusted: whoever may write to the topic can have chosen them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RemoteSegment {
     pub(crate) id: Uuid,
@@ -40,8 +40,9 @@ pub(crate) struct RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// Apache Kafka must read the topic, so a barrier is an empty segment of no broker, which is announced
-    /// and deleted in one batch. It begins at the offset below which the records are given up.
+    /// A *barrier* says that tiering was switched off, so that earlier segments no longer count as copies.
+    /// Apache Kafka must be able to read the topic, so it is written as an empty segment of no broker, which
+    /// is announced and deleted in one batch. The records below `offset` are given up.
     pub(crate) fn barrier(
         topic_id: Uuid,
         partition: TopicPartition,

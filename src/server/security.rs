@@ -26,6 +26,8 @@ impl NodeSecurity {
         jvm_options::check()?;
         let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
         let has_run_before = metadata_log.join(QUORUM_STATE_FILE_NAME).exists();
+        // A node that has run before may have dynamic configs with better key stores than its file names. So
+        // bad stores of a broker do not stop its start yet.
         let tls = Arc::new(NodeTls::new(config, has_run_before)?);
         tls.watch_files()
             .map_err(ServerError::system("watch its key stores"))?;
@@ -39,7 +41,8 @@ impl NodeSecurity {
         })
     }
 
-    /// It must be installed after the publisher that updates `current`.
+    /// Returns what applies this broker's dynamic TLS configs. It must be installed after the publisher that
+    /// updates `current`.
     pub(super) fn tls_publisher(&self, current: Arc<CurrentConfig>) -> Arc<dyn MetadataPublisher> {
         Arc::new(TlsPublisher {
             tls: self.tls.clone(),
@@ -49,7 +52,8 @@ impl NodeSecurity {
     }
 }
 
-/// Reads the stores and the JAAS settings as a start would, for `kavka check`.
+/// Reads the key stores and the JAAS settings as a start would, for `kavka check`. *Stored* configs are the
+/// dynamic ones in the metadata.
 pub(crate) fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<NodeTls, ConfigError> {
     jvm_options::check()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -97,6 +101,7 @@ fn connector(config: &KafkaConfig, listener_name: &str, tls: &NodeTls) -> Connec
 struct TlsPublisher {
     tls: Arc<NodeTls>,
     current: Arc<CurrentConfig>,
+    /// True until the first update, whose configs need not be compatible with those of the file.
     is_start: AtomicBool,
 }
 

@@ -5,8 +5,8 @@ pub(super) const AUTHORIZER: &str = "kavka::api::pipeline::authorization";
 pub(super) const REQUEST_LOG: &str = "kavka::api::pipeline::request_log";
 const CLEANER: &str = "kavka::log::cleaner";
 
-/// Kafka's default file gives the loggers of these modules their own levels, so that its other loggers do not
-/// reach them.
+/// These modules do not take the level of a broader logger of Kafka, such as `kafka`. That is because Kafka's
+/// default `log4j2.yaml` gives their counterparts levels of their own.
 pub(super) const WITH_OWN_LEVEL: [&str; 6] = [
     AUTHORIZER,
     REQUEST_LOG,

@@ -53,7 +53,8 @@ pub(in crate::api) fn each_once(group_ids: &[GroupId]) -> Vec<GroupId> {
     group_ids.iter().filter(first).cloned().collect()
 }
 
-/// Repeats and orders the descriptions to match `named`. `entries` measures the size of a description.
+/// Takes one description of each group, and returns one for each time that the request has `named` it, in
+/// that order. `entries` measures a description in units of `ENTRY_BYTES`.
 pub(in crate::api) fn as_named<T: Clone>(
     described: Vec<T>,
     named: impl Iterator<Item = StrBytes>,

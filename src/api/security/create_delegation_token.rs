@@ -19,6 +19,7 @@ pub async fn handle(
     context: &RequestContext,
     request: CreateDelegationTokenRequest,
 ) -> Result<Reply<CreateDelegationTokenResponse>, ApiError> {
+    // The client must have authenticated, and not by a token.
     token_requests::check_allowed(context)?;
     let (owner, requester) = (
         owner(context, &request).to_string(),
@@ -34,6 +35,7 @@ pub async fn handle(
     {
         return Err(ErrorCode::InvalidPrincipalType.into());
     }
+    // A broker forwards the request. The controller runs this handler again, and goes on below.
     if context.scope() == ListenerScope::Broker {
         return Ok(Reply::Value(
             forwarding::forward(context, &request, context.api_version).await?,
@@ -51,6 +53,7 @@ pub async fn handle(
             .collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     };
+    // The request has no timeout, so the 0 is a placeholder.
     let (token, hmac) = context
         .controller()?
         .submit(&context.for_controller(0).without_deadline(), move |state, _| {
@@ -72,7 +75,7 @@ fn new_token_id() -> Result<String, ErrorCode> {
     loop {
         let random = generate::<[u8; 16]>(&SystemRandom::new()).map_err(|_| ErrorCode::UnknownServerError)?;
         let token_id = URL_SAFE_NO_PAD.encode(random.expose());
-        // A command would take such an id for a flag.
+        // A command line would take an id that begins with a dash for a flag.
         if !token_id.starts_with('-') {
             return Ok(token_id);
         }

@@ -33,7 +33,7 @@ pub(super) fn check_member(
     Ok((group_id.0.clone(), member_id.clone()))
 }
 
-/// Finds the partitions that a client may read. Those of one topic share a decision if they come together.
+/// Finds the partitions that a client may read. Consecutive partitions of one topic are authorized only once.
 pub(super) struct PartitionResolver<'a> {
     context: &'a RequestContext,
     image: &'a MetadataImage,
@@ -90,14 +90,17 @@ impl From<ErrorCode> for Acknowledged {
 /// Acknowledgements that have taken effect, and may not be stored yet.
 #[derive(Default)]
 pub(super) struct PendingAcknowledgements {
+    /// The outcomes that are known already, such as refusals.
     decided: BTreeMap<PartitionKey, Acknowledged>,
-    /// The partition of each of the `confirmations`, which wait for the share coordinator.
+    /// The partition of each of the `confirmations`.
     keys: Vec<PartitionKey>,
+    /// Each gives the outcome for one partition, once the share coordinator has stored it.
     confirmations: Vec<Confirmation>,
 }
 
 impl PendingAcknowledgements {
-    /// If a partition is named twice, the last entry counts.
+    /// Checks the acknowledgements of each partition and applies them. `outcomes` then waits until they are
+    /// stored.
     pub(super) fn apply(
         context: &RequestContext,
         (session, settings): (&Session, &GroupSettings),

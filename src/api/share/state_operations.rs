@@ -44,7 +44,8 @@ pub(super) fn authorize(context: &RequestContext) -> Result<(), ApiError> {
     context.authorize(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
 }
 
-/// Kafka gives an empty response if the group id is empty, or a topic has no partitions.
+/// Authorizes the request and runs its operations. Kafka gives an empty response if the group id is empty, or
+/// a topic has no partitions.
 pub(super) async fn execute(
     context: &RequestContext,
     group_id: &StrBytes,
@@ -57,6 +58,8 @@ pub(super) async fn execute(
     }
 }
 
+/// Runs the operations side by side. Unlike `execute`, it does not authorize, and only skips a topic without
+/// partitions.
 pub(super) async fn execute_each(
     context: &RequestContext,
     group_id: &StrBytes,

@@ -22,6 +22,7 @@ pub async fn handle(
         .controller()?
         .submit(&caller, move |state, _| state.elect_leaders(&request))
         .await?;
+    // This node acts on the new leaders before it answers, so that the client finds them at once.
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
 }

@@ -255,7 +255,8 @@ fn partition(
     partition.replica_nodes = visible(&registration.replicas);
     partition.isr_nodes = visible(&registration.isr);
     partition.offline_replicas = view.offline_replicas(registration);
-    // `node` is `None` without a leader, or if it lacks this listener. Only version 0 shortens the lists.
+    // `view.node` is `None` if there is no leader, or if the leader lacks this listener. The lists are
+    // shorter than the registration's only in version 0.
     let error = match view.node(registration.leader) {
         Some(_)
             if partition.replica_nodes.len() < registration.replicas.len()

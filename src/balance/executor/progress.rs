@@ -19,7 +19,7 @@ pub(crate) struct Progress {
     pub(super) left_bytes: u64,
     pub(super) left_partitions: usize,
     pub(super) bytes_per_second: u64,
-    /// A line for each move that was found stalled since the last look.
+    /// A line for each move that was found stalled since the last measurement.
     pub(crate) stalls: Vec<String>,
 }
 
@@ -50,7 +50,8 @@ impl Meter {
         }
     }
 
-    /// The rate is that at which the rest shrinks, so the time left allows for what is written meanwhile.
+    /// The rate is that at which the bytes left to copy shrink, so the time left allows for what producers
+    /// write meanwhile.
     pub(super) fn measure<'a>(
         &mut self,
         now: Duration,
@@ -68,6 +69,7 @@ impl Meter {
         }
         self.total_bytes = self.total_bytes.max(progress.left_bytes);
         progress.copied_bytes = self.total_bytes - progress.left_bytes;
+        // The rate is taken from the oldest sample within the window.
         while self
             .samples
             .front()
@@ -111,7 +113,8 @@ impl Meter {
     }
 }
 
-/// A broker's copies between its own disks have a throttle of their own, and so count as a further receiver.
+/// The number of throttles that the running moves pass. A broker has one for copies from other brokers, and
+/// one for copies between its own disks, which is the flag of the pairs.
 fn receiver_count(running: &[&PartitionLayout]) -> usize {
     let mut receivers = BTreeSet::new();
     for partition in running {

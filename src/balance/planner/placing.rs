@@ -1,4 +1,5 @@
-//! The first three goals: empties what is drained, spreads partitions over racks, relieves full disks. Pure.
+//! The planner's three most important goals: it empties what is drained, spreads partitions over racks, and
+//! relieves full disks. Pure.
 //!
 //! The function of each goal returns true if it has moved a replica. Partitions, brokers, disks and racks are
 //! named by their positions. A `Slot` is one replica, and a `Spot` is a broker with one of its disks. An open
@@ -36,7 +37,8 @@ pub(super) fn drain(state: &mut State<'_>) -> bool {
 fn drain_partition(state: &mut State<'_>, partition: usize) -> Option<()> {
     loop {
         let slots = &state.slots[partition];
-        // The controller refuses a new assignment that still names a cordoned broker.
+        // The controller refuses a new assignment that still names a cordoned broker, which is live but not
+        // open. So once one replica has changed its broker, the replicas on such brokers must go too.
         let is_reassigned = slots.iter().any(Slot::has_left);
         let is_refused =
             |broker: usize| state.layout.brokers[broker].is_live && !state.brokers[broker].is_open;
@@ -123,6 +125,7 @@ fn best_spot(state: &State<'_>, partition: usize, from: usize, rack_gain_min: i3
         .open
         .iter()
         .filter(|to| state.rack_gain(partition, from, **to) >= rack_gain_min);
+    // `way` gives the disk on which the replica would land, unless something forbids the move.
     let spots = brokers.filter_map(|to| state.way(partition, from, *to).ok());
     spots.min_by_key(|spot| crowding(state, partition, spot.broker))
 }

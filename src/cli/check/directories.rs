@@ -1,5 +1,7 @@
 //! Checks the log directories without locking or writing them. Files may vanish meanwhile, because Apache
 //! Kafka is running on them.
+//!
+//! In the report, an *obstacle* keeps kavka from taking the node over, and a *note* only informs.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -30,6 +32,7 @@ pub(super) fn check(config: &KafkaConfig, report: &mut Report) -> Option<String>
             "{} cannot be read ({reason}), so it would be offline.",
             dir.display()
         );
+        // A failed disk is offline for Apache Kafka too. Missing rights would make it so only for kavka.
         match is_forbidden(&dir.join(META_PROPERTIES_NAME)) {
             true => report.obstacle(
                 Subject::Directories,
@@ -77,6 +80,8 @@ fn check_access_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) 
     Ok(())
 }
 
+/// Reports the paths that this user cannot write, and the logs that are being moved, are stray, or begin with
+/// an old message format.
 fn check_logs(disk: &SystemDisk, dir: &Path, report: &mut Report) -> io::Result<()> {
     let mut forbidden: Vec<PathBuf> = Vec::from_iter(is_forbidden(dir).then(|| dir.to_owned()));
     let (mut folders, mut old_formats) = (Vec::new(), Vec::new());

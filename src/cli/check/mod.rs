@@ -2,7 +2,8 @@
 //!
 //! `settings`, `security` and `directories` look at the node. `survey` asks the running cluster, and `usage`,
 //! `topics`, `requests` and `replication` judge its answers. `tiering` reads a remote segment. All of them
-//! write to one `report`.
+//! write to one `report`. There an *obstacle* forbids the takeover, unless `--accept` names its subject, and
+//! *unseen* is what the check could not look at.
 
 mod directories;
 mod replication;
@@ -73,6 +74,7 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
         requests::check_counted(&path.to_string_lossy(), &text, &mut report);
     }
     if let Some(config) = settings::check_file(properties, &mut report) {
+        // The file is all that is known so far. `check_cluster` adds the dynamic configs.
         let mut in_force = SettingsInForce {
             config: config.clone(),
             hidden: Vec::new(),
@@ -107,7 +109,8 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
     }
 }
 
-/// Adds the dynamic configs of a running broker to `in_force`.
+/// Makes the checks that need the running cluster. If the node is a running broker, this also adds its
+/// dynamic configs to `in_force`. `cluster_id` is the one in the node's directories.
 async fn check_cluster(
     config: &KafkaConfig,
     in_force: &mut SettingsInForce,
@@ -155,6 +158,7 @@ async fn check_cluster(
             report,
         );
     }
+    // The node has to stop for the takeover, so its partitions and the quorum must be able to spare it.
     survey
         .replication(config, &topic_configs)
         .await?
@@ -192,6 +196,7 @@ async fn check_in_sync(
     if config.is_broker() && !survey.lists_node() {
         refuse!("it is not among the cluster's running brokers");
     }
+    // The configs of the topics are left out: they give only the min ISR, which does not matter here.
     let replicas = survey.replication(config, &Default::default()).await?;
     if let Some(names) = replicas.offline_on(config.node_id)
         && !arguments.accepted.contains(&Subject::Offline)

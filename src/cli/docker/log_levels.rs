@@ -1,4 +1,7 @@
 //! Reads the levels from a mounted file of log4j. Its appenders mean nothing here: the log goes to stdout.
+//!
+//! kavka takes its levels from two environment variables. So the file's levels are turned into these, and the
+//! process restarts itself with them.
 
 use std::path::Path;
 
@@ -64,7 +67,7 @@ fn member<'a>(map: &'a Yaml, name: &str) -> Option<&'a Yaml> {
 }
 
 impl Levels {
-    /// The variables to set, so that these levels hold wherever `variables` name none.
+    /// Returns the variables to set. A level that the environment's `variables` name wins over the file's.
     pub(super) fn variables_over(self, variables: &Settings) -> Settings {
         let given = |name: &str| variables.get(name).map_or("", String::as_str);
         let mut exports = Settings::new();
@@ -72,7 +75,8 @@ impl Levels {
             exports.insert(ROOT_LEVEL_VARIABLE.to_owned(), root);
         }
         let (own, given) = (self.loggers.join(","), given(LOGGERS_VARIABLE));
-        // The last entry for a logger wins. After the process has restarted itself, these are in front.
+        // The last entry for a logger wins, so the file's go in front. If they are there already, the process
+        // has restarted itself with them, and must not do so again.
         if !given.starts_with(&own) {
             let given = given.trim().trim_matches(['"', '\'']);
             exports.insert(LOGGERS_VARIABLE.to_owned(), format!("{own},{given}"));

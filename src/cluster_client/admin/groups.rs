@@ -1,4 +1,7 @@
 //! Lists and deletes groups of all types, and reads and changes their committed offsets.
+//!
+//! Each call has a closure that builds the request for the negotiated version, and one that reads the
+//! response. A number before them is the highest version to use, so `i16::MAX` allows any.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -178,6 +181,7 @@ impl Cluster {
                 for it in &topic.partitions {
                     let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
                     match check(it.error_code, None) {
+                        // The coordinator may have moved. Failing the whole attempt makes the call retry.
                         Err(error) if error.is_misrouted() => return Err(error),
                         result => results.insert(partition, result),
                     };
@@ -253,7 +257,7 @@ pub(super) fn with_left_out(
     results
 }
 
-/// A partition that the response does not mention may well have a commit.
+/// Fails if the response does not mention one of `partitions`, which must not pass for having no commit.
 fn require_answers(group: &OffsetFetchResponseGroup, partitions: &[TopicPartition]) -> ClusterResult<()> {
     let mut answered = HashSet::new();
     for topic in &group.topics {

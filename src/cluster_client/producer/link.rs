@@ -1,6 +1,9 @@
 //! The connection to one broker: it writes Produce requests, and reports their responses in order.
 //!
 //! It never repeats a request. At the first failure it ends, and each request without a response has failed.
+//!
+//! With `acks=0` there are no responses. The link then *confirms* its requests by the round trip of another
+//! one, which shows that the broker has taken them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +20,8 @@ use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProd
 use crate::protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
-/// A quota delays the timeout by at most this, since a batch in flight cannot expire.
+/// A throttle time extends a request's timeout by at most this. It needs a bound, because nothing else makes
+/// a batch in flight expire.
 const THROTTLE_MAX: Duration = Duration::from_secs(120);
 /// With `acks=0`, the link asks after a pause this long whether the broker has taken all that was written. If
 /// it waited longer, the broker might close the connection as idle, which would look like a refusal.
@@ -27,6 +31,7 @@ const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Shipment {
     pub(super) topic_id: Uuid,
+    /// Each batch with the index of its partition.
     pub(super) batches: Vec<(usize, Bytes)>,
 }
 
@@ -158,7 +163,8 @@ impl Link {
         }
         if session.unconfirmed_at.take().is_some() {
             // A broker handles the requests of a connection in order, and closes it when it refuses a batch
-            // with `acks=0`. So any response vouches for the earlier requests.
+            // with `acks=0`. So any response, here to version 0 of ApiVersions, shows that it has taken the
+            // earlier requests.
             let round_trip = async {
                 let request = session
                     .pipeline

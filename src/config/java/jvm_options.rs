@@ -2,7 +2,8 @@
 //!
 //! Some security settings exist only in this form, such as the path of the JAAS file. A service that is
 //! switched from Apache Kafka to kavka keeps its environment, so they go on working. No option may be dropped
-//! in silence, because it may be a guard. No message may quote a value, because it may be a password.
+//! in silence, because it may be one that protects the node. No message may quote a value, because it may be
+//! a password.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -121,7 +122,8 @@ fn path_of_location(
     location: &str,
     properties: &dyn Fn(&str) -> Option<String>,
 ) -> Result<PathBuf, &'static str> {
-    // With a second equals sign, the file replaces those of the JDK, which kavka does not have.
+    // With `-Dname==file`, the file replaces the JDK's own files instead of adding to them. kavka has none of
+    // those, so the second equals sign is dropped.
     let location = expand_properties(location.strip_prefix('=').unwrap_or(location), properties)
         .ok_or("refers to a system property that is not set")?;
     let is_url = |(scheme, rest): &(&str, &str)| {
@@ -232,13 +234,14 @@ impl JvmOptions {
 /// Returns the options of a variable, with the content of each file in the place of its name. Java would not
 /// start with a misplaced quote. kavka does, unless that may cost a property that it acts on.
 fn words_of(text: &str, reader: OptionReader) -> Result<Vec<String>, String> {
-    let may_guard = |text: &str| PROPERTIES_READ.iter().any(|name| text.contains(name));
+    let names_property_read = |text: &str| PROPERTIES_READ.iter().any(|name| text.contains(name));
     let words = match reader {
         OptionReader::Shell => Some(jvm_words::split_as_shell(without_outer_quotes(text))),
         _ => jvm_words::split_with_quotes(text),
     };
+    // With a quote that is not closed, all options are lost. That is an error only if they may matter.
     let Some(words) = words else {
-        return match may_guard(text) || text.split_ascii_whitespace().any(names_file) {
+        return match names_property_read(text) || text.split_ascii_whitespace().any(names_file) {
             true => Err("a quote is not closed".to_owned()),
             false => Ok(Vec::new()),
         };
@@ -272,7 +275,7 @@ fn words_of(text: &str, reader: OptionReader) -> Result<Vec<String>, String> {
         is_in_quotes ^= reader == OptionReader::Shell && word.matches(['"', '\'']).count() % 2 == 1;
     }
     match quote_fault {
-        Some(reason) if options.iter().any(|option| may_guard(option)) => Err(reason),
+        Some(reason) if options.iter().any(|option| names_property_read(option)) => Err(reason),
         _ => Ok(options),
     }
 }

@@ -94,12 +94,13 @@ fn link(path: &'static str, resource: &ConfigResource, key: &str) -> Link {
     Link::to(path).with(kind, &resource.name).with("key", key)
 }
 
-/// One config, as the address names it.
+/// One config, as the page's URL names it.
 struct Subject<'a> {
     resource: ConfigResource,
     key: &'a str,
     /// The page that lists it, and the name of its topic or broker.
     back: (Link, String),
+    /// The source that a value has if it is set for this very topic or broker.
     own_source: ConfigSource,
 }
 
@@ -172,7 +173,7 @@ async fn form(visit: &Visit) -> ConsoleResult {
             ("Now", value(subject.key, entry.value.as_deref(), entry.is_sensitive)),
             ("Set for", source(entry.config_source)),
         ]))
-        // A secret must not stand in an address, so it goes without the preview.
+        // The preview gets the value in its URL. A secret must not stand there, so it is posted at once.
         @if entry.is_sensitive {
             (forms::post(visit, &subject.link("config"), html! {
                 (forms::field("New value", None, html! { textarea name="value" rows="3" autocomplete="off" spellcheck="false" required {} }))

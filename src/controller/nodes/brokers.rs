@@ -1,6 +1,9 @@
 //! Registers, fences, unfences and unregisters brokers.
 //!
 //! Pure. The order of the checks and their messages are Kafka's.
+//!
+//! A decision returns records, each with its version, and *effects*. These change the brokers' sessions,
+//! which are not in the metadata log, once raft has accepted the records.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -89,6 +92,8 @@ impl ControllerState {
         Ok(ControllerResult::of(records, response).with_effects(vec![effect]))
     }
 
+    /// Refuses a new process while the session of the one that has this id still runs, unless
+    /// `may_replace_early` allows it, as when the old process is known to be gone.
     fn check_no_other_incarnation(
         &self,
         inputs: &Inputs<'_>,
@@ -250,6 +255,7 @@ impl ControllerState {
         Ok(ControllerResult::of(records, response).with_effects(effects))
     }
 
+    /// Adds the records for the directories that a heartbeat reports as failed or as cordoned.
     fn change_directories(
         &self,
         broker: &BrokerRegistration,
@@ -293,7 +299,8 @@ impl ControllerState {
                 .is_some_and(|id| failed.contains(&id))
         });
         self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), partitions, records);
-        // An empty list means "no change", so each further heartbeat would write the same record again.
+        // No record is written if all directories have failed. An empty list in it means "no change", so each
+        // further heartbeat would write it again.
         if !remaining.is_empty() {
             let mut record = registration_change(broker);
             record.log_dirs = remaining;

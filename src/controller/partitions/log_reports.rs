@@ -51,7 +51,7 @@ impl LogReports {
 pub(super) struct LogVerdict {
     /// This replica has every acknowledged record that is left.
     pub winner: Option<i32>,
-    /// This replica leads if records may be lost.
+    /// The best of the live replicas. It leads if an unclean election is allowed.
     pub best_present: Option<i32>,
 }
 
@@ -66,7 +66,7 @@ impl PresentLogs<'_> {
         self.received.iter().any(|it| it.report.broker_id == broker_id)
     }
 
-    /// The last leader comes first among equals, as in Apache Kafka.
+    /// The brokers with the best logs. The last leader comes first among equals, as in Apache Kafka.
     fn best(&self, is_considered: impl Fn(i32) -> bool) -> Vec<i32> {
         let all = self.of_last_leader.iter().chain(&self.received);
         let logs = all
@@ -80,17 +80,21 @@ impl PresentLogs<'_> {
 /// True for a kavka broker that sends reports in its heartbeats. An Apache Kafka broker sends none.
 fn reports_itself(image: &MetadataImage, broker_id: i32) -> bool {
     let broker = image.cluster.broker(broker_id);
+    // Such a broker has a signature in its incarnation id.
     broker.is_some_and(|broker| broker.is_signed())
 }
 
-/// False if Apache Kafka's rules apply. A sole replica has no rival. Other brokers are asked for their logs
-/// by a replica that reports itself, so there must be one. Only a simulation ever switches a `Rule` off.
+/// True if the logs of this partition can be compared. Otherwise Apache Kafka's rules apply. It takes two
+/// replicas, and one that reports itself, because that one also asks the silent brokers for their logs and
+/// reports those. Only a simulation ever switches a `Rule` off.
 pub(in crate::controller) fn is_comparable(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     partition.replicas.len() > 1
         && partition.replicas.iter().any(|id| reports_itself(image, *id))
         && !is_off(Rule::CompareLogs)
 }
 
+/// True while the partition has no leader and the broker is an unfenced replica of it, and both still have
+/// the epochs that the report names.
 fn is_current(image: &MetadataImage, report: &LogReport) -> bool {
     let partition = image.topics.partition(report.topic_id, report.partition);
     let broker = image.cluster.alive_broker(report.broker_id);
@@ -113,6 +117,7 @@ impl ControllerState {
         let session_ms = i64::from(self.static_config().broker_session_timeout_ms);
         let mut reported = BTreeMap::new();
         for mut report in reports {
+            // A report of the sender's own log takes the epoch of the heartbeat.
             if report.broker_id == sender_id {
                 report.broker_epoch = sender_epoch;
             }
@@ -148,8 +153,9 @@ impl ControllerState {
         });
     }
 
-    /// ClearElr also clears the last leaders, without which a stale fork could win a comparison. Returns the
-    /// records that note them again after `records`, as far as they fit into the same batch.
+    /// A ClearElr record also makes partitions forget their last leader. Without that, a log that had
+    /// diverged earlier could win a comparison. Returns the records that note the last leaders again after
+    /// `records`, as far as they fit into the same batch.
     pub(in crate::controller) fn restore_last_leaders(
         &self,
         records: &[VersionedRecord],

@@ -7,6 +7,9 @@
 //! ```
 //!
 //! A response waits until every record that its decision could see is committed, even if it wrote none.
+//!
+//! A broker is fenced when its session expires, or earlier if it is *found dead*: it has no connection, and
+//! its listeners are gone. A record to write is paired with its version, as in `(NoOpRecord, 0)`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -105,6 +108,7 @@ enum PeriodicTask {
     UncleanElections,
     PreferredElections,
     RemoveExpiredTokens,
+    /// Warns of the partitions that stay without a leader because they wait for a replica.
     WarnOfWaits,
 }
 
@@ -172,19 +176,24 @@ impl ControllerWorker {
         self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
     }
 
+    /// Counts a fetch of the metadata log as a sign of life.
     pub(in crate::controller) fn note_fetch(&mut self, broker_id: i32) {
         if let Some(heartbeats) = &mut self.state.heartbeats {
             heartbeats.note_fetch(broker_id);
         }
     }
 
+    /// Notes that a broker was found dead. `has_refused` means that its machine refuses connections, so the
+    /// process is gone and not just out of reach.
     pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) {
         if self.state.note_death(broker, has_refused) {
-            // Any record answers the waiting fetches, and a live broker then sends its next one.
+            // The brokers that share an ISR or an ELR with it must show life before it is fenced. Any record
+            // answers their waiting fetches, and a live broker then sends its next one.
             let _ = self.write(ControllerResult::of(vec![(NoOpRecord::default().into(), 0)], ()));
         }
     }
 
+    /// Takes what a heartbeat reports about the logs of partitions without a leader, and elects where it can.
     pub(in crate::controller) fn take_log_reports(
         &mut self,
         sender: BrokerIdAndEpoch,
@@ -435,6 +444,8 @@ impl ControllerWorker {
 
     fn append_batch(&mut self, records: &[VersionedRecord]) -> Result<(), ApiError> {
         let epoch = self.epoch.ok_or_else(|| self.not_controller())?;
+        // The next state is computed before the append, because a committed record that cannot be applied
+        // would stop every controller. It is adopted once raft has accepted the batch.
         let prepare = |state: &ControllerState, base_offset| {
             state.prepare(base_offset, records).map_err(|error| {
                 tracing::error!("controller: dropping records that cannot be applied: {error}");
@@ -546,7 +557,7 @@ impl ControllerWorker {
         let reason = match reason {
             FencingReason::SessionExpired => "its session has expired",
             FencingReason::FoundDead => {
-                // The rest of the session keeps a copy of the broker from taking its id.
+                // The session is left to expire, which keeps a copy of the broker from taking its id at once.
                 outcome
                     .effects
                     .retain(|effect| !matches!(effect, ControllerEffect::EndSession(_)));

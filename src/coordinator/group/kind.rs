@@ -42,7 +42,7 @@ pub trait GroupKind {
     /// True if the group may expire or give its name to a new group.
     fn is_unused(&self) -> bool;
 
-    /// The offsets of such a topic neither expire nor can be deleted.
+    /// While this is true, the offsets of the topic neither expire nor can be deleted.
     fn is_subscribed_to(&self, topic: &StrBytes) -> bool;
 
     /// The records that delete the group, but not its offsets.
@@ -109,8 +109,8 @@ pub trait GroupKind {
 /// A kind whose groups change only when a record is replayed, which is every kind but the classic one. Its
 /// members have epochs and deadlines.
 pub trait ReplayedKind: GroupKind + Sized {
-    /// What one record sets. A copy of the group for each record that may be undone would make joins
-    /// quadratic.
+    /// What one record sets. An uncommitted record is undone by the opposite change, because keeping a copy
+    /// of the whole group for each record would make joins quadratic.
     type Change: Send + 'static;
 
     /// Returns the id of the group that a record belongs to, if the record is of this kind.

@@ -9,6 +9,10 @@
 //!
 //! An operation's waiter moves from `batch` to `deferred` and then, with its result, to `completions`. A
 //! failed append is reverted in the shard. A timeout is not, because the records may still be committed.
+//!
+//! A *shard* is the state machine of one partition of a coordinator's topic. A *parked* reply is one that a
+//! later operation sends, as for a JoinGroup. A *turn* is one round of the task: the events that have
+//! arrived, the timers that are due, and `settle`.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -94,7 +98,6 @@ pub struct AppendConfig {
 const RECORD_OVERHEAD_MAX: usize = 32;
 /// Batches are cut here even where the topic allows more.
 const BATCH_BYTES: usize = 512 * 1024;
-/// A turn is one round of the task: the events that have arrived, the timers that are due, and `settle`.
 const TIMERS_PER_TURN: usize = 1000;
 
 pub struct ShardDriver<S: CoordinatorShard> {
@@ -105,13 +108,13 @@ pub struct ShardDriver<S: CoordinatorShard> {
     clock: Arc<dyn Clock>,
     shard: S,
     timers: TimerQueue<S::Timer>,
-    /// The replies that a later operation may send, such as that to a JoinGroup.
     parked: HashMap<Token, oneshot::Sender<S::Reply>>,
     batch: Option<OpenBatch<S>>,
     deferred: VecDeque<AwaitingCommit<S>>,
     completions: VecDeque<(CommitWaiter<S>, Result<(), ErrorCode>)>,
     committed: i64,
     written: i64,
+    /// The offset of the next record. The shard has applied all records below it.
     next: i64,
     out_of_sync: bool,
     /// Only the first of a series of failed appends is logged, because clients retry many times a second.
@@ -356,7 +359,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     /// An operation without records may have read uncommitted state, so it waits too.
     fn wait_for_earlier_records(&mut self, waiting: CommitWaiter<S>) {
         if waiting.pending.is_none() && waiting.answer.is_none() {
-            // The operation was a timer, or it was refused and has already responded.
+            // Nobody waits: the operation was a timer, or it was refused and has already responded.
             self.forget_parked(waiting.parked);
             return;
         }
@@ -369,6 +372,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         }
     }
 
+    /// Makes the waiters wait until all that is written so far is committed.
     fn defer(&mut self, waiting: Vec<CommitWaiter<S>>) {
         let deadline_ms = self.clock.monotonic_ms() + self.config.write_timeout_ms;
         self.deferred.push_back(AwaitingCommit {
@@ -380,6 +384,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
 
     fn build_batch(&self, records: &[EncodedRecord], options: BatchOptions) -> Result<Bytes, ErrorCode> {
         let (partition, now_ms) = (&self.topic_partition, self.clock.now_ms());
+        // A load refuses to decompress a record above this size, so such a record must never be written.
         let is_unloadable = |record| size_of_record(record) > DECODED_SIZE_MAX;
         if options.compression != Compression::None && records.iter().any(is_unloadable) {
             tracing::error!(%partition, "a record is larger than the {DECODED_SIZE_MAX} bytes that can be loaded");
@@ -416,7 +421,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         })?;
         let bytes_max = self.log.max_message_bytes(&self.topic_partition);
         let size: usize = encoded.iter().map(size_of_record).sum();
-        // Records are split only if they have to be.
+        // Records that fit into one batch stay together, even if they need not.
         let atomic = atomic || transaction.is_some() || RECORD_BATCH_OVERHEAD + size <= bytes_max;
         let options = options(&self.config, transaction);
         for together in encoded.chunks(if atomic { encoded.len().max(1) } else { 1 }) {

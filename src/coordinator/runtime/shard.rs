@@ -1,4 +1,8 @@
 //! The interface between the runtime and a coordinator's state machine. Pure.
+//!
+//! A *shard* is that state machine for one partition of the coordinator's topic. An operation on it returns
+//! an `Outcome`. The runtime applies its records to the shard at once, appends them, and responds when they
+//! are committed.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -204,6 +208,7 @@ pub trait CoordinatorShard: Send + Sized + 'static {
         Vec::new()
     }
     fn on_timer(&mut self, context: &OperationContext, event: Self::Timer) -> Outcome<Self, ()>;
+    /// Continues an operation's `pending` work, when its records are committed or have failed.
     fn on_appended(
         &mut self,
         context: &OperationContext,

@@ -41,6 +41,7 @@ pub trait MarkerWriter: Send + Sync + 'static {
 }
 
 /// For each transactional id whose markers are being written, a channel that closes when that is done.
+/// The producer's next transaction can wait on it.
 pub(super) type EndingTransactions = Mutex<HashMap<StrBytes, watch::Receiver<()>>>;
 
 pub(super) struct MarkerSender {

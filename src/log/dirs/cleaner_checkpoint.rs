@@ -1,8 +1,9 @@
 //! `cleaner-offset-checkpoint`: the offset up to which each compacted log of a directory is clean.
 //!
-//! The file may lag behind a cleaning that leaves one segment, which a start after a crash only repeats. It
-//! must never say more than is true, because the cleaner would then drop tombstones whose values it has not
-//! seen.
+//! A higher offset may wait in memory, because after a crash the cleaner only repeats its work. The exception
+//! is a cleaning that leaves several clean segments: only the file tells a start that a gap between them is
+//! no loss, so the cleaner has it written at once. The file must never say more than is true, because the
+//! cleaner would then drop tombstones whose values it has not seen.
 
 use super::{LogDir, is_worth_rewriting};
 use crate::log::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};
@@ -50,8 +51,9 @@ impl LogDir {
         self.with_cleaner_checkpoint(|checkpoint| Ok(checkpoint.current.get(topic_partition).copied()))
     }
 
-    /// `decide` gets the partition's offset under the checkpoint's lock, and returns a new one or `None`.
-    /// Afterwards the file does not overstate the offset. A higher one may wait for other changes.
+    /// `decide` gets the partition's offset under the checkpoint's lock, and returns a new one, or `None`
+    /// to keep it. The file is written at once if it has a higher offset than that. Otherwise the change may
+    /// wait until enough others have come together.
     pub fn change_cleaned_to(
         &self,
         partition: &TopicPartition,

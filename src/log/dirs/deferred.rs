@@ -102,7 +102,8 @@ impl LogDir {
             let later = deletions.split_off(&now_ms.saturating_add(1));
             std::mem::replace(deletions, later)
         };
-        // A failure takes the directory offline.
+        // The renames of deleted logs must be durable before their files go. A failure, also of an earlier
+        // deletion, takes the directory offline, and the rest is dropped.
         let may_delete = || self.is_online() && self.sync_deletions().is_ok();
         for deletion in due.into_values().flatten().take_while(|_| may_delete()) {
             let (result, path) = match deletion {

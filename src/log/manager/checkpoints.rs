@@ -4,7 +4,8 @@
 //! the same name, so a name does not return to a directory until its checkpoints have forgotten it.
 //!
 //! A checkpoint has a line for each log. In a directory with many logs it is therefore written only if it has
-//! changed, and the change of one log waits for others unless the file would mislead a start.
+//! changed, and the change of one log waits for the periodic write. The exception is an offset that has gone
+//! down, as by a truncation: after a crash, the old one would make the broker trust too much.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -33,8 +34,9 @@ pub(super) type WrittenCheckpoints = BTreeMap<&'static str, PartitionOffsets>;
 /// The logs that have left a directory, by deletion or by a move, and that its checkpoints may still name.
 #[derive(Debug, Default)]
 pub(super) struct Departures {
+    /// How many have left so far. It numbers the departures.
     count: u64,
-    /// Each name with the count of its departure.
+    /// Each name with the number of its departure.
     names: BTreeMap<TopicPartition, u64>,
 }
 
@@ -86,6 +88,7 @@ impl ManagedDir {
         }
         let mut written = self.checkpointing.lock();
         let logs = logs.load_full();
+        // A recovery point is lowered ahead of a truncation that `expect_truncations` has announced.
         let truncations = match name {
             RECOVERY_POINT_CHECKPOINT => self.expected_truncations.lock().clone(),
             _ => PartitionOffsets::new(),
@@ -103,6 +106,7 @@ impl ManagedDir {
                 && stored.next().is_none()
         });
         if is_unchanged && self.dir.has_checkpoint(name) {
+            // A small file is written instead, so that an idle broker still notices a dead disk.
             return self.dir.probe_writing(name);
         }
         // After a failure the file may be the old or the new one.
@@ -117,9 +121,10 @@ impl ManagedDir {
         Ok(())
     }
 
-    /// Writes all four checkpoints, without the logs that have left the directory.
+    /// Writes `LOG_CHECKPOINTS` and the cleaner's checkpoint, without the logs that have left the directory.
     pub(super) fn write_checkpoints(&self, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
-        // The count is read first, because a log that is deleted from now on may still be written.
+        // The count is read first. A log that leaves from now on may still get into the files, so its
+        // departure must stay listed.
         let departed = self.departures.lock().count;
         if !self.loaded.load(Ordering::Acquire) {
             return Ok(());
@@ -152,6 +157,7 @@ impl ManagedDir {
                 .lock()
                 .get(name)
                 .map(|offsets| offsets.get(partition).copied());
+            // The outer `None` means that it is unknown what the file holds.
             if written.is_none_or(|written| written > Some(offset)) {
                 self.write_checkpoint(name, logs)?;
             }
@@ -205,7 +211,8 @@ impl LogManager {
         ExpectedTruncations(truncations.filter_map(announce).collect())
     }
 
-    /// Removes deleted logs from the checkpoints. After a full disk or a crash, that is done later.
+    /// Makes deletions durable, and removes all deleted logs from the checkpoints at once. After a full disk
+    /// or a crash, they are removed later.
     pub fn forget_deletions(&self) -> Result<(), LogError> {
         self.end_deletions(|_, departures| departures > 0)
     }
@@ -216,7 +223,8 @@ impl LogManager {
         self.end_deletions(is_worth_rewriting)
     }
 
-    /// `rewrites` gets the numbers of a directory's logs and of its departures.
+    /// `rewrites` decides whether a directory's checkpoints are written now. It gets the numbers of its logs
+    /// and of its departures.
     fn end_deletions(&self, rewrites: fn(usize, usize) -> bool) -> Result<(), LogError> {
         let end = |dir: &Arc<ManagedDir>| {
             dir.dir.sync_deletions()?;
@@ -246,7 +254,8 @@ impl LogManager {
     }
 }
 
-/// The result holds only weak references, because a log may outlive its manager and the directory locks.
+/// Returns the callback by which a log has its checkpoints lowered. It holds only weak references, because a
+/// log may outlive its manager, and must not keep the directories locked.
 pub(super) fn new_checkpointer(logs: &Arc<ArcSwap<Logs>>, dirs: &[Arc<ManagedDir>]) -> Checkpointer {
     let dirs: Vec<_> = dirs.iter().map(Arc::downgrade).collect();
     let logs = Arc::downgrade(logs);

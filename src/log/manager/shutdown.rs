@@ -26,6 +26,7 @@ impl LogManager {
         let result = in_parallel(&self.dirs, self.dirs.len(), |dir| {
             self.shutdown_dir(dir, broker_epoch)
         });
+        // Dropping the file locks unlocks the directories.
         for dir in self.all_dirs() {
             dir.lock.lock().take();
         }
@@ -43,6 +44,7 @@ impl LogManager {
         }
         // With the epoch -1 in the file, the next start claims no clean shutdown to the controller.
         let broker_epoch = match broker_epoch {
+            // Records are missing, and the controller has not been told yet.
             _ if self.has_unreported_loss() => -1,
             // The broker has not registered, so the controller still knows it by the epoch before.
             -1 if !dir.loaded.load(Ordering::Acquire) => dir.previous_broker_epoch,
@@ -52,7 +54,9 @@ impl LogManager {
         dir.dir.write_text(&path, &format_clean_shutdown(broker_epoch))
     }
 
-    /// The file system is synced twice: before new files replace old ones, and then for their names.
+    /// Closes the logs in two passes: the first writes, and the second syncs and renames. With many logs to
+    /// sync, the whole file system is synced instead: before new files replace old ones, and then for their
+    /// names.
     fn close_logs(&self, dir: &ManagedDir) -> Result<(), LogError> {
         let mut logs = self.all_and_future_logs();
         logs.retain(|(log, _)| dir.holds(log));

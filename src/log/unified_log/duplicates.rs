@@ -16,6 +16,8 @@ const HEADERS_MAX: usize = 20_000;
 const FIRST_WINDOW_OFFSETS: i64 = 16;
 
 impl UnifiedLog {
+    /// Returns the earlier append of `batch`. It looks in the producer's `entry`, and then in the log if the
+    /// sequence is below the oldest one that the entry remembers.
     pub(super) fn find_duplicate(
         &self,
         entry: &ProducerStateEntry,

@@ -1,5 +1,8 @@
-//! Keeps the gap mark true (`dirs/gap_mark.rs`) while the log rolls and is cleaned. The mark is an offset: a
-//! start takes a gap between segments above it for a loss, and the segments below it must be durable.
+//! Keeps the gap mark true (`dirs/gap_mark.rs`) while the log rolls and is cleaned.
+//!
+//! The mark is a file with one offset. By it, a starting broker tells a harmless gap between two segments,
+//! such as compaction makes, from a *hole*, where a power loss has taken records. A gap above the mark counts
+//! as a hole. One below it does not, so the segments below the mark must be durable.
 //!
 //! The mark changes before the segments do. Most logs write it once, at their first roll. A truncation leaves
 //! it alone, because it can only become wrong with the next roll.
@@ -22,7 +25,8 @@ impl UnifiedLog {
         }
         let _marking = self.marking.lock();
         let offset = match self.files.read_gap_mark()? {
-            // A follower can be truncated into a gap, or be sent one that is too wide for a segment.
+            // This roll leaves a gap, so the mark must pass it. A follower can be truncated into a gap, or be
+            // sent one that is too wide for a segment.
             _ if !ends_at(active, base_offset) => base_offset,
             Some(mark) if mark < base_offset => return Ok(()),
             // There is no mark yet, or a truncation has left it too high.
@@ -32,7 +36,8 @@ impl UnifiedLog {
         if unless_disk_full(self.files.write_gap_mark(offset))? {
             return Ok(());
         }
-        // Retention rolls in order to free space. A log needs no mark while its closed segments are durable.
+        // The disk is too full for the mark, but the roll must succeed, because retention rolls in order to
+        // free space. A log needs no mark while its closed segments are durable.
         self.sync_segments_below(base_offset)?;
         self.files.remove_gap_mark()
     }

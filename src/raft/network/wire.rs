@@ -1,7 +1,8 @@
 //! Builds the Kafka requests that raft sends, and reads their responses. Pure.
 //!
 //! The encoder leaves out the ignorable fields that a version lacks, such as directory ids and endpoints. A
-//! function that reads a response returns `None` if the metadata partition is missing.
+//! function that reads a response returns `None` if the metadata partition is missing. Its `listener` is
+//! the name that it gives to the leader's endpoint, because a response has only the host and the port.
 
 use uuid::Uuid;
 
@@ -40,6 +41,7 @@ macro_rules! partition_or_return {
     };
 }
 
+/// Evaluates to the leader that `$leader` names, with its endpoint if the response lists one.
 macro_rules! named_leader {
     ($response:ident, $leader:expr, $listener:ident) => {{
         let mut nodes = $response.node_endpoints.iter();
@@ -70,6 +72,7 @@ fn current_leader(id: BrokerId, epoch: i32, endpoint: Option<RaftEndpoint>) -> C
     }
 }
 
+/// The id and the directory id of the voter that a request is meant for, if that is known.
 fn receiver(voter: VoterKey) -> (BrokerId, Uuid) {
     voter.map_or((BrokerId(-1), Uuid::nil()), |key| {
         (key.id.into(), key.directory_id_or_nil())

@@ -68,7 +68,8 @@ impl ReconcileQueues {
         created
     }
 
-    /// All partitions in the queue. After `None` the worker must end.
+    /// Takes all partitions out of the queue. If there are none, it removes the queue and returns `None`, and
+    /// the worker must end.
     pub fn take(&self, id: &QueueId) -> Option<IndexSet<TopicPartition>> {
         let mut queues = self.queues.lock();
         let partitions = std::mem::take(&mut queues.get_mut(id)?.partitions);
@@ -119,6 +120,7 @@ impl ReconcileQueues {
         }
     }
 
+    /// From now on `push` drops its work. What is queued already is still done.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
     }

@@ -13,6 +13,14 @@
 //!
 //! The *maximal ISR* is the union of the committed and the proposed ISR. The high watermark waits for all of
 //! it, so it is right whatever the controller decides. All times are from the monotonic clock.
+//!
+//! For some answers, such as stable offsets, a coordinator needs proof that this leader has not been
+//! replaced. The leader then begins a *round of confirmation* and answers the waiting fetches. A follower
+//! *confirms* the round by its next fetch.
+//!
+//! A replica that cannot work *withdraws*: it tells the controller that its directory is `LOST`, and so
+//! leaves the ISR. An *idle fetch* is a request of a fetch session that skips this partition, because the
+//! follower has all of it.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -69,8 +77,7 @@ pub struct PartitionState {
     previous_leadership: Option<(RangeInclusive<i32>, i64)>,
     /// Empty unless this broker leads.
     followers: Vec<FollowerProgress>,
-    /// The newest round of `partition/confirmation`, in which the leader proves by a fresh fetch of each
-    /// follower that it has not been replaced.
+    /// The number of the newest round.
     confirmation_round: u64,
     lag_time_max_ms: i64,
 }
@@ -279,9 +286,11 @@ impl PartitionState {
             || !silent.any(|follower| self.is_in_maximal_isr(follower.replica_id))
     }
 
-    /// How long no in-sync follower has fetched, if all of them lag although their brokers are active, and
-    /// the leader cannot commit anything without them. One of them must be a broker that would have withdrawn
-    /// if its own disk were to blame.
+    /// How long no in-sync follower has fetched, if that suggests that this leader cannot be reached.
+    ///
+    /// It is `None` unless all of them lag although their brokers are active, and the leader cannot commit
+    /// anything without them. One of them must also be a *witness*: a broker that would have withdrawn if its
+    /// own disk were to blame.
     pub(crate) fn silence_of_needed_followers_ms(
         &self,
         log_end_offset: i64,
@@ -308,7 +317,6 @@ impl PartitionState {
         (has_witness && self.effective_min_isr(min_insync_replicas) > 1).then_some(now_ms - last_heard_ms?)
     }
 
-    /// True if the replica has withdrawn from the partition: see `handover`.
     pub fn is_withdrawn(&self, replica_id: i32) -> bool {
         self.registration.directory_of(replica_id) == Some(directory_id::LOST)
     }
@@ -494,7 +502,7 @@ pub struct FollowerProgress {
     last_fetch: Option<(i64, i64)>,
     /// The last time at which it had all of the leader's records.
     last_caught_up_ms: Option<i64>,
-    /// The fetches since then that were not read. They are later values of both times.
+    /// Its idle fetches. The last of them counts as its last fetch, and as a time at which it was caught up.
     idle_fetches: Option<Arc<IdleFetches>>,
     /// How often it has been sent the records at `log_end`.
     deliveries: u32,
@@ -522,6 +530,7 @@ impl FollowerProgress {
         }
     }
 
+    /// `caught_up_ms` is the time at which the follower then counts as last caught up, if any.
     fn forget_fetches(&mut self, caught_up_ms: Option<i64>) {
         (self.last_caught_up_ms, self.last_fetch, self.idle_fetches) = (caught_up_ms, None, None);
     }
@@ -584,8 +593,8 @@ impl FollowerProgress {
         self.last_fetch = this_fetch;
     }
 
-    /// Notes that its fetch has found records. Returns true if it seems to refuse them, and does so ever more
-    /// rarely, because the fault may be the follower's own.
+    /// Notes that its fetch has found records. Returns true if it seems to refuse them, but only at the 4th,
+    /// 8th, 16th delivery and so on, because the fault may be the follower's own.
     pub(crate) fn record_delivery(&mut self) -> bool {
         self.deliveries = self.deliveries.saturating_add(1);
         self.deliveries >= DELIVERIES_TO_SUSPECT && self.deliveries.is_power_of_two()

@@ -3,7 +3,8 @@
 //! No request describes the log of a follower. But a consumer's Fetch beyond the end of the log is answered
 //! with the largest epoch up to its `LastFetchedEpoch` and where that ends, or with OFFSET_OUT_OF_RANGE if
 //! the log has not reached that epoch. So a binary search finds the last epoch, and the end of each earlier
-//! one is the start of the next.
+//! one is the start of the next. The result is a report by which the controller compares the logs of a
+//! partition that has no leader.
 
 use crate::metadata::lifecycle::log_report::{LogReport, REPORTED_EPOCHS_MAX};
 
@@ -31,7 +32,7 @@ pub(super) enum EpochAnswer {
 
 #[derive(Debug)]
 pub(super) struct LogInquiry {
-    /// Until the end, its epochs are in descending order.
+    /// Its epochs, each with its start offset, are in descending order until `into_report`.
     pub report: LogReport,
     phase: InquiryPhase,
 }
@@ -80,7 +81,8 @@ impl LogInquiry {
             {
                 let report = &mut self.report;
                 report.epochs.push((later, end_offset));
-                // A comparison needs no epochs of committed records, except that of the last one.
+                // The inquiry ends at the start of the log, when the report is full, or at an epoch that has
+                // a committed record, because a comparison needs no earlier ones.
                 let is_enough = end_offset <= report.log_start_offset
                     || (end_offset < report.high_watermark && end_offset < report.log_end_offset)
                     || report.epochs.len() > REPORTED_EPOCHS_MAX;

@@ -17,6 +17,11 @@
 //! | `health` | gathers the facts by which `handover` decides |
 //! | `future_log` | copies the log to another log directory |
 //!
+//! A *registration* is what the metadata says about the partition. The *check* is a periodic look at the
+//! partitions that have listed themselves for it. There a replica that cannot work, as on a full or stalled
+//! disk, may *withdraw*: it tells the controller that its directory is `LOST`, and so leaves the ISR and the
+//! leadership. `handover` has that state.
+//!
 //! Locks, in the order in which they are taken:
 //!
 //! 1. `role` is shared by everything that reads or writes files, and exclusive for a change of role. So no
@@ -107,11 +112,13 @@ pub struct Partition {
     handover: Mutex<Handover>,
     pub(super) refused_batches: Mutex<RefusedBatches>,
     listeners: Mutex<PartitionListeners>,
-    /// A follower has confirmed a round, or the ISR or the role has changed.
+    /// Wakes the requests that wait for proof that this broker still leads: a follower has fetched again, or
+    /// the ISR or the role has changed.
     confirmation_changed: Notify,
     stopped: OnceLock<StopReason>,
     /// The work of stopping is done. Only a holder of `role` uses this.
     has_resigned: AtomicBool,
+    /// This replica has been the leader at some time since it was opened.
     has_led: AtomicBool,
     /// The metadata makes this broker the leader, but the log has to be compared with remote storage first.
     awaited_leadership: Mutex<Option<Arc<PartitionRegistration>>>,
@@ -263,7 +270,8 @@ impl Partition {
         }
         let is_new_epoch = registration.leader_epoch > self.leader_epoch();
         if is_new_epoch {
-            // The next leader may lack the end of the old log, or may have compacted other records.
+            // A log that is being fetched anew is dropped. The next leader may lack the end of the old log,
+            // or may have compacted other records.
             self.discard_replacement(&mut self.updating.lock());
         }
         self.log()
@@ -274,6 +282,7 @@ impl Partition {
             self.make_follower(registration, is_new_epoch);
         }
         *self.awaited_leadership.lock() = None;
+        // If the partition has no leader, the controller is told how far this log goes.
         self.context
             .update_log_report(self.id.key(), &self.log(), registration);
         self.list_for_check();
@@ -352,10 +361,11 @@ impl Partition {
     /// Requests that still hold this partition fail from now on. Returns false if it had stopped before.
     fn stop(&self, reason: StopReason) -> bool {
         self.stopped.get_or_init(|| reason);
-        // New requests fail already, and the role may not be had for long.
+        // New requests fail already. Those that watch the partition are told now, because a stalled disk can
+        // hold the lock `role` for long.
         self.waiters.on_minor_change();
         let _role = self.lock_role();
-        // A new partition with the same key may have a fetcher by now.
+        // The rest must not be done twice: a new partition with the same key may have a fetcher by now.
         if self.has_resigned.swap(true, Ordering::Relaxed) {
             return false;
         }
@@ -394,7 +404,8 @@ impl Partition {
     ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
         let state = self.state();
         state.check_leader_epoch(epoch)?;
-        // As a follower, a leader that waits would call the offsets of the store's records out of range.
+        // A future leader that waits for remote storage serves no request, not even as a follower. It would
+        // call the offsets that only the store has out of range.
         if !state.is_leader() && (needs_leader || self.waits_for_store()) {
             return Err(self.not_leader());
         }

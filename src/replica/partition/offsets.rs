@@ -42,7 +42,7 @@ impl Partition {
         )
     }
 
-    /// Like `list_offset`, but a search by time gives up when the allowance is used up.
+    /// Like `list_offset`, but a search by time gives up when it has done the work that `allowance` permits.
     pub(crate) fn list_offset_within(
         &self,
         spec: OffsetSpec,
@@ -57,7 +57,8 @@ impl Partition {
             let state = self.checked_state(current_leader_epoch, needs_leader)?;
             (state.leader_epoch(), state.epoch_start_offset())
         };
-        // A change of the role must not wait while a batch is inflated. It makes the result void instead.
+        // A search may have to decompress batches, and a change of the role must not wait for that. So it
+        // releases the lock, and fails afterwards if the leader epoch has changed.
         let search = |timestamp| -> Result<_, ReplicaError> {
             drop(role);
             let found = log.search_by_time(timestamp, allowance);
@@ -89,6 +90,7 @@ impl Partition {
         // A log that begins with old message formats has no epoch at its start.
         let with_epoch = |offset| position(offset, log.epoch_for_offset(offset));
         let found = match spec {
+            // This becomes OFFSET_NOT_AVAILABLE below.
             OffsetSpec::Latest if is_behind => None,
             OffsetSpec::Latest => return position(visible_end, Some(self.leader_epoch())),
             OffsetSpec::Earliest => return with_epoch(log.log_start_offset()),
@@ -96,6 +98,7 @@ impl Partition {
             OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
                 let offset = self.tiered_offset(&log, spec)?;
                 return with_epoch(match spec {
+                    // Another broker asks, and will act on the answer, so it gets a more cautious one.
                     OffsetSpec::EarliestPendingUpload if isolation.is_none() => {
                         self.pending_upload_for_broker(&log, offset)?
                     }

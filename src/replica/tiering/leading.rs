@@ -1,7 +1,8 @@
-//! A replica that is to lead alone, with a log that may have lost records, first looks at remote storage.
+//! Compares a log that may have lost records with remote storage, before its replica leads as the whole ISR.
 //!
-//! If the store goes on where the log ends, the log begins anew after the store's records. Otherwise new
-//! records would take their offsets, and hide them.
+//! If the store has records beyond the end of the log, the log begins anew after them. Without that, new
+//! records would take their offsets, and hide them. The *catalog* is the list of remote segments, which is
+//! read from `__remote_log_metadata`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +15,10 @@ use crate::remote::planner::Situation;
 use crate::replica::{Partition, ReplicaManager};
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// An object counts as lost when it could not be read this often.
+/// An object of the store counts as lost when this many attempts have found it missing or damaged.
 const ATTEMPTS: u32 = 10;
 
+/// Tries until the partition has stopped waiting. While `job` exists, no second task starts for it.
 pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<Partition>) {
     let (tiering, mut losses) = (job.tiering.clone(), 0);
     while partition.waits_for_store() {
@@ -38,7 +40,8 @@ pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<P
             tokio::time::sleep(PAUSE).await;
         }
     }
-    // The partition has a new role, or waits for another one.
+    // The periodic round over the tiered partitions is woken, because this one has a new role, or has begun
+    // to wait again.
     drop(job);
     tiering.has_news.notify_one();
 }
@@ -57,7 +60,8 @@ async fn beginning(
     }
     let remote = match tiering.read_to_end(partition.id().key()).await {
         Ok(remote) => remote,
-        // Such a log has rarely lost a copied record, so its producers must not wait for long.
+        // The catalog cannot be read, but the log is not empty. Such a log has rarely lost a copied record,
+        // so its producers must not wait for long.
         Err(error) if log.log_start_offset() < log.log_end_offset() => {
             tracing::warn!("{name} is served without a comparison with remote storage, because {error}");
             return Ok(None);
@@ -69,6 +73,7 @@ async fn beginning(
         remote: &remote,
         now_ms: tiering.parts.clock.now_ms(),
     };
+    // This is the newest remote segment, if it reaches beyond the log and the store has all that is on disk.
     let Some(segment) = situation.continuation() else {
         return Ok(None);
     };
@@ -78,7 +83,8 @@ async fn beginning(
             tracing::warn!("{name} keeps its records and goes on at its own end, because {error}");
             return Ok(None);
         }
-        // The next round takes the earlier epochs from the catalog.
+        // The log is empty. It begins with this segment's epochs, and gets the earlier ones from the catalog
+        // in the next round.
         Err(error) if error.is_loss() && is_object_lost => {
             tracing::warn!("{name} begins without knowing the producers, because {error}");
             (segment.epochs.clone(), encode_snapshot(std::iter::empty()))

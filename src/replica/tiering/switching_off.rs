@@ -1,12 +1,14 @@
 //! A leader takes its partition out of tiered storage, and loses no record that any replica has on its disk.
 //!
 //! 1. It asks each replica where its disk begins, and raises the log start offset to the lowest answer.
-//! 2. It writes a barrier, which retires all segments.
+//! 2. It writes a *barrier* to the *catalog*, the list of remote segments in `__remote_log_metadata`. The
+//!    barrier *retires* all segments before it: they can still be read, but no longer count as copies.
 //! 3. Each replica whose disk begins later gets the records in between from the store (`restoring`).
 //! 4. It asks all replicas again. When each has the whole log on its disk, it deletes the retired segments.
 //!
-//! The topic may be tiered again at any time, and a write of step 4 may land after that. This is safe because
-//! each replica has said after the barrier that it counts on no copy. Before it does so again, it reads the
+//! A replica *counts on copies* while it may delete a local segment because the store has it. The topic may
+//! be tiered again at any time, and a deletion of step 4 may land after that. This is safe because each
+//! replica has said after the barrier that it counts on no copy. Before it counts on any again, it reads the
 //! catalog to its end, and finds the barrier. Apache Kafka knows no barrier, so the deletion also stops as
 //! soon as this broker sees the topic tiered again.
 
@@ -51,7 +53,9 @@ struct Leader<'a> {
     leader_epoch: i32,
 }
 
-/// The controller lets a topic leave tiered storage only with `remote.log.delete.on.disable`.
+/// Takes the steps that are possible now. A later round calls this again for the rest. The segments may be
+/// deleted, because the controller lets a topic leave tiered storage only with
+/// `remote.log.delete.on.disable`.
 pub(super) async fn run(
     job: Job,
     (manager, links): (Arc<ReplicaManager>, Arc<ClusterLinks>),
@@ -71,13 +75,14 @@ pub(super) async fn run(
             true => tiering.read_to_end(key).await?,
             false => Arc::default(),
         };
+        // Only a few jobs of this kind work at a time.
         let _slot = job.take_slot().await;
         leader.advance(remote).await
     };
     match advance.await {
         Ok(needless) if needless.is_empty() => {}
         Ok(needless) => {
-            deleting::of_garbage(job, needless, || leader.is_due()).await;
+            deleting::of_garbage(job, needless, || leader.may_go_on()).await;
             if tiering.catalogs.log(key).is_some_and(|remote| remote.is_empty()) {
                 tracing::info!(
                     "{} has left tiered storage, and its objects are deleted",
@@ -85,7 +90,7 @@ pub(super) async fn run(
                 );
             }
         }
-        Err(error) if leader.is_due() => {
+        Err(error) if leader.may_go_on() => {
             warn(
                 &format!("delete the remote segments of {}", partition.topic_partition()),
                 &error,
@@ -97,7 +102,7 @@ pub(super) async fn run(
 
 impl Leader<'_> {
     /// True while this broker leads in the same epoch, and neither the topic nor the log counts as tiered.
-    fn is_due(&self) -> bool {
+    fn may_go_on(&self) -> bool {
         let (partition, log) = (self.partition, self.partition.log());
         let leads = partition.leader_epoch() == self.leader_epoch && partition.is_leader();
         leads && !partition.is_deleted() && log.tier_policy().is_none() && log.tiered_since().is_none()
@@ -107,7 +112,8 @@ impl Leader<'_> {
     async fn advance(&self, mut remote: Arc<RemoteLog>) -> Result<Vec<Arc<RemoteSegment>>, TierError> {
         let (log, key) = (self.partition.log(), self.partition.id().key());
         if remote.is_all_retired() {
-            // A log that has come back shorter has other records at these offsets.
+            // An earlier barrier has given up the records below its offset. The start stops at this disk's
+            // first record, because a log that has come back shorter has other records at these offsets.
             let given_up_until = remote.given_up_until.min(log.local_log_start_offset());
             self.raise_start(given_up_until).await?;
         }
@@ -122,6 +128,7 @@ impl Leader<'_> {
                 .iter()
                 .filter(|disk| disk.offsets.end >= disks[0].offsets.start);
             let lowest = useful.map(|disk| disk.offsets.start).min().unwrap_or(0);
+            // If a replica's disk has records of the hole, this one counts as damaged, and gets them from it.
             self.partition.set_lacks_records(&log, hole_end > Some(lowest));
             if remote.is_all_retired() {
                 self.raise_start(lowest.min(hole_end.unwrap_or(0))).await?;
@@ -141,7 +148,8 @@ impl Leader<'_> {
         if retired.is_empty() {
             return Ok(retired);
         }
-        // A follower that is further behind may be about to begin after a remote segment.
+        // Each disk must reach `end`. A follower that is further behind may be about to begin anew after a
+        // remote segment, and would then need the store.
         let high_watermark = log.high_watermark();
         let stored_end = retired.iter().map(|segment| segment.offsets.end).max();
         let end = high_watermark.min(stored_end.unwrap_or(0));
@@ -183,7 +191,7 @@ impl Leader<'_> {
     async fn ask_all(&self) -> Result<Option<Disks>, TierError> {
         let (log, node_id) = (self.partition.log(), self.tiering.parts.node_id);
         let replicas = || self.partition.state().registration().replicas.clone();
-        let (asked, was_due) = (replicas(), self.is_due());
+        let (asked, could_go_on) = (replicas(), self.may_go_on());
         let mut disks = Disks::new();
         disks.push(Disk {
             offsets: log.local_log_start_offset()..log.log_end_offset(),
@@ -191,17 +199,18 @@ impl Leader<'_> {
         });
         for id in asked
             .iter()
+            // Only tests switch a rule off.
             .filter(|id| **id != node_id && !is_off(Rule::AskAllReplicas))
         {
             match self.ask(*id).await {
                 Ok(Some(disk)) => disks.push(disk),
                 Ok(None) => return Ok(None),
-                // Its metadata is older or newer than this broker's, or it is about to stop counting.
+                // Its metadata differs from this broker's, or it is about to stop counting on copies.
                 Err(TierError::Answer(_, error)) if IN_TRANSITION.contains(&error.code) => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
-        Ok((was_due && self.is_due() && replicas() == asked).then_some(disks))
+        Ok((could_go_on && self.may_go_on() && replicas() == asked).then_some(disks))
     }
 
     async fn ask(&self, id: i32) -> Result<Option<Disk>, TierError> {
@@ -228,10 +237,12 @@ impl Leader<'_> {
             offsets,
             wants_earlier,
         };
+        // The offsets are worthless if the replica has become tiered while it was asked for them.
         Ok((!is_tiered(&mut replica).await?).then_some(disk))
     }
 }
 
+/// True if the replica may count on copies. One that does not has no offset for this question.
 async fn is_tiered(replica: &mut OtherReplica<'_>) -> Result<bool, TierError> {
     match replica.offset_if_any(EARLIEST_PENDING_UPLOAD).await {
         // An older Apache Kafka cannot say.

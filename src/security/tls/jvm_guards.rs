@@ -1,7 +1,8 @@
 //! What the operator has forbidden to Java's TLS by system and security properties.
 //!
-//! Each such guard holds in kavka, or it stops the start with its name. None may be dropped silently.
-//! A function whose name begins with `against` returns the guard that forbids something, if there is one.
+//! Such a property is called a *guard*. kavka either obeys it, or refuses to start and names it. None may be
+//! dropped silently. A function whose name begins with `against` returns the guard that forbids something, if
+//! there is one.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -150,7 +151,7 @@ impl SideGuards {
             chain_length_max,
         };
         let against = |scheme: &&Scheme| guards.against(scheme, AlgorithmUsage::HandshakeSignature, disabled);
-        // At least one scheme that can sign must be left. The others are only named to clients.
+        // At least one scheme that can sign a handshake must be left. The others are only named to clients.
         let (usable, others): (Vec<_>, Vec<_>) =
             SCHEMES.iter().partition(|scheme| scheme.can_sign_handshake());
         let mut schemes = permitted("signature scheme", usable, against)?;
@@ -178,8 +179,9 @@ impl SideGuards {
                 .against(&AlgorithmUse::of(&[scheme.name, "EdDSA"]))
                 .map(ToString::to_string);
         };
-        // An entry may name the scheme, its type of key or its algorithm, such as `SHA256withRSA`. It may
-        // also name a part of that algorithm, or the curve.
+        // An entry of the disabled algorithms may name the scheme, its type of key or its algorithm, such as
+        // `SHA256withRSA`. It may also name a part of that algorithm, or the curve. `key` has the name of the
+        // key's type, and then those of its curve.
         let (algorithm, key) = (method.java_name(), key_type.java_names());
         let for_usage = AlgorithmUse {
             names: &[scheme.name, key[0], &algorithm],
@@ -231,7 +233,7 @@ pub(super) struct JvmGuards {
     pub https_protocols: Option<SystemProperty>,
     pub https_suites: Option<SystemProperty>,
     pub requires_extended_master_secret: bool,
-    /// Names the guard that neither holds nor stops the start.
+    /// Is set for `jdk.security.caDistrustPolicies`, the one guard that only causes a warning.
     pub warning: Option<String>,
 }
 
@@ -264,7 +266,8 @@ impl JvmGuards {
         }
         check_key_limits(&security(KEY_LIMITS)?.unwrap_or_default())?;
         let disabled = DisabledAlgorithms::new(security)?;
-        // Every copy of the JDK's own file has this line, and it never concerns a client of this node.
+        // This one does not stop the start. Every copy of the JDK's own `java.security` sets it, and it never
+        // concerns a client of this node.
         let distrusted = security(DISTRUST_POLICIES)?.filter(|text| java_list(text).next().is_some());
         Ok(Self {
             warning: distrusted.map(|_| {
@@ -311,6 +314,7 @@ fn check_key_limits(text: &str) -> Result<(), ConfigError> {
     }
 }
 
+/// The permitted groups for the key exchange, in the order of `listed` if that is set.
 fn groups(
     listed: Option<SystemProperty>,
     disabled: &DisabledAlgorithms,

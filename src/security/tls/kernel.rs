@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::record::{Cipher, RecordKey};
 
-/// Each attempt would make the kernel search for its module again.
+/// Remembers that the kernel has no kTLS, because each attempt would make it search for its module again.
 static IS_MISSING: AtomicBool = AtomicBool::new(false);
 static FIRST_USE: Once = Once::new();
 

@@ -45,6 +45,7 @@ impl Drop for HttpRuntime {
 
 impl Monitoring {
     /// Returns `None` if the node has no such port. Then `registry` is not called, and nothing is measured.
+    /// `own` is kavka's own port for metrics, as opposed to those of the agents.
     pub(super) fn start(
         node: &NodeEnvironment,
         own: Option<TcpListener>,

@@ -1,4 +1,8 @@
 //! Checks and applies a member's acknowledgements for one partition, all of them or none. Pure.
+//!
+//! The *window* has the records in flight, as *runs* of neighbours with the same status. Its start is the
+//! first record that is not finished. A *holder* stands for a member. A *write* stores changed states at the
+//! share coordinator.
 
 use std::ops::Range;
 
@@ -71,8 +75,8 @@ fn invalid_state(message: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRecordState, message)
 }
 
-/// Fails unless the member holds the run. `is_whole` only chooses the message: Kafka speaks of a batch until
-/// its records have met different fates.
+/// Fails unless the member holds the run. `is_whole` only chooses the message: Kafka speaks of a batch while
+/// the records that were first delivered together still have one status, and of an offset after that.
 fn check_holder(run: &Run, holder: Holder) -> Result<(), ApiError> {
     let is_whole = run.status.delivery_count > 0 && run.end - run.first >= run.status.first_portion;
     Err(invalid_state(match (run.status.lock(), is_whole) {
@@ -94,7 +98,8 @@ impl Window {
         now_ms: i64,
     ) -> Result<bool, ApiError> {
         let parts = self.checked_parts(holder, acknowledgements, rules)?;
-        // Offsets below the start are ignored, but the next leader must know that start.
+        // Offsets below the start are ignored. But if the stored start has not passed them yet, the answer
+        // waits for the write, or the next leader could deliver them again.
         let unstored = self.stored.start_offset..self.runs.start();
         let is_unstored = |one: &Acknowledgement| {
             one.first_offset.max(unstored.start) <= one.last_offset.min(unstored.end - 1)
@@ -102,8 +107,8 @@ impl Window {
         let awaits_write = parts.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew)
             || acknowledgements.iter().any(is_unstored);
         let deadline_ms = now_ms.saturating_add(rules.lock_duration_ms.into());
-        // For the broker's log: a rejection gives a record up at any delivery count, a release only at the
-        // limit.
+        // The records that are never delivered again are noted for a log line. A rejection does that at any
+        // delivery count, a release only at the group's limit of deliveries.
         for (offsets, kind) in &parts {
             let (reason, count_min) = match kind {
                 AcknowledgeType::Reject => (GiveUpReason::Rejected, 0),
@@ -132,6 +137,8 @@ impl Window {
         Ok(awaits_write)
     }
 
+    /// Returns the ranges from the window's start on, each with its type. Fails unless `holder` has acquired
+    /// all of them.
     fn checked_parts(
         &self,
         holder: Holder,

@@ -2,6 +2,10 @@
 //!
 //! A fetch asks where to read, reads the headers of batches there without holding the window, and offers
 //! them. Another fetch may have taken the records by then, so it asks again until it has enough.
+//!
+//! The *window* has the records in flight, as *runs* of neighbours with the same status. A *holder* stands
+//! for a member. Two limits of the group apply: how often a record is delivered, and how far beyond the
+//! window's start new records are delivered (`limit`).
 
 use std::ops::Range;
 
@@ -27,7 +31,7 @@ pub(crate) struct AcquiredRange {
 pub(in crate::share) struct Acquisition {
     holder: Holder,
     records_left: i64,
-    /// If this is false, the last batch is taken whole.
+    /// True if `records_left` must not be exceeded. If it is false, the last batch is taken whole.
     is_exact: bool,
     /// A range that has this many records ends with its batch.
     batch_size: i64,
@@ -62,16 +66,20 @@ impl Acquisition {
         self.records_left
     }
 
-    /// A record that keeps failing may take others with it. So after half of the deliveries the portion is
-    /// halved each time, and the last delivery is the only record of its response. With a limit of 5 and a
-    /// first portion of 100, the fourth delivery has at most 50 records, and the fifth has a single record.
-    /// Admitting such a record narrows the acquisition to that portion and that delivery count.
-    fn admits(&mut self, status: &Status, rules: &Rules, is_first: bool) -> bool {
+    /// Decides whether records with this status may join the acquisition, which `is_first` says is empty.
+    ///
+    /// A record that keeps failing may take others with it. So after half of the allowed deliveries, the
+    /// *portion* of records that go out with it is halved each time, and the last delivery is the only record
+    /// of its response. With a limit of 5 and a first portion of 100, the fourth delivery has at most 50
+    /// records, and the fifth has a single record. Admitting such a record narrows the acquisition to that
+    /// portion and that delivery count.
+    fn admit_and_narrow(&mut self, status: &Status, rules: &Rules, is_first: bool) -> bool {
         let (count, limit) = (status.delivery_count, rules.delivery_count_limit);
         let (threshold, is_last) = ((limit + 1) / 2, count >= limit - 1);
         match self.failing_count {
             Some(failing_count) => failing_count == count,
             None if count < threshold => true,
+            // A failing record must begin an acquisition, and at its last delivery the whole response.
             None if !is_first || is_last && self.follows_other_records => false,
             None => {
                 let portion = match is_last {
@@ -149,7 +157,8 @@ impl Window {
         acquisition.ranges.extend(ranges);
     }
 
-    /// This needs no write, because the next leader finds the same in its log.
+    /// Archives the gaps between the batches, and the batches that are not deliverable. The share coordinator
+    /// need not store this, because the next leader finds the same in its log.
     fn archive_offsets_without_records(&mut self, from: i64, batches: &[BatchSpan]) {
         let mut next = from;
         let empty = batches.iter().map(|batch| {
@@ -189,7 +198,7 @@ impl Window {
                 }
                 let is_first = ranges.is_empty() && acquisition.ranges.is_empty();
                 let has_room = acquisition.records_left > 0 || is_rounded_up;
-                if !has_room || !acquisition.admits(&run.status, rules, is_first) {
+                if !has_room || !acquisition.admit_and_narrow(&run.status, rules, is_first) {
                     acquisition.records_left = 0;
                     return ranges;
                 }

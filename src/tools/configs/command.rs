@@ -1,4 +1,7 @@
-//! The flags of `configs`, and which of them go together.
+//! The tool `configs`: its flags, which of them go together, and the choice of what to do.
+//!
+//! `resources` handles the entities that have configs or log levels, and `clients` those that have quotas or
+//! SCRAM credentials.
 
 use std::net::IpAddr;
 
@@ -58,7 +61,7 @@ fn flags(command: Command) -> Command {
              and clients for the clients of a user.",
         ),
         value("entity-name", "NAME", "One name for each type, in their order."),
-        // Unlike a switch, this keeps the position of each use.
+        // This takes no value, but unlike a switch it keeps its position, which pairs it with its type.
         value(
             "entity-default",
             "",

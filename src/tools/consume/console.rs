@@ -1,6 +1,7 @@
 //! What the two console consumers share: their flags, and the loop that prints records.
 //!
 //! A record is confirmed to its source, and so committed or accepted, only after stdout has taken it.
+//! Records are formatted into a buffer, the *piece*, which is written and confirmed as a whole.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -91,6 +92,7 @@ enum Ending {
     NoContact,
     Idle,
     Signal(u8),
+    /// The program that reads stdout has closed it.
     ReaderLeft,
     CannotWrite(io::Error),
     CannotFormat(String),
@@ -103,7 +105,7 @@ pub(super) struct Console<'a> {
     stdout: Stdout,
     pub(super) max_records: Option<u64>,
     idle_timeout: Duration,
-    /// If not, a record that cannot be formatted ends the tool.
+    /// True if a record that cannot be formatted is reported and rejected. Otherwise it ends the tool.
     rejects_on_error: bool,
     record_count: u64,
 }
@@ -136,7 +138,7 @@ impl<'a> Console<'a> {
         self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN)
     }
 
-    /// Gives up on what must happen before the first record when `--timeout-ms` is over.
+    /// Runs `work`, a step that comes before the first record, and gives up on it after `patience`.
     pub(super) async fn prepare<T>(&self, work: impl Future<Output = ClusterResult<T>>) -> ToolResult<T> {
         match timeout(self.patience(), work).await {
             Ok(result) => Ok(result?),
@@ -220,6 +222,7 @@ impl<'a> Console<'a> {
                 () = &mut closed => return Ending::ReaderLeft,
                 ready = source.ready() => match ready {
                     Ok(true) => {}
+                    // The source has reached the end of what it was to read.
                     Ok(false) => break,
                     Err(error) => return Ending::Failed(error),
                 },
@@ -251,7 +254,8 @@ impl<'a> Console<'a> {
         Ending::Complete
     }
 
-    /// As in Java, the fields before one that fails are printed.
+    /// Adds a record to the piece. `Leave` keeps it unread and ends the piece. As in Java, the fields before
+    /// one that fails are printed.
     fn format(&mut self, record: &ConsumerRecord<'_>, failure: &mut Option<String>) -> Verdict {
         if self.stdout.is_piece_full() || Some(self.record_count) == self.max_records {
             return Verdict::Leave;

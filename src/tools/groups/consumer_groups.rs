@@ -1,4 +1,7 @@
 //! The tool `consumer-groups`, and how it describes classic and consumer groups.
+//!
+//! Each row of a table is a JSON object, which also serves `--output json`. A column, whether of `fixed` or
+//! of `growing` width, is given by its title, its key in that object and its least width.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -78,6 +81,7 @@ async fn run(call: &Call) -> ToolResult {
             "reset-offsets" => reset::reset(session).await?,
             _ => offset_deletion::delete_committed(session).await?,
         }
+        // This is the exit code.
         Ok(0)
     })
     .await
@@ -96,6 +100,7 @@ fn validate(call: &Call, regex: &str) {
     }
 }
 
+/// Fails for a classic group of something other than consumers, such as Connect's workers.
 pub(super) fn check_protocol(stage: Stage, name: &str, group: &GroupDescription) -> Outcome {
     match is_consumer_protocol(&group.protocol_type) {
         true => Ok(()),
@@ -165,6 +170,7 @@ async fn offset_rows(session: &Session<'_>, groups: &Groups) -> ClusterResult<BT
     let mut found = session.cluster.offsets_of_groups(&names).await;
     let committed = names.iter().map(|name| {
         let offsets = take_group(&mut found, name)?;
+        // `readable` reports the partitions that have an error, and leaves them out.
         Ok(Committed::from_iter(session.readable(name, offsets)))
     });
     let committed = committed.collect::<ClusterResult<Vec<Committed>>>()?;
@@ -232,7 +238,7 @@ fn print_offsets(session: &Session<'_>, rows: &[Value]) {
     session.print_table(&columns, rows);
 }
 
-/// Returns the rows.
+/// Prints the table of members, and returns its rows for the JSON output.
 fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) -> Vec<Value> {
     let rows = group.members.iter().map(|it| {
         json!({

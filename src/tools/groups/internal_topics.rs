@@ -54,6 +54,7 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
             .map(|name| ((*name).to_owned(), error.clone()))
             .collect(),
     };
+    // This waits until the brokers show the deletions.
     cluster.settle().await;
     // Java's order decides which of the errors is reported for a group.
     sort_as_java_hash_map(&mut failures, |(name, _)| name);
@@ -89,7 +90,7 @@ fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
     topics
 }
 
-/// Groups without internal topics are left out.
+/// The internal topics of each group. Groups without any are left out.
 pub(super) async fn of_groups(session: &Session<'_>, groups: &[String]) -> HashMap<String, Vec<String>> {
     let described = session.cluster.describe_streams_groups(groups, false).await;
     if let Some(error) = described.values().find_map(|group| group.as_ref().err()) {
@@ -106,7 +107,8 @@ pub(super) async fn of_groups(session: &Session<'_>, groups: &[String]) -> HashM
     topics.collect()
 }
 
-/// Returns the groups of which a topic is left, each with its first error.
+/// Deletes the `topics` of the groups that were deleted. Returns the groups of which a topic is left, each
+/// with its first error.
 pub(super) async fn delete_with_groups(
     session: &Session<'_>,
     deleted_groups: &[String],
@@ -131,14 +133,15 @@ pub(super) async fn delete_with_groups(
     failed_groups
 }
 
-/// `is_whole` is false if the reset has missed a partition, whose offset would not fit an empty state.
-pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGroup, is_whole: bool) {
+/// Deletes the internal topics that the flags ask for. It keeps them if the reset has missed a partition,
+/// because the application would go on from that offset with an empty state.
+pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGroup, is_reset_complete: bool) {
     let name = group.described.group_id.as_str();
     let topics = match session.has("delete-all-internal-topics") {
         true => of_group(session, group),
         false => session.call.flags.texts("delete-internal-topic").to_vec(),
     };
-    if !is_whole && !topics.is_empty() {
+    if !is_reset_complete && !topics.is_empty() {
         return session.call.out.problem_on_stderr(&format!(
             "The internal topics of the group '{name}' are kept, because not all its partitions were reset."
         ));

@@ -2,6 +2,9 @@
 //!
 //! All groups are planned before any is changed, and only `--execute` changes one. A group with members gets
 //! no plan. If one joins after the plan is made, the coordinator refuses the change.
+//!
+//! "Java's order" is that of the hash maps in Kafka's tool, which the sorts by hash imitate. The number that
+//! `sort_by_hash` takes is the initial capacity of such a map.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -94,6 +97,7 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
         });
     };
     if kind == Kind::Streams {
+        // The description of the topology is not asked for.
         let mut described = cluster.describe_streams_groups(names, false).await;
         for name in names {
             let found = take_group(&mut described, name);
@@ -107,14 +111,14 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
         };
         for name in names {
             let found = take_group(&mut described, name);
-            let is_fit = match &found {
+            let protocol_check = match &found {
                 Ok(group) if kind == Kind::Consumer => {
                     consumer_groups::check_protocol(Stage::DescribeForChange, name, group)
                 }
                 _ => Ok(()),
             };
             let state = state_of(found.as_ref().map(|it| it.state.as_str()).map_err(Clone::clone));
-            add(name, is_fit.and(state), None);
+            add(name, protocol_check.and(state), None);
         }
     }
     read_positions(session, &mut groups).await;
@@ -185,6 +189,7 @@ impl Request {
     }
 }
 
+/// The partitions that `--topic` or `--input-topic` names. A topic without numbers stands for all of its own.
 async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>> {
     let Selection {
         mut partitions,
@@ -203,6 +208,7 @@ async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>>
     Ok(distinct(partitions))
 }
 
+/// Reads the offsets of the logs of all partitions that any plan may need.
 async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -> Outcome<Logs> {
     let mut partitions: Vec<&TopicPartition> = request.named_partitions.iter().flatten().collect();
     let (_, all_topics) = session.kind.topic_flags();
@@ -232,7 +238,8 @@ async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -
     logs.await.map_err(failed_at(Stage::ReadLogs))
 }
 
-/// Returns `None` if the group is left alone. The remarks say why, and they count even if it fails.
+/// Returns the new offsets, or `None` if the group is left alone. It adds to `remarks` what the user is to be
+/// told, even if it fails.
 fn plan(
     session: &Session<'_>,
     request: &Request,
@@ -251,6 +258,7 @@ fn plan(
     remarks.extend(missed_partitions(session, request, group));
     let scope = scope(session, request, group, logs)?;
     if scope.is_none() {
+        // A file may still list partitions for this group, so the plan goes on.
         remarks.push(Remark::OtherTopics);
     }
     let target = request.target.as_ref().map_err(Clone::clone)?;
@@ -309,7 +317,8 @@ fn missed_partitions(session: &Session<'_>, request: &Request, group: &Group) ->
     missed
 }
 
-/// The partitions to reset, unless a file lists them. `None` if the group does not read the named ones.
+/// The partitions to reset, unless a file lists them. `None` if a streams group has no offset for one of the
+/// named partitions.
 fn scope(
     session: &Session<'_>,
     request: &Request,
@@ -417,8 +426,9 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
         }
         done.push(&group.name);
         if let Some(Ok(streams)) = &group.streams {
-            let is_whole = group.unreadable.is_empty() || !session.has("all-input-topics");
-            internal_topics::delete_after_reset(session, streams, is_whole).await;
+            // `--all-input-topics` has missed the partitions whose offsets could not be read.
+            let is_reset_complete = group.unreadable.is_empty() || !session.has("all-input-topics");
+            internal_topics::delete_after_reset(session, streams, is_reset_complete).await;
         }
     }
     Ok(())

@@ -31,6 +31,7 @@ fn flags(command: Command) -> Command {
 }
 
 async fn run(call: &Call) -> ToolResult {
+    // This client has short timeouts, because the tool is run when nodes are gone.
     let cluster = impatient(call, &call.cluster()?)?;
     let overview = Overview::of(
         ask(
@@ -46,6 +47,7 @@ async fn run(call: &Call) -> ToolResult {
         true => call.out.json(&overview.json()),
         false => call.out.print(&screen::text(&overview, call.flags.has("all"))),
     }
+    // `unread` lists the parts that could not be read.
     match (overview.has_trouble(), overview.unread.is_empty()) {
         (true, _) => Err(ToolError::Exit(2)),
         (false, false) => Err(ToolError::Exit(1)),
@@ -73,6 +75,7 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
             ),
         }
     };
+    // The first round needs only the brokers. The registrations include those of fenced brokers.
     let of_controller = join(cluster.describe_quorum(), cluster.list_reassignments());
     let (registrations, (quorum, reassignments), metadata, log_dirs, commits) = join5(
         cluster.registrations(true),
@@ -83,7 +86,8 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
     )
     .await;
     let log_dirs = BTreeMap::from_iter(log_dirs);
-    let answers = |id| {
+    // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
+    let has_answered = |id| {
         log_dirs
             .get(&id)
             .is_some_and(|it| !matches!(it, Err(ClusterError::Unanswered(_))))
@@ -94,7 +98,7 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
             tokio::join!(
                 cluster.min_isrs(topics_with_replicas_behind(metadata)),
                 cluster.hidden_topics(metadata, all_log_dirs),
-                cluster.lags(&commits, metadata, answers),
+                cluster.lags(&commits, metadata, has_answered),
             )
         }
         Err(error) => (Ok(BTreeMap::new()), Ok(Vec::new()), Err(error.clone())),

@@ -1,4 +1,7 @@
 //! Judges whether a node can stop, and names what is in the way. Pure.
+//!
+//! A *set* is the replicas of a partition, or the voters of the metadata quorum. It has a *spare* if it has
+//! more members than it requires in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 

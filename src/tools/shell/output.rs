@@ -1,6 +1,7 @@
 //! A tool's stdout and stderr.
 //!
-//! Printing never fails, so that a reader who leaves cannot stop a change half way.
+//! Printing never fails, so that a closed pipe cannot stop a change half way. `finish` reports a failed
+//! write.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -13,7 +14,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Output {
-    /// Only records are held back. Text goes out at once.
+    /// The buffer of stdout. Only records wait in it, because text is flushed at once.
     records: RefCell<Vec<u8>>,
     write_error: RefCell<Option<io::Error>>,
     is_json: bool,
@@ -73,7 +74,8 @@ impl Output {
     /// For a tool that ends with its error on stdout, after `prefix`. Returns what the tool should return.
     pub(crate) fn last_problem(&self, prefix: &str, error: &ToolError) -> ToolError {
         self.problem(&format!("{prefix}{error}"));
-        // The cause must not vanish in a pipe, nor stand twice on a screen or in a file.
+        // `Failed` prints the cause again on stderr, so that it does not vanish in a pipe. `Exit` does not,
+        // so that it does not stand twice on a screen or in a file.
         match self.is_json || io::stdout().is_terminal() || is_stderr_stdout() {
             true => ToolError::Exit(1),
             false => ToolError::Failed(error.to_string()),

@@ -57,7 +57,7 @@ pub(crate) struct Call {
 
 pub(crate) type ToolResult<T = ()> = Result<T, ToolError>;
 
-/// The exit code is 1 unless it is given, and the text goes to stderr.
+/// Each error but `Exit` is printed to stderr, and gives the exit code 1.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ToolError {
     #[error("{0}")]
@@ -79,7 +79,7 @@ impl Tool {
     pub(crate) fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
         let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
         let mut out = Output::new(manner);
-        let is_bare = manner == Manner::Kavka && arguments.is_empty();
+        let is_kavka_without_flags = manner == Manner::Kavka && arguments.is_empty();
         let result = match self.parse(manner, words.collect(), &out) {
             Ok(flags) => {
                 out.set_json(
@@ -99,7 +99,7 @@ impl Tool {
         let code = match result {
             Ok(()) => 0,
             Err(ToolError::Exit(code)) => code,
-            Err(ToolError::Usage(_)) if is_bare => {
+            Err(ToolError::Usage(_)) if is_kavka_without_flags => {
                 out.note(self.help(manner).trim_end());
                 1
             }
@@ -154,9 +154,10 @@ impl Tool {
         }
     }
 
+    /// Also answers `--help` and `--version`, and then returns `ToolError::Exit`.
     fn parse(&self, manner: Manner, words: Vec<String>, out: &Output) -> ToolResult<Flags> {
         let command = self.command(manner);
-        let is_bare = manner == Manner::Kavka && words.is_empty();
+        let is_kavka_without_flags = manner == Manner::Kavka && words.is_empty();
         if manner == Manner::Stock && words.is_empty() && self.name == HELPING_WITHOUT_FLAGS {
             out.print(&self.help(manner));
             return Err(ToolError::Exit(0));
@@ -174,7 +175,8 @@ impl Tool {
                 }
                 return Ok(flags);
             }
-            Err(error) if is_bare => misuse!("{error}"),
+            // `misuse!` returns `ToolError::Usage`, for which `run` prints the help in this case.
+            Err(error) if is_kavka_without_flags => misuse!("{error}"),
             Err(error) => error,
         };
         // Kafka's tools that use jopt-simple treat even a wish for help as a mistake.

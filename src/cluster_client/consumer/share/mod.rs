@@ -2,8 +2,12 @@
 //!
 //! ```text
 //! session    fetches from one leader, and acknowledges there
-//! delivery   the acquired records of one partition, and what is said about them
+//! delivery   the acquired records of one partition, and their acknowledgements
 //! ```
+//!
+//! The application *reads* records, and gives a verdict on each: it takes it, rejects it, or leaves it for
+//! the next read. It then *confirms* that they have reached their destination, and only after that are they
+//! acknowledged. A delivery `is_read` when it has been read to its end.
 
 mod delivery;
 mod session;
@@ -35,8 +39,8 @@ pub(crate) struct ShareConsumer {
     group: GroupSettings,
     topic: String,
     member_id: String,
-    /// What is said about a record that the application takes.
-    taken: Acknowledgement,
+    /// How a record is acknowledged if the application takes it.
+    when_taken: Acknowledgement,
     state: Watched<ShareState>,
     /// If only some records are wanted, the leaders take turns, so that together they acquire no more.
     fetch_turn: Semaphore,
@@ -75,13 +79,13 @@ impl ShareState {
 }
 
 impl ShareConsumer {
-    /// With `record_limit` it acquires no more records than that. Each delivery of a record counts towards
-    /// the group's limit, even if the record is never shown.
+    /// With `record_limit` it acquires no more records than that. A further record would use up one of the
+    /// deliveries that the group allows it, although it is never shown.
     pub(crate) fn new(
         cluster: Cluster,
         settings: ConsumerSettings,
         topic: &str,
-        taken: Acknowledgement,
+        when_taken: Acknowledgement,
         record_limit: Option<u64>,
     ) -> ClusterResult<Self> {
         let state = ShareState {
@@ -95,7 +99,7 @@ impl ShareConsumer {
             settings,
             topic: topic.to_owned(),
             member_id: new_member_id(),
-            taken,
+            when_taken,
             state: Watched::new(state),
             fetch_turn: Semaphore::new(1),
         })
@@ -148,6 +152,7 @@ impl ShareConsumer {
                 state.assigned.is_empty()
             });
             let interval = milliseconds(response.heartbeat_interval_ms);
+            // A member that has just joined asks more often until it has partitions.
             let eager = eager_interval(joined, interval).filter(|_| has_no_partitions);
             tokio::time::sleep(eager.unwrap_or(interval)).await;
         }
@@ -198,6 +203,7 @@ impl ShareConsumer {
         result
     }
 
+    /// Keeps the first failure, which `ready` then returns.
     fn fail(&self, error: ClusterError) {
         let error = about_group(error, &self.group.id);
         self.state.update(|state| {
@@ -246,7 +252,7 @@ impl RecordSource for ShareConsumer {
                 verdict
             };
             for delivery in state.deliveries.iter_mut().filter(|it| !it.is_read) {
-                if let Err(error) = delivery.read(self.taken, &mut count) {
+                if let Err(error) = delivery.read(self.when_taken, &mut count) {
                     state.failure.get_or_insert(error);
                 }
                 if !delivery.is_read {

@@ -1,6 +1,7 @@
 //! The quotas of users, client ids and IP addresses.
 //!
-//! Addresses and forms name a part of an entity as `user=NAME`, or its default as `user-default=on`.
+//! The *parts* of an entity are its user, client id or IP address. A page's URL and its form name a part as
+//! `user=NAME`, or its default as `user-default=on`.
 
 use futures_util::future::try_join_all;
 use maud::{Markup, html};
@@ -45,7 +46,7 @@ fn link(path: &'static str, entity: &ClientQuotaEntity) -> Link {
         })
 }
 
-/// `name_of` reads a name: exactly from an address, and as typed from a form.
+/// `name_of` reads a name: unchanged from a URL, and trimmed from a form.
 fn entity_of(
     fields: &Fields,
     name_of: for<'a> fn(&'a Fields, &str) -> Option<&'a str>,
@@ -225,7 +226,7 @@ pub(super) async fn set(visit: &Visit) -> ConsoleResult {
         let key = visit.form.required("key")?;
         let value = visit.form.text("value").and_then(|typed| value_of(key, typed));
         let value = value.ok_or_else(|| Problem::invalid("The limit must be a number above 0."))?;
-        // The tool changes no quota for a user who may not describe it.
+        // Like `kavka configs`, this changes no quota for a user who may not describe it.
         quotas_of(visit, &entity).await?;
         visit.cluster.alter_quotas(&entity, &[(key, Some(value))]).await?;
         visit.cluster.settle().await;
@@ -248,7 +249,7 @@ async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> ConsoleResult<V
     Ok(found.into_iter().flat_map(|it| it.values).collect())
 }
 
-/// The quota that the address names: its entity, its key and its present value.
+/// The quota that the URL names: its entity, its key and its present value.
 async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)> {
     let (entity, key) = (
         entity_of(&visit.query, Fields::exact)?,
@@ -262,6 +263,8 @@ async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)>
     Ok((entity, key, value))
 }
 
+/// Asks whether to delete a quota. The form carries the value that it shows, and `delete` refuses if that has
+/// changed since.
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let (entity, key, value) = named(visit).await?;
     let form = forms::post(

@@ -27,7 +27,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         },
     )
     .await?;
-    let (overview, is_limited) = as_far_as_allowed(answers);
+    let (overview, is_cluster_hidden) = as_far_as_allowed(answers);
     let count = |count: usize| text::or_unknown(overview.partitions.as_ref().map(|_| text::number(count)));
     let rows = html! {
         @for (id, broker) in &overview.brokers {
@@ -59,7 +59,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     ];
     let body = html! {
         (widgets::live("brokers", html! { .card { (widgets::table(&columns, rows)) } }))
-        @if is_limited {
+        @if is_cluster_hidden {
             p.muted { "Your user may not describe the cluster, so the disks are hidden. The counts cover the topics that you may see." }
         }
     };
@@ -74,6 +74,7 @@ fn state(broker: &Broker) -> Markup {
     }
 }
 
+/// Shows how full the directory is.
 fn fill(directory: &LogDir) -> Markup {
     let meter = |share: f64| {
         let tone = if share >= DISK_SHARE_MAX {
@@ -97,7 +98,7 @@ fn id_of(visit: &Visit) -> ConsoleResult<i32> {
         .ok_or_else(|| Problem::invalid("The address names no broker."))
 }
 
-/// Fails at once for a broker that is down, which a call would wait for.
+/// Finds a running broker. It fails at once for one that is down, where a request would wait for its timeout.
 async fn running(visit: &Visit, id: i32) -> ConsoleResult<crate::cluster_client::Node> {
     let node = visit
         .cluster
@@ -119,7 +120,7 @@ fn page(id: i32, tab: &str, body: Markup) -> Page {
     Page::new(format!("Broker {id}"), body).under(Link::to("brokers"), "Brokers")
 }
 
-fn or_unread(part: ConsoleResult<Markup>) -> Markup {
+fn or_problem_card(part: ConsoleResult<Markup>) -> Markup {
     part.unwrap_or_else(|problem| html! { .card { (widgets::unread(problem)) } })
 }
 
@@ -127,7 +128,7 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     let node = match running(visit, id).await {
         Ok(node) => node,
-        Err(problem) => return Ok(page(id, "Disks", or_unread(Err(problem))).into()),
+        Err(problem) => return Ok(page(id, "Disks", or_problem_card(Err(problem))).into()),
     };
     let log_dirs = visit
         .cluster
@@ -139,7 +140,7 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
     let subtitle = html! {
         (text::name(&node.address.to_string())) @if let Some(rack) = &node.rack { ", in rack " (text::name(rack)) }
     };
-    Ok(page(id, "Disks", or_unread(body.map_err(Problem::from)))
+    Ok(page(id, "Disks", or_problem_card(body.map_err(Problem::from)))
         .with_subtitle(subtitle)
         .into())
 }
@@ -209,6 +210,7 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
 pub(super) async fn restart(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     let _turn = visit.turn_at_heavy_work().await?;
+    // `true` accepts that partitions without a replica to spare pause. They are still among the reasons.
     let verdict = Verdict::of(restart_check::investigate(&visit.cluster, id).await?, id, true);
     let reasons = verdict.reasons();
     let (tone, answer, meaning) = match verdict.can_stop() {

@@ -17,7 +17,8 @@ use crate::tools::groups::{Kind, is_inactive};
 pub(super) struct Position {
     /// The committed offset, or the start offset of a share group.
     pub(super) offset: Option<i64>,
-    /// Only the coordinator of a share group knows it, since records are acknowledged one by one.
+    /// A share group's lag, as its coordinator reports it. It does not follow from the offsets, since records
+    /// are acknowledged one by one.
     pub(super) share_lag: Option<i64>,
 }
 
@@ -89,7 +90,8 @@ impl Group {
         lag
     }
 
-    /// It changes with the group's type, and with each offset of the topics that `counts` accepts.
+    /// A hash by which a confirmed change tells whether the group is still as its preview has shown it. It
+    /// changes with the group's type, and with each offset of the topics that `counts` accepts.
     pub(super) fn fingerprint(&self, counts: impl Fn(&str) -> bool) -> u64 {
         let positions = self
             .positions

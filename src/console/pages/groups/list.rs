@@ -1,4 +1,4 @@
-//! The list of all groups. Only those that it shows are described.
+//! The list of all groups. Only the groups on the present page are described, since that takes more requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +44,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
         .card {
             @if !listed.is_empty() {
+                // A `#` marks a column of numbers.
                 (widgets::table(&["Group", "#Lag", "State", "Type", "#Members", "Topics"], rows))
                 (listing.pager(listed.len()))
             } @else if listing.is_searching() || state.is_some() {

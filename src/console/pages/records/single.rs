@@ -16,7 +16,7 @@ use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::record::TimestampType;
 
-/// Returns what `keep` takes of the record that the address names.
+/// Returns what `keep` takes of the record that the page's URL names.
 async fn read<T: Send + 'static>(
     visit: &Visit,
     subject: &Subject<'_>,
@@ -51,6 +51,7 @@ async fn read<T: Send + 'static>(
         let reading = slice.read(partition.clone(), offset..offset + 1, INFLATED_BATCH_MAX, |it| {
             kept = Some(keep(it))
         })?;
+        // `unread` lists the batches that could not be decoded.
         match reading.unread.first() {
             Some((offsets, error)) => Err(Problem::invalid(unread_batch(&partition, offsets, error))),
             None => kept.ok_or(missing),

@@ -1,4 +1,4 @@
-//! A topic's records per second. It needs no store: the offsets at past times tell how many came between.
+//! A topic's records per second. No history is kept: the offsets at past times tell how many came between.
 
 use std::time::Duration;
 
@@ -14,15 +14,16 @@ use crate::console::view::{text, widgets};
 use crate::console::visit::Visit;
 
 const HOUR_MS: i64 = 3_600_000;
+/// The bounds of the number of past times that are looked up, which are the points of the graph.
 const TIMES_MAX: usize = 60;
 const TIMES_MIN: usize = 4;
 /// Each look-up of a time in a partition makes its broker read from the log.
 const LOOK_UPS_MAX: usize = 2400;
 const REQUESTS_AT_ONCE: usize = 3;
-const TIME_MAX: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
-    let (title, span_ms, other, label) = match visit.query.text("span") {
+    let (title, span_ms, other_span, label) = match visit.query.text("span") {
         Some("day") => (
             "Records in the last day",
             24 * HOUR_MS,
@@ -31,7 +32,7 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
         ),
         _ => ("Records in the last hour", HOUR_MS, "day", "Show the last day"),
     };
-    let counts = tokio::time::timeout(TIME_MAX, counts(visit, subject, measures, span_ms)).await;
+    let counts = tokio::time::timeout(TIMEOUT, counts(visit, subject, measures, span_ms)).await;
     let counts = match counts.unwrap_or(Err("The brokers took too long to look up past offsets.")) {
         Ok(counts) => counts,
         Err(reason) => return widgets::card(title, html! { p.unread { (reason) } }),
@@ -50,7 +51,7 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
         (chart.card(visit.now_ms))
         p.muted.caption {
             "It goes by the timestamps of the records. "
-            a href=(visit.here.clone().with("span", other)) { (label) }
+            a href=(visit.here.clone().with("span", other_span)) { (label) }
         }
     }
 }
@@ -64,6 +65,7 @@ async fn counts(
 ) -> Result<Vec<Point>, &'static str> {
     let unread = "A partition could not be read, so the graph would be incomplete.";
     let mut partitions = subject.partitions();
+    // `spans` has the offsets from the start to the end of each partition that could be read.
     if measures.spans.len() < partitions.len() {
         return Err(unread);
     }

@@ -28,6 +28,7 @@ impl GroupShard {
         let default = StrBytes::from_static_str(self.config.default_assignor().name());
         let members = group.members().values();
         let members = members.map(|member| describe(group, member, &self.image));
+        // The assignor is that of the present members: the two `None`s say that none leaves and none comes.
         described
             .with_group_state(StrBytes::from_static_str(group.state()))
             .with_group_epoch(group.group_epoch())

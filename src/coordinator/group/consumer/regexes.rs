@@ -31,8 +31,9 @@ impl ConsumerOperation<'_> {
         requester: Option<&Arc<Requester>>,
     ) -> Result<bool, ApiError> {
         let mut is_resolved = false;
-        let mut is_unknown = false;
+        let mut is_new_to_group = false;
         if member.subscribed_topic_regex != updated.subscribed_topic_regex {
+            // The result of the old pattern goes with its last subscriber.
             if let Some(old) = member.regex()
                 && self.group.subscribers_of_regex(old) == 1
             {
@@ -42,13 +43,14 @@ impl ConsumerOperation<'_> {
             match updated.regex() {
                 Some(new) if self.group.subscribers_of_regex(new) == 0 => {
                     validate(new)?;
-                    is_unknown = true;
+                    is_new_to_group = true;
                 }
                 Some(new) => is_resolved = self.group.regexes().contains_key(new),
+                // The member has dropped its pattern, which leaves nothing to resolve.
                 None => is_resolved = member.regex().is_some(),
             }
         }
-        self.maybe_resolve(member, updated, is_unknown, requester);
+        self.maybe_resolve(member, updated, is_new_to_group, requester);
         Ok(is_resolved)
     }
 
@@ -56,11 +58,11 @@ impl ConsumerOperation<'_> {
         &mut self,
         member: &ConsumerMember,
         updated: &ConsumerMember,
-        is_unknown: bool,
+        is_new_to_group: bool,
         requester: Option<&Arc<Requester>>,
     ) {
         let group = self.group;
-        if !is_unknown && group.subscribed_regexes().is_empty() {
+        if !is_new_to_group && group.subscribed_regexes().is_empty() {
             return;
         }
         // All patterns are resolved together, so any of them tells when that was last done.
@@ -74,9 +76,11 @@ impl ConsumerOperation<'_> {
             return;
         }
         let subscribed = group.regexes_with(member, updated);
+        // Both versions are offsets of the metadata log: that of the last resolution, and that of the last
+        // new topic or changed ACL.
         let version = last.map_or(0, |resolved| resolved.version);
         // A pattern is new or has no result yet, topics or ACLs have changed since, or the result is too old.
-        let is_due = is_unknown
+        let is_due = is_new_to_group
             || subscribed.len() != group.regexes().len()
             || version < self.new_topics_version
             || clock_went_back
@@ -134,7 +138,7 @@ impl GroupShard {
         };
         let group = consumer.group;
         let mut topics = group.subscribed_topics().clone();
-        let mut bump = false;
+        let mut has_result_changed = false;
         // The last subscriber of a pattern may have left since this was scheduled.
         for regex in regexes
             .iter()
@@ -147,7 +151,8 @@ impl GroupShard {
                 None => new.topics.is_empty(),
             };
             if !is_same {
-                bump = true;
+                has_result_changed = true;
+                // The old result is taken out of the group's topics, and the new one is put in.
                 if let Some(old) = old {
                     subscribe_by_regex(&mut topics, old, false);
                 }
@@ -157,7 +162,7 @@ impl GroupShard {
             consumer.records.push(record);
         }
         let hash = consumer.hashes.group_hash(&topics, consumer.image);
-        if bump || hash != group.metadata_hash() {
+        if has_result_changed || hash != group.metadata_hash() {
             let epoch = group.group_epoch() + 1;
             consumer.records.push(records::group_epoch(group_id, epoch, hash));
             group.set_refreshed(context.now_ms, epoch);

@@ -50,12 +50,13 @@ pub struct GroupShard {
     pub(super) groups: BTreeMap<StrBytes, Group>,
     undo: UndoLog<(StrBytes, GroupUndo)>,
     pub(super) offsets: OffsetStore,
+    /// How far the present pass over the offsets, which expires them in slices, has come.
     pub(super) expiry: ExpiryRound,
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
     pub(super) assignor_slot: AssignorSlot,
-    /// The metadata offset of the latest topic creation, or of the load. Patterns resolved before it are
-    /// stale.
+    /// The metadata offset of the latest topic creation or change of ACLs, or of the load. The regular
+    /// expressions of subscriptions that were resolved before it are stale.
     pub(super) new_topics_version: i64,
     /// Topic names in use, so that a million offsets of one topic share one name.
     topics: HashSet<StrBytes>,
@@ -112,6 +113,7 @@ impl CoordinatorShard for GroupShard {
         let value = value.map(|value| GroupRecordValue::decode(key.record_type(), value));
         match value.transpose() {
             Ok(value) => Ok(Some(GroupRecord { key, value })),
+            // Early access releases of share and streams groups wrote other fields under the same version.
             Err(_) if had_early_access(&key) => Ok(None),
             Err(error) => Err(error),
         }

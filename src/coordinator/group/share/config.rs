@@ -12,7 +12,8 @@ pub struct ShareGroupConfig {
     pub session_timeout: BoundedSetting,
     pub heartbeat_interval: BoundedSetting,
     pub assignment_interval: DynamicSetting,
-    /// A change of state that takes longer is given up. A heartbeat then repeats an initialization.
+    /// An operation on the group's state at the share coordinator is given up after this time. If it was the
+    /// initialization of partitions, a later heartbeat repeats it.
     pub state_timeout: Duration,
 }
 

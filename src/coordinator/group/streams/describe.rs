@@ -30,6 +30,7 @@ impl GroupShard {
                     .with_error_message(error.message.map(StrBytes::from_string));
             }
         };
+        // This is what the group knows from its members, and does not store in the log.
         let memory = group.memory.borrow();
         if wants_description {
             described.topology_description = memory.description.stored.clone();
@@ -60,7 +61,8 @@ impl GroupShard {
     }
 }
 
-/// The internal topics have their decided partition counts once the topics fit.
+/// `configured` is given once the cluster's topics fit the topology. The internal topics then show the
+/// partition counts that the coordinator has decided, instead of those that the members sent.
 fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredTopology>) -> Topology {
     let names = |names: &[StrBytes]| {
         let mut names: Vec<TopicName> = names.iter().cloned().map(TopicName).collect();
@@ -74,6 +76,7 @@ fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredT
             .iter()
             .map(|(key, value)| key_value(key, value))
             .collect();
+        // Kafka keeps the configs of such a topic in a hash map, and shows them in its order.
         if decided.is_some() {
             sort_as_java_hash_map(&mut configs, |config| config.key.as_str());
         }

@@ -7,6 +7,10 @@
 //! 5. `reconcile` moves the member one step towards its target.
 //!
 //! The steps only read the group and collect records. The group changes when the runtime replays those.
+//! The exception is its `memory`, which has what is not stored in the log and is changed at once.
+//!
+//! A member's *owned* tasks are those that its request lists. The function `owned` is unrelated: it copies a
+//! string, so that storing it does not keep the request alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,13 +77,13 @@ impl GroupShard {
             return Ok(leave(self.known_group(group_id)?, request)?.map(HeartbeatResult::of));
         }
         let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
-        let (mut created, mut written) = (None, Vec::new());
+        let (mut created, mut tombstones_of_classic) = (None, Vec::new());
         let group: &StreamsGroup = match self.groups.get(group_id) {
             Some(Group::Streams(group)) => group,
             None if is_joining => created.insert(StreamsGroup::new(owned(group_id))),
             // The new group keeps the offsets of an empty classic group.
             Some(classic @ Group::Classic(_)) if is_joining && classic.is_unused() => {
-                written = classic.tombstones();
+                tombstones_of_classic = classic.tombstones();
                 created.insert(StreamsGroup::new(owned(group_id)))
             }
             Some(_) => return Err(wrong_kind::<StreamsGroup>(group_id)),
@@ -98,7 +102,7 @@ impl GroupShard {
             hashes: &mut self.topic_hashes,
             assignor_slot: &mut self.assignor_slot,
             now_ms: context.now_ms,
-            records: written,
+            records: tombstones_of_classic,
             effects: Vec::new(),
         };
         let result = operation.heartbeat()?;
@@ -131,7 +135,8 @@ impl StreamsOperation<'_> {
         if is_member_changed {
             self.records
                 .push(records::member_metadata(group.group_id(), &updated));
-            // A static member that only restarts disturbs nobody.
+            // A static member that only restarts causes no new group epoch. That takes a change of its
+            // `placement`: its topology epoch, rack, tags or process.
             is_member_changed = request.instance_id.is_none() || updated.placement() != member.placement();
         }
         let topology = self.find_topology()?;
@@ -146,7 +151,8 @@ impl StreamsOperation<'_> {
         if request.task_offsets.is_some() || request.task_end_offsets.is_some() {
             let all_reported = &mut group.memory.borrow_mut().reported;
             if group.member(&updated.member_id).is_none() {
-                // A join whose records were refused has left its entry behind.
+                // An earlier join whose records were refused may have left its entry behind. Each new member
+                // clears such entries away.
                 all_reported.retain(|member_id, _| group.member(member_id).is_some());
             }
             all_reported.insert(updated.member_id.clone(), reported);
@@ -200,6 +206,7 @@ impl StreamsOperation<'_> {
             );
             return Err(ApiError::new(ErrorCode::UnreleasedInstanceId, message));
         }
+        // The static member had left for a restart. Its place and its target move to the new member id.
         let mut member = (**existing).clone();
         (
             member.member_id,
@@ -268,7 +275,9 @@ impl StreamsOperation<'_> {
         }
     }
 
-    /// A loaded group works this out again at its first heartbeat, and keeps its epoch if the hash is equal.
+    /// Works out the numbers of tasks and of internal partitions from the cluster's topics. The result is
+    /// kept in memory until the hash of those topics changes. A loaded group works it out again at its first
+    /// heartbeat, and keeps its epoch if the hash is equal.
     fn configure(&mut self, topology: &StreamsTopology) -> Result<Arc<ConfiguredTopology>, ApiError> {
         let group = self.group;
         let known = group.memory.borrow().configured.clone();
@@ -373,7 +382,8 @@ impl StreamsOperation<'_> {
     }
 }
 
-/// Also accepts the previous epoch, because the response that raised it may have been lost.
+/// Also accepts the previous epoch, because the response that raised it may have been lost, but only if the
+/// member owns no task outside its assignment.
 fn check_member_epoch(
     member: &StreamsMember,
     epoch: i32,

@@ -52,6 +52,7 @@ impl GroupKind for StreamsGroup {
         if epoch == member.member_epoch {
             return Ok(None);
         }
+        // An epoch above the member's is refused here. For an older one, each partition is checked.
         let topology = self.topology().filter(|_| epoch < member.member_epoch);
         let (member, topology) = (
             member.clone(),

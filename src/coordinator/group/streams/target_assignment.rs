@@ -29,7 +29,9 @@ pub struct MemberTarget {
 }
 
 impl StreamsOperation<'_> {
-    /// `sender` is the member as it will be written, with the offsets that it has reported.
+    /// Returns the sender's target. If the group's epoch is ahead and no delay holds, it first computes and
+    /// writes a new target for all members. `sender` is the member as it will be written, with the offsets
+    /// that it has reported.
     pub fn target_for(
         &mut self,
         group_epoch: i32,
@@ -45,6 +47,7 @@ impl StreamsOperation<'_> {
         }
         let spec = self.task_spec(sender, topology, configured);
         let mut own = Arc::default();
+        // The assignor returns the tasks in the order of the members. `previous` is a member's old target.
         for ((member, previous), tasks) in group.members_with(updated).zip(self.assignor_slot.assign(spec)?) {
             if previous.is_none_or(|previous| **previous != tasks) {
                 self.records

@@ -19,20 +19,23 @@ type Key = (SegmentKey, i64);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cursor {
+    /// The position in the segment at which the read goes on.
     pub(super) place: Place,
     /// How many bytes are read ahead.
     pub(super) window: u64,
-    /// How often the bytes at this place were loaded without being read.
+    /// How many downloads of the bytes at this place were started without the reader getting them.
     pub(super) loads: u32,
 }
 
 pub(super) struct Cursors {
+    /// Each cursor with its key in `by_turn`.
     by_key: BTreeMap<Key, (Cursor, u64)>,
     /// Each `put` takes the next number, its turn. So the cursor that was stored longest ago comes first.
     by_turn: BTreeMap<u64, (Key, Instant)>,
     turns: u64,
     count_max: usize,
-    /// The partitions that were read since the last sweep, and how many there were before it.
+    /// The partitions that were read since the last sweep, and how many were read in the interval
+    /// before it. The read-ahead divides its memory among them.
     partitions: (BTreeSet<(Uuid, i32)>, usize),
 }
 
@@ -66,7 +69,7 @@ impl Cursors {
         self.by_turn.insert(self.turns, (key, Instant::now()));
         self.partitions.0.insert((key.0.topic_id, key.0.partition));
         // This drops the cursors beyond `count_max`.
-        self.drop_oldest_while(|count, _| count > 0);
+        self.drop_oldest_while(|surplus, _| surplus > 0);
     }
 
     pub(super) fn remove(&mut self, key: Key) {
@@ -80,7 +83,7 @@ impl Cursors {
         self.drop_oldest_while(|_, used_at| used_at.elapsed() >= IDLE_TIME);
     }
 
-    /// The test gets the number of cursors beyond the limit, and the last use of the oldest.
+    /// `goes` gets the number of cursors beyond `count_max`, and the last use of the oldest.
     fn drop_oldest_while(&mut self, goes: impl Fn(usize, Instant) -> bool) {
         while let Some((_, &(key, used_at))) = self.by_turn.first_key_value()
             && goes(self.by_key.len().saturating_sub(self.count_max), used_at)

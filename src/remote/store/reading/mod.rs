@@ -13,8 +13,10 @@
 //! flight      the result of a download, for all who wait for it
 //! ```
 //!
-//! Manifests, indexes and blocks have a pool each. Two rules prevent a deadlock. Whoever waits for memory
-//! holds none of that pool. And the pools are taken in the order indexes, manifests, blocks.
+//! A segment's *manifest* says how its other objects are laid out, and is cached as a `Layout`. A *block* is
+//! a downloaded part of its log. Manifests, indexes and blocks have a pool each. Two rules prevent a
+//! deadlock. Whoever waits for memory holds none of that pool. And the pools are taken in the order indexes,
+//! manifests, blocks.
 
 mod cursors;
 mod flight;

@@ -47,8 +47,9 @@ struct KerberosClientExchange {
 }
 
 impl KerberosClientExchange {
-    /// Java asks for the host as it is advertised, so that comes first. The library's own way resolves the
-    /// host and maps it to a realm, which is needed for an IP address, a short name or another realm.
+    /// Gets a ticket for the server, trying two names. The first has the host as it is advertised, as in
+    /// Java. For the second, the library resolves the host and maps it to a realm, which is needed for an IP
+    /// address, a short name or another realm.
     fn ticket(&mut self) -> Result<(Vec<u8>, SentToken), SaslError> {
         let (gss, service, host) = (self.login.gss, &self.login.service_name, &self.server_host);
         let credential = self.login.for_initiating()?;
@@ -68,6 +69,7 @@ impl ClientExchange for KerberosClientExchange {
         let (token, sent) = match &self.sent {
             SentToken::Nothing => self.ticket()?,
             SentToken::Ticket(credential, server) => {
+                // The flag says whether the server's proof has established the context.
                 match self.context.initiate(credential, server, challenge)? {
                     (token, true) => (token, SentToken::Acknowledgement),
                     (_, false) => return Err(invalid("the other node has not proved its identity")),

@@ -1,4 +1,7 @@
 //! The server's side of GSSAPI. It needs the keytab and never talks to the KDC.
+//!
+//! The client sends its ticket. If it has asked for a proof of the server, it gets one, and answers with an
+//! empty token. Then the server offers its security layers (RFC 4752), and the client sends its choice.
 
 use std::sync::Arc;
 
@@ -11,7 +14,8 @@ use crate::security::Principal;
 use crate::security::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
 
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
-/// Java announces a buffer of 64 KiB although it offers no layer, and some clients send that back.
+/// The layers, and three bytes for the size of a buffer. Java announces 64 KiB although it offers no layer,
+/// and some clients send that back.
 const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 1, 0, 0];
 
 pub fn server(
@@ -23,6 +27,7 @@ pub fn server(
     let short_namer = ShortNamer::new(&settings.name_in_force(RULES), &rules, login.default_realm())?;
     let replay_cache = replay_cache()
         .map_err(|error| cannot_start(settings, format!("its replay cache needs /proc/self/fd: {error}")))?;
+    // This is only a trial, so that a library that is too old fails the start and not each login.
     login.for_accepting(&replay_cache).map_err(|error| {
         cannot_start(
             settings,

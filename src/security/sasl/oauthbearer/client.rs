@@ -21,7 +21,8 @@ pub fn client(
     modules: &[LoginModule],
 ) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
     let (classes, options) = super::read_classes(settings, modules)?;
-    // If no class decides, a URL is used unless the login module has options for an unsecured token.
+    // The class in `sasl.login.callback.handler.class` decides. Without one, a URL is used unless the login
+    // module has options for an unsecured token.
     let uses_token_endpoint = classes.uses_token_endpoint.unwrap_or_else(|| {
         non_blank(settings, TOKEN_URL).is_some() && options.with_prefix("unsecuredLogin").next().is_none()
     });

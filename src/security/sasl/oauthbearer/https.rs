@@ -49,6 +49,7 @@ fn tls_config(options: &ModuleOptions) -> Result<Arc<ClientConfig>, ConfigError>
     // Java checks the host of an https URL whatever this says.
     keys.remove("ssl.endpoint.identification.algorithm");
     if options.with_prefix("ssl.truststore.").next().is_none() {
+        // `map_while` takes the password only if the location is set.
         let properties = TRUST_PROPERTIES.iter();
         keys.extend(properties.map_while(|(key, name)| Some((key.to_string(), system_property(name)?))));
     }
@@ -56,6 +57,7 @@ fn tls_config(options: &ModuleOptions) -> Result<Arc<ClientConfig>, ConfigError>
         .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()))
         .collect();
+    // `TlsClient` reads a listener's settings, so the keys are put into a made-up configuration of a node.
     let config = KafkaConfig::development_with(&pairs)?;
     Ok(TlsClient::for_https(&ListenerSettings::new(&config, "HTTPS"))?.config())
 }
@@ -134,7 +136,8 @@ impl Transport for HttpsTransport {
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
         self.stream.sock.set_timeout(timeout);
         let length = match self.stream.read(self.buffers.input_append_buf()) {
-            // Many servers close without an alert. JSON that was cut short does not parse.
+            // Many servers close without TLS's closing alert. That is safe to accept, because JSON that was
+            // cut short does not parse.
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => 0,
             result => result?,
         };

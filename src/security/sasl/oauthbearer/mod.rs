@@ -36,7 +36,8 @@ struct Classes {
     uses_jwt_bearer_grant: bool,
 }
 
-/// Both sides refuse every foreign class, because it might have checked more than kavka does.
+/// Reads the keys that name Java classes, and finds the options of the login module. Both sides refuse every
+/// class that kavka does not stand in for, because it might have checked more than kavka does.
 fn read_classes<'a>(
     settings: &ListenerSettings<'a>,
     modules: &'a [LoginModule],

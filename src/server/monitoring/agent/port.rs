@@ -1,6 +1,8 @@
-//! The agent's port: who gets in, and which path leads where.
+//! The port on which kavka stands in for the Prometheus JMX agent: who gets in, and which path leads where.
 //!
-//! As with the agent, changed rules apply from the next page on, and a changed `httpServer` after a restart.
+//! The agent's file has the *rules* that turn MBeans into metrics, and the settings of the port under
+//! `httpServer`. As with the agent, changed rules apply from the next page on, and changed settings after a
+//! restart.
 
 use std::io;
 use std::net::TcpListener;
@@ -110,7 +112,7 @@ impl AgentPort {
 
 struct AgentRoutes {
     metrics_path: String,
-    /// An old agent has the page at every path.
+    /// True if the page is only at `metrics_path`. An agent before version 1.0 has it at every path.
     has_one_path: bool,
     login: Option<Arc<Login>>,
     login_threads: QuietThreads,
@@ -149,6 +151,8 @@ impl AgentRoutes {
         let Some(credentials) = offered.and_then(Login::credentials_in) else {
             return false;
         };
+        // Once a login has succeeded, a comparison with its credentials decides. Until then the check may be
+        // slow, so it gets a thread of low priority.
         match login.check_quickly(&credentials) {
             Some(is_right) => is_right,
             None => {
@@ -223,6 +227,7 @@ impl AgentPages {
         text
     }
 
+    /// Reads the rules again if the file has changed.
     fn follow_file(&mut self) {
         let changed = change_time(&self.file);
         if std::mem::replace(&mut self.changed, changed) == changed {

@@ -50,6 +50,7 @@ impl Table {
     }
 }
 
+/// Compares the `log` of broker `id`, at the end of a run, with all batches that were ever committed.
 pub fn check_final_log(
     id: i32,
     name: &TopicPartition,
@@ -68,7 +69,8 @@ pub fn check_final_log(
     let found = Table::of(log.iter().filter(is_kept));
     for key in expected.last.keys().chain(found.last.keys()) {
         let (found, expected) = (found.last.get(key), expected.last.get(key));
-        // A key may be missing if compaction has removed this value for a newer one that was then lost.
+        // A key may be missing if compaction has removed this value for a newer one that was then lost, as
+        // some faults allow. `went_on_at` is the offset at which the log went on after that loss.
         let lost = expected.zip(committed.lost_keys.get(key));
         if found.is_none() && lost.is_some_and(|(record, went_on_at)| record.offset < *went_on_at) {
             continue;
@@ -78,7 +80,8 @@ pub fn check_final_log(
             "broker {id} has a wrong last value of {key:?} in {name}"
         );
     }
-    // If an abort marker is lost, the records that it had freed for the cleaner stay away.
+    // After a loss of committed records, the open transactions may differ: an abort marker may be lost when
+    // the cleaner has already removed its transaction's records.
     assert!(
         committed.has_lost || found.open.keys().eq(expected.open.keys()),
         "broker {id} has other open transactions in {name}: {:?}",

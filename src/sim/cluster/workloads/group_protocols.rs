@@ -61,12 +61,13 @@ pub struct Membership {
     /// The group can have members of both protocols.
     is_mixed: bool,
     owned: Vec<i32>,
-    /// False while a response of the consumer protocol may have been lost, or is still to be confirmed.
+    /// False while a response of the consumer protocol may have been lost, or the coordinator has not been
+    /// told the new `owned` yet. The next heartbeat then has all its fields.
     is_in_step: bool,
 }
 
 impl Membership {
-    /// The member has one of the group's protocols.
+    /// The member picks one of `protocols` at random. They are equal unless the group is mixed.
     pub fn new(protocols: [Protocol; 2]) -> Self {
         let protocol = pick(&protocols);
         Self {
@@ -171,7 +172,8 @@ impl Membership {
             (self.epoch, self.owned, self.is_in_step) = (0, Vec::new(), false);
         }
         let mut request = self.consumer_request(self.epoch);
-        // A late request can take a new assignment away with its response, so the member asks now and then.
+        // A full heartbeat is also sent now and then, to get the assignment again. The coordinator may have
+        // put a new one into the response to a late request, which nobody reads.
         if !std::mem::take(&mut self.is_in_step) || fastrand::u8(..4) == 0 {
             let topic_id = client
                 .invariants
@@ -188,7 +190,8 @@ impl Membership {
                 .with_subscribed_topic_names(Some(vec![TopicName(text(ASSIGNED.name))]))
                 .with_topic_partitions(Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))));
         }
-        // As in Kafka, the upgrade of a classic group that has had no generation yet fails with this error.
+        // As in Kafka, the upgrade of a classic group that has had no generation yet fails with
+        // UNKNOWN_SERVER_ERROR. `ask` is made to let that through, and the member joins again.
         let may_upgrade = self.is_mixed && self.must_join;
         let response = ask(client, 1, request, |response| {
             match ErrorCode::from_code(response.error_code) {
@@ -255,7 +258,8 @@ impl Membership {
     }
 }
 
-/// Makes one attempt at the coordinator. A response has no error, or one of `REFUSALS`.
+/// Makes one attempt at the coordinator, with this `version` of the request. It returns a response that has
+/// no error or one of `REFUSALS`, and `None` after a retriable error. Any other error fails the run.
 async fn ask<R: Request>(
     client: &mut Client,
     version: i16,

@@ -1,4 +1,7 @@
 //! Idempotent producers with `acks=all`, on a plain and on a compacted topic.
+//!
+//! Each acknowledged offset is checked against the invariants' list of committed records. `has_lost` there
+//! means that a partition has lost committed records in a way that the run allows, as by an unclean election.
 
 use std::cell::Cell;
 
@@ -41,7 +44,7 @@ pub fn new_value() -> u64 {
     LAST.replace(LAST.get() + 1)
 }
 
-/// Some keys are rare, so that their last record or tombstone grows old.
+/// One record in three is a tombstone. Some keys are rare, so that their last record or tombstone grows old.
 pub fn keyed_record() -> NewRecord {
     let key = fastrand::u8(..pick(&[3, 3, 30]));
     (Some(key), (fastrand::u8(..3) > 0).then(new_value))
@@ -97,6 +100,7 @@ fn produce_request(
 impl Client {
     pub async fn new_producer(&mut self) -> Sequence {
         loop {
+            // Any broker gives an id to a producer without transactions. The request has version 4.
             let request = InitProducerIdRequest::default().with_transactional_id(None);
             match self.send_to(pick(&self.setup.brokers), 4, request).await {
                 Ok(response) if response.error_code == 0 => {
@@ -152,6 +156,7 @@ impl Client {
                 next: sequence.next + number,
                 ..*sequence
             };
+            // The version is 11, and the correlation id is the number of the record.
             connection.send(11, number, &produce_request(partition, None, &own, &[*record]));
             pause(0..gap_ms_max).await;
         }
@@ -199,6 +204,7 @@ impl Client {
         }
     }
 
+    /// True if the partition has lost committed records, and with them perhaps what it knew of a producer.
     fn may_be_forgotten(&self, partition: &TopicPartition) -> bool {
         self.invariants
             .borrow_mut()
@@ -231,7 +237,8 @@ async fn keep_several_in_flight(mut client: Client, activity: &Activity, name: T
     let mut sequence = client.new_producer().await;
     while activity.goes_on() {
         let records = Vec::from_iter((0..fastrand::u8(2..=5)).map(|_| (None, Some(new_value()))));
-        // A broker takes any batch of a producer that it does not know for the first.
+        // A broker accepts any sequence number from a producer that it does not know yet, so a later batch
+        // could overtake a failed first one. The first records are therefore sent one at a time.
         let acknowledged = match sequence.next {
             0 => 0,
             _ => client.produce_together(&name, &mut sequence, &records).await,
