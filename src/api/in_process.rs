@@ -66,7 +66,7 @@ impl LocalController for InProcessController {
                 Ok(_) => None,
                 Err(error) => return Err(ClientError::invalid_request(error)),
             };
-            // There is no socket to mute.
+            // A request above a quota asks to mute its connection, but there is no socket to mute.
             *self.connection.mute.lock() = None;
             response.ok_or_else(|| ClientError::invalid_response("the handler returned no value"))
         })

@@ -1,4 +1,9 @@
 //! The course of a run of `kavka balance` or `kavka drain`, and what it tells the user.
+//!
+//! A run *looks* at the cluster, which gives a `Layout`, plans moves from it, and has the `Executor` carry
+//! them out. The `Site` is the executor's access to the cluster and the terminal, and its `stop` tells
+//! whether the user has interrupted. The `Journal`, in the state file, lists the throttles, cordons and moves
+//! that are ours, so that a later run can undo them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,7 +29,7 @@ const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
 const FRUITLESS_PLANS_MAX: usize = 5;
 /// How long a broker may take to delete the replicas that have left it, and to create its new ones. Until
-/// then its own report leaves a doubt whether the drain is complete.
+/// then there is a *doubt*: the metadata shows the drain as complete, but the broker's own report does not.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
 const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -52,6 +57,7 @@ pub(super) async fn run(call: &Call) -> ToolResult {
 struct Run<'a> {
     call: &'a Call,
     cluster: &'a Cluster,
+    /// What the flags ask for. Its `drain` names the brokers or directories to empty, and none for a balance.
     wishes: Wishes,
     pace: Pace,
     /// What `--output json` prints in the end.
@@ -204,6 +210,8 @@ impl Run<'_> {
         }
         let (mut plans, mut fruitless) = (0, 0);
         loop {
+            // The tally counts the moves that this run has started, and those that it found running and
+            // waited for.
             let work_before = executor.tally.started + executor.tally.awaited;
             executor.run(&plan.changes, drain, self.pace).await?;
             site.clear_line();
@@ -379,6 +387,7 @@ impl Run<'_> {
                     format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")
                 }
             };
+            // Only a running broker with its disks online can show that it has no replicas of hidden topics.
             let state = match emptiness::is_confirmed(layout, drain, id) {
                 true => "is empty",
                 false => "has no replica left of the topics you may describe",

@@ -37,6 +37,7 @@ pub(super) fn prepare_log_dirs(
     if ensemble.unformatted.is_empty() {
         return check_metadata_log_exists(&**disk, config);
     }
+    // These two fail if the data seems to lie elsewhere, such as behind a broken link.
     formatting::misplaced_data::check(&ensemble.unformatted)?;
     if matches!(launch, Launch::Image(_)) {
         misplaced_data::check_image_defaults(&**disk, config, &ensemble.unformatted)?;
@@ -51,12 +52,14 @@ pub(super) fn prepare_log_dirs(
         .kavka_auto_format_enable
         .unwrap_or(!matches!(launch, Launch::WithFile));
     let refusal = |reason: &str| not_formatted(config, &ensemble.unformatted, reason);
-    // The image formats with its own options. A node that has run, or that is partly formatted and may not
-    // format, is left to the checks of the start. Any other must be a whole cluster to format itself.
     let mut options = match launch {
+        // The image brings its own options. With `--ignore-formatted` it formats in any case.
         Launch::Image(options) if options.ignore_formatted || (is_new && is_enabled) => options,
+        // A node that has run, or that is partly formatted and may not format, is left to the checks of the
+        // start.
         _ if !is_new || (!is_enabled && !ensemble.formatted.is_empty()) => return Ok(()),
         _ if !is_enabled => return Err(refusal("kavka.auto.format.enable is off")),
+        // Without a given cluster id, only a node that is a whole cluster can format itself.
         _ => {
             let mut unformatted = ensemble.unformatted.iter();
             if let Some(dir) = unformatted.find(|dir| !formatting::is_unused(&**disk, dir)) {
@@ -74,6 +77,7 @@ pub(super) fn prepare_log_dirs(
         options.cluster_id = cluster_id.to_owned();
         options.ignore_formatted = true;
     }
+    // A new controller may first have to ask the others whether there is a quorum to join.
     if is_new && config.is_controller() && ensemble.unformatted.contains(&config.metadata_log_dir) {
         founding::complete(config, &mut options)?;
     }

@@ -1,6 +1,8 @@
 //! With `kavka.quorum.auto.found.enable`, the first controller asks the others before it formats a new disk.
 //!
-//! `raft/founding.rs` has the rule. The node opens no port meanwhile.
+//! The first is the one that `controller.quorum.bootstrap.servers` names first. If another has been part of
+//! a quorum, it joins that. If all others are *blank*, which means that they never were, it founds a quorum
+//! with them as voters. While one is silent, it waits (`raft/founding.rs`), and opens no port.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,7 +25,8 @@ use crate::server::security::own_connector;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
-/// Brokers that remember an earlier quorum get this long to reach the new controllers.
+/// All others must have been blank for this long. So brokers that remember an earlier quorum have time to
+/// reach the new controllers, which then no longer count as blank.
 const BLANK_TIME_MIN: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -32,7 +35,8 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
     if !config.auto_founds_quorum() {
         return Ok(());
     }
-    // Nobody can make this user before there is a quorum, and `--add-scram` would show its password to `ps`.
+    // The SCRAM user with which this node logs in to controllers goes into the first records. Nobody can make
+    // it before there is a quorum, and `--add-scram` would show its password to `ps`.
     if let Some((mechanism, name, password)) = scram_login_to_controllers(config)? {
         let own = scram::with_password(mechanism, &name, &password, crate::io::random)?;
         let users = &mut options.scram_users;
@@ -55,7 +59,7 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
         .enable_all()
         .build()?;
     let others = runtime.block_on(async {
-        // Process 1 of a container would ignore these signals.
+        // Process 1 of a container ignores SIGTERM and SIGINT unless it listens for them.
         let mut stop = StopSignals::listen()?;
         let others = tokio::select! {
             others = ask_until_decided(config, cluster_id) => others,

@@ -51,6 +51,7 @@ impl Cluster {
             let by_leader = by_leader(&metadata, &open, &mut results);
             let mut failure = ClusterError::from(ErrorCode::LeaderNotAvailable);
             let build = &build;
+            // Each gives whether the request was sent, and the response. `i16::MAX` allows any version.
             let requests = by_leader.iter().map(|(leader, led)| async move {
                 let peer = match self.connect(Route::Node(*leader)).await {
                     Ok(peer) => peer,

@@ -1,7 +1,10 @@
 //! Validates and applies changes to a running node's configs (`DynamicBrokerConfig`). Pure.
 //!
 //! The broker that is asked checks a change against the configuration that would result, and the controller
-//! checks it again. A key that `support.rs` refuses at start is refused here too.
+//! checks it again. A key that asks for a feature which kavka lacks is refused here, as it is at the start.
+//!
+//! Stored configs may still be unusable on this node, so `effective` leaves those out when it applies them.
+//! They have two *levels*: the cluster's default, and those of one broker (`for_one_broker`), which win.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -95,21 +98,23 @@ pub fn validate_change(
             "Cannot update these configs at default cluster level, broker id must be specified",
         )?;
     }
-    // A key that kavka refuses blocks the change. The exception is a Java metric reporter that was stored
-    // before and stays the same: it guards nothing. Only the keys of reporters have a waiver.
+    // A key whose feature kavka lacks blocks the change, even if it was stored before. Only an unchanged key
+    // of a Java metric reporter is let through, because no safety depends on it.
     let stored = match for_one_broker {
         true => current.dynamic_broker(),
         false => current.dynamic_default(),
     };
-    let mut new = proposed.clone();
-    new.retain(|name, text| stored.get(name) != Some(text) || support::waiver_of(name).is_none());
-    support::refuse_unsupported_in(&new, current.file_properties())?;
+    let mut to_check = proposed.clone();
+    // A key is checked if it changes, or if it is not a reporter's, for which alone `waiver_of` is `Some`.
+    to_check.retain(|name, text| stored.get(name) != Some(text) || support::waiver_of(name).is_none());
+    support::refuse_unsupported_in(&to_check, current.file_properties())?;
     providers::refuse_declaration_in(proposed)?;
     check_connection_overrides(proposed)?;
     if proposed.get("log.cleaner.threads").map(String::as_str) == Some("0") {
         // Kafka divides the cleaner's buffer by this number, and answers with the exception's text.
         return Err(ConfigError::rule("/ by zero"));
     }
+    // The result must be a valid configuration by itself, and then one that the running node can change to.
     let changed = match for_one_broker {
         true => current.with_dynamic_unchecked(current.dynamic_default(), proposed),
         false => current.with_dynamic_unchecked(proposed, current.dynamic_broker()),
@@ -239,6 +244,7 @@ impl LeftOut {
     }
 
     fn refused(key: &str, for_one_broker: bool, error: &ConfigError) -> Self {
+        // The text of an error could show a password, or the value of an unknown key.
         let is_public = dynamic_key(key).is_some_and(|key| key.config_type != ConfigType::Password);
         let reason = match error {
             _ if !is_public => "its value is refused".to_owned(),
@@ -318,8 +324,8 @@ pub fn effective(
     Effective { config, left_out }
 }
 
-/// Adds the keys one by one, the cluster's first. It retries refused keys while others get accepted, because
-/// one key may depend on another.
+/// Finds the keys that fit together by adding them one by one, the cluster's first. One key may depend on
+/// another, so the refused ones are tried again until a round accepts none. Those left then go to `left_out`.
 fn key_by_key(
     file: &KafkaConfig,
     default: BTreeMap<String, String>,
@@ -329,12 +335,13 @@ fn key_by_key(
     let protocol_map = own
         .get_key_value(PROTOCOL_MAP)
         .map(|(key, text)| (key.clone(), text.clone()));
+    // Each entry is `for_one_broker`, a name and a value.
     let of_cluster = default.into_iter().map(|(name, text)| (false, name, text));
     let of_broker = own.into_iter().map(|(name, text)| (true, name, text));
     let mut remaining: Vec<(bool, String, String)> = of_cluster.chain(of_broker).collect();
     let mut config = file.clone();
     loop {
-        let before = remaining.len();
+        let count_before = remaining.len();
         let mut refused = Vec::new();
         // One round: a key that fits goes into `config`, and one that is refused remains for the next.
         remaining.retain(|(for_one_broker, name, text)| {
@@ -346,7 +353,8 @@ fn key_by_key(
             };
             level.insert(name.clone(), text.clone());
             let mut tried = file.with_dynamic(&default, &own);
-            // The list of listeners and the map of their protocols may each need the other.
+            // The list of listeners and the map of their protocols may each need the other, so they are also
+            // tried together.
             if tried.is_err() && name == LISTENERS {
                 own.extend(protocol_map.clone());
                 tried = file.with_dynamic(&default, &own).or(tried);
@@ -360,7 +368,7 @@ fn key_by_key(
             }
             false
         });
-        if remaining.len() == before || remaining.is_empty() {
+        if remaining.len() == count_before || remaining.is_empty() {
             left_out.append(&mut refused);
             return config;
         }
@@ -369,14 +377,16 @@ fn key_by_key(
 
 /// The changed keys that take effect only when they are put in the file and the node is restarted.
 pub fn waiting_for_restart(file: &KafkaConfig, now: &KafkaConfig) -> Vec<&'static str> {
-    let mut fixed = file
+    // A listener of the quorum, or one that the file advertises, cannot change while the node runs.
+    let mut unchangeable = file
         .listeners
         .iter()
         .filter(|endpoint| listener_changes::is_fixed(file, &endpoint.listener_name));
-    if fixed.any(|endpoint| !now.listeners.contains(endpoint)) {
+    if unchangeable.any(|endpoint| !now.listeners.contains(endpoint)) {
         vec![LISTENERS]
     } else if now.advertised_broker_listeners.len() > file.advertised_broker_listeners.len() {
-        // If `advertised.listeners` is not set, it follows `listeners`, but the registration does not.
+        // Without `advertised.listeners`, an added listener counts as advertised. But the broker has
+        // registered with the old ones.
         vec!["advertised.listeners"]
     } else {
         Vec::new()

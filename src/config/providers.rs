@@ -87,6 +87,7 @@ impl Provider {
                     reason: error.to_string(),
                 })
             }
+            // A name is also refused if Java's engine might match it otherwise than ours.
             Self::Environment(allowed)
                 if path.is_empty()
                     && allowed.iter().all(|names| {
@@ -138,7 +139,7 @@ impl ConfigProviders {
         let mut resolved = settings.clone();
         for (key, text) in resolved.iter_mut().filter(|(key, _)| is_chosen(key)) {
             *text = self.replace_variables(text)?;
-            // Anyone could guess such a password.
+            // A variable that is left would itself be the password, which anyone could guess.
             if support::is_password(key) && self.0.keys().any(|name| text.contains(&format!("${{{name}:"))) {
                 return Err(ConfigError::rule(format!(
                     "The config provider has no value for a variable in {key}."

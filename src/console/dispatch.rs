@@ -1,4 +1,6 @@
 //! Leads a request that comes from the console's own site through the login to its page.
+//!
+//! Only a few pages are made at a time, and only a few large forms are read. A *turn* is a permit for one.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,23 +29,24 @@ use crate::telemetry::log_limiter::LogLimiter;
 /// It includes the wait for a turn, and is below the time that the HTTP server gives a response.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 const QUERY_FIELDS_MAX: usize = 128;
-/// Anybody can send a login, so it may take little.
+/// For logins and logouts. Anybody can send a login, so its limits are tight.
 const SMALL_FORM: FormLimits = FormLimits {
     bytes: 8 << 10,
     fields: 16,
     time: Duration::from_secs(5),
 };
-/// A record of Kafka's default size fits, although a form spells a byte with up to three. So do the
-/// partitions of a confirmation.
+/// For the forms that change something. A record of Kafka's default size fits, although a form spells a byte
+/// with up to three. So does a form that has a field for each of 10,000 partitions.
 const LARGE_FORM: FormLimits = FormLimits {
     bytes: 4 << 20,
     fields: 10_100,
     time: Duration::from_secs(15),
 };
 const LOGGED_CHARS_MAX: usize = 300;
+/// A hidden field with a secret of the session, which a form on another site cannot know.
 pub(super) const FORM_TOKEN: &str = "form-token";
 const NOTICE: &str = "notice";
-/// Limits the log lines about changes.
+/// Limits the log lines about changes to 100 in 10 seconds.
 static CHANGES: LogLimiter = LogLimiter::new(100, 10_000);
 
 struct FormLimits {
@@ -81,8 +84,8 @@ impl Console {
             return self.log_in(browser, &query, request).await;
         }
         let route = pages::find(&name, is_post);
-        // After a login, only a page can be opened again, and not a form's action.
         let here = link_of(route.map_or("", |route| route.path), &query, &[NOTICE, "token"]);
+        // After a login, only a page can be opened again. A form's action leads to the overview instead.
         let wanted = if is_post { Link::to("") } else { here.clone() };
         if let Some(token) = query
             .exact("token")
@@ -199,6 +202,7 @@ impl Console {
         responses::redirect("./", Some(&self.site.cookie("", 0)))
     }
 
+    /// `sent` is the form of a failed attempt. `elsewhere` is true if a link on another site has led here.
     fn login_page(
         &self,
         wanted: &Link,
@@ -213,6 +217,7 @@ impl Console {
             comes_from_elsewhere: elsewhere,
         };
         let status = failure.map_or(StatusCode::UNAUTHORIZED, Problem::status);
+        // The porch is the frame of a page before the login. With `false` it does not reload itself.
         responses::html(status, layout::porch("Log in", page.of(&self.entrance), false))
     }
 }

@@ -61,6 +61,8 @@ pub(super) struct Samples {
 }
 
 impl Samples {
+    /// Adds a point to the series `name`, and returns its points of the last hour. A new series may push out
+    /// the one that has been unused for longest.
     pub(super) fn add(&mut self, name: &str, point: Point) -> Vec<Point> {
         let known = self.series.iter().position(|(each, _)| each == name);
         let mut points = known.map(|index| self.series.remove(index).1).unwrap_or_default();

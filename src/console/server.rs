@@ -33,6 +33,7 @@ use crate::security::acl::Authorizer;
 
 /// A page is opened when brokers are gone, so it must not wait for them as long as a tool does.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// This and the next three limit what runs at a time. Heavy work is a search or a plan, for example.
 const PAGES_MAX: usize = 8;
 const HEAVY_WORK_MAX: usize = 2;
 const LOGINS_MAX: usize = 2;
@@ -56,6 +57,7 @@ pub(super) struct OwnNode {
 }
 
 pub(super) struct Backend {
+    /// How users log in.
     pub(super) entrance: Entrance,
     /// It has no login if each user brings one.
     pub(super) client: ClientSettings,
@@ -71,6 +73,7 @@ pub(super) struct Console {
     pub(super) is_read_only: bool,
     pub(super) traffic: RefCell<TrafficHistory>,
     pub(super) sessions: Sessions,
+    /// The one session of all browsers, if the console has no login.
     pub(super) shared_session: Option<Rc<Session>>,
     pub(super) logins: Semaphore,
     pub(super) heavy_work: Semaphore,
@@ -87,6 +90,7 @@ pub(super) async fn serve(port: Port, backend: impl Future<Output = Backend>) ->
     let hand_over = move |request: Request| async move {
         let (answer, response) = oneshot::channel();
         let _ = sender.send((request, answer)).await;
+        // `guarded` adds the security headers.
         responses::guarded(match response.await {
             Ok(response) => counted_if_large(response, large_responses).await,
             Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
@@ -166,6 +170,7 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
         return responses::redirect(&site.path(), None);
     }
     let Some(console) = console else {
+        // The porch is the frame of a page before the login. With `true` it reloads itself.
         let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
         return responses::html(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -184,6 +189,7 @@ impl Console {
         (client.call_timeout, client.request_timeout) = (CALL_TIMEOUT, CALL_TIMEOUT);
         (client.first_contact_timeout, client.on_slow_contact) = (CALL_TIMEOUT, None);
         let is_open = matches!(backend.entrance, Entrance::Open);
+        // It has no user and no browser, and begins at the time 0.
         let shared_session = is_open
             .then(|| Session::new(None, None, client.clone(), 0))
             .transpose()?;
@@ -208,6 +214,7 @@ impl Console {
         self.clock.monotonic_ms()
     }
 
+    /// For ever, samples the node's traffic for the graphs, and drops old sessions and clients.
     async fn keep_house(&self) -> io::Result<()> {
         let mut ticks = tokio::time::interval(Duration::from_millis(TRAFFIC_INTERVAL_MS.unsigned_abs()));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

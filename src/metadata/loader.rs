@@ -196,10 +196,12 @@ struct LoaderThread {
     length: Arc<AtomicUsize>,
     /// The event that has ended the wait.
     arrived: Option<LoaderEvent>,
+    /// The thread that writes a snapshot, or wrote the last one.
     snapshot: Option<Thread>,
 }
 
 impl LoaderThread {
+    /// Handles the event, starts a snapshot if one is due, and returns the longest wait for the next event.
     fn handle(&mut self, event: LoaderEvent) -> Duration {
         let deadline_ms = self.worker.turn(event);
         if self.snapshot.as_ref().is_none_or(Thread::is_finished)
@@ -313,7 +315,7 @@ impl LoaderWorker {
     }
 
     /// Handles a record that cannot be applied. Only a broker that has caught up lives on.
-    fn fault(&mut self, reason: &str) {
+    fn on_bad_record(&mut self, reason: &str) {
         if self.config.faults_are_fatal || self.catching_up {
             self.fail(reason);
         } else {
@@ -347,7 +349,7 @@ impl LoaderWorker {
         }
         ready.extend(self.batches.flush());
         for LoadFault { offset, error } in faults {
-            self.fault(&format!(
+            self.on_bad_record(&format!(
                 "the record at offset {offset} cannot be applied: {error}"
             ));
         }
@@ -365,6 +367,7 @@ impl LoaderWorker {
         let id = snapshot.snapshot_id;
         let provenance = MetadataProvenance::of_snapshot(&snapshot);
         let mut delta = MetadataDelta::for_snapshot(self.batches.image().clone());
+        // Nobody will read this delta, so it need not list the changed partitions.
         if self.publishers.is_empty() {
             delta = delta.without_partition_changes();
         }
@@ -375,7 +378,7 @@ impl LoaderWorker {
             };
             for record in &batch.records {
                 if let Err(error) = delta.replay(record) {
-                    self.fault(&format!("a record of snapshot {id} cannot be applied: {error}"));
+                    self.on_bad_record(&format!("a record of snapshot {id} cannot be applied: {error}"));
                 }
             }
         }
@@ -399,7 +402,8 @@ impl LoaderWorker {
         for publisher in &self.publishers {
             publisher.on_metadata_update(&publication.delta, &publication.image);
         }
-        // Otherwise the offset advances in `initialize_publishers`, when the new publishers have the image.
+        // While new publishers wait, the offset advances only in `initialize_publishers`, when they have the
+        // image.
         if self.waiting.is_empty() {
             self.published.send_replace(publication.image.offset());
         }

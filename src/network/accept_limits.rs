@@ -1,7 +1,8 @@
 //! Limits what an accept loop takes in: the rates of new connections, and the connections of one listener.
 //!
 //! As in Kafka, a listener without a limit of its own has that of the node, even if it is *protected*: the
-//! inter-broker listener of a broker that has others.
+//! inter-broker listener of a broker that has others. But the connections of a protected listener do not
+//! count towards the total rate of the node.
 
 use std::collections::HashMap;
 use std::io;

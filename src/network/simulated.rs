@@ -1,6 +1,7 @@
 //! Serves a listener of the simulated network, in place of the accept loop and `connection`.
 //!
-//! It shares the rules of `pending` and `peer_watch` with the real connections.
+//! It shares two sets of rules with the real connections. `pending` keeps the responses in order and limits
+//! how many may wait. `peer_watch` ends a waiting request when its peer closes the connection.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(super) struct SimAcceptor {
 }
 
 impl SimAcceptor {
+    /// `stop` ends the accepting, and `shutdown` the open connections. This returns when the last has ended.
     pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut connections = JoinSet::new();
         loop {
@@ -61,6 +63,7 @@ impl SimAcceptor {
                 }
             });
         }
+        // This closes the listener.
         drop(self);
         while connections.join_next().await.is_some() {}
     }
@@ -80,6 +83,7 @@ impl SimConnection {
         mut shutdown: watch::Receiver<bool>,
     ) -> Option<()> {
         loop {
+            // No further request is read while too many responses wait, or while the oldest is overdue.
             let (may_read, is_timely) = (self.pending.has_room(), self.pending.timeliness());
             let next = async {
                 self.stream.readable().await;
@@ -103,7 +107,7 @@ impl SimConnection {
                     self.handle(context, handler, request.slice(SIZE_PREFIX_BYTES..))
                         .await?
                 }
-                None => return self.finish().await,
+                None => return self.write_all_pending().await,
             }
         }
     }
@@ -127,13 +131,16 @@ impl SimConnection {
             }
         };
         match answer {
+            // The peer has closed the connection while the request waited.
             None => {}
             Some(Ok(answer)) => self.pending.push(answer),
-            Some(Err(RequestError::Unanswered(_))) => return self.finish().await.and(None),
+            Some(Err(RequestError::Unanswered(_))) => return self.write_all_pending().await.and(None),
             Some(Err(error)) => panic!("a request of {} was not understood: {error}", self.stream.peer),
         }
+        // The records of a share fetch count as delivered only once the response is written to an open
+        // connection. Without `confirm` they become available again.
         if watch.has_deliveries() {
-            self.finish().await?;
+            self.write_all_pending().await?;
             if !self.stream.is_closed() {
                 watch.confirm();
             }
@@ -148,7 +155,7 @@ impl SimConnection {
         Some(())
     }
 
-    async fn finish(&mut self) -> Option<()> {
+    async fn write_all_pending(&mut self) -> Option<()> {
         while !self.pending.is_empty() {
             self.pending
                 .front_ready()

@@ -89,13 +89,16 @@ pub(crate) struct ReplicationContext {
     /// When this broker last had no active controller or a new one.
     pub controller_lost_ms: AtomicI64,
     pub fetchers: FetcherPool,
+    /// The changes of ISRs that wait to be sent to the controller.
     pub proposals: Mutex<AlterPartitionQueue>,
     pub proposal_submitted: Notify,
     /// Makes the periodic check of the partitions run early.
     pub check_requested: Notify,
+    /// The partitions in which something has happened, so that the next periodic check looks at them.
     pub check_list: CheckList,
     pub leader_throttle: Mutex<ReplicationThrottle>,
     pub follower_throttle: Mutex<ReplicationThrottle>,
+    /// What heartbeats tell the controller about the logs of partitions that have no leader.
     pub log_reports: Arc<LogReportBoard>,
     pub counters: ReplicaCounters,
     pub(in crate::replica) tiering: OnceLock<Arc<Tiering>>,

@@ -1,5 +1,6 @@
 //! Returns freed memory to the system. glibc keeps what is freed in the middle of its heaps, so a node would
-//! otherwise stay as large as it ever was.
+//! otherwise stay as large as it ever was. The same thread also gives up, once, the pages of the program that
+//! only the start needed.
 //!
 //! Invariant of the two calls into the C library: they take no pointers, lock the heaps themselves, and touch
 //! only memory that is free.
@@ -13,7 +14,7 @@ use crate::io::threads;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A check holds the allocator's locks, so the pause after it is this many times as long.
 const PAUSE_PER_WORK: u32 = 200;
-/// A check may also have been slow because its thread was not running.
+/// This limits that pause, because a check may also have been slow only because its thread was not running.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Less than this is not worth the page faults that follow a trim.
 const FREED_BYTES_MIN: i64 = 2 << 20;
@@ -74,6 +75,7 @@ pub(super) fn start_trimming() -> Sender<()> {
         let (mut rule, mut pause) = (TrimRule::default(), CHECK_INTERVAL);
         let mut is_first_check = true;
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            // The start has made much code resident that will not run again. What is needed is mapped again.
             if std::mem::take(&mut is_first_check) {
                 super::program_pages::release();
             }

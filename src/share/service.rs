@@ -3,6 +3,9 @@
 //! A share partition is made by the first fetch that names it. It is given up when its leader epoch ends,
 //! when a write is refused, and when the group's last session here ends. The last matters because a reset of
 //! the offsets, or the deletion of the group, changes only the stored state.
+//!
+//! A share partition has a *window*, which holds the states of its records in flight. Its *keeper* is the
+//! task that loads the window from the share coordinator and stores its changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +50,7 @@ pub(crate) struct SharePartitionParts {
 #[derive(Default)]
 pub(super) struct Table {
     pub sessions: Sessions,
-    /// An entry stays until its keeper has ended, or until a successor takes its place.
+    /// An entry stays until its keeper has ended, or until a new share partition of the same key replaces it.
     pub partitions: BTreeMap<SharePartitionKey, Arc<SharePartition>>,
 }
 
@@ -77,7 +80,9 @@ pub(crate) struct SharePartitionService {
     /// Numbers the deliveries.
     pub(super) deliveries: AtomicU64,
     session_ended: Notify,
+    /// While this is false, the only broker of a cluster knows that no group's offsets were reset.
     pub(super) has_served_reset: AtomicBool,
+    /// Logs the records that a group no longer tries to deliver.
     pub(super) give_up_log: GiveUpLog,
     /// The bytes that all share partitions together may keep of inflated batches.
     pub(super) inflated_bytes: Arc<Semaphore>,
@@ -137,7 +142,8 @@ impl SharePartitionService {
             table
                 .sessions
                 .open((&member.0, &member.1), connection_id, self.defaults.sessions_max)?;
-        // The session of a member whose host has died can keep the windows of an empty group alive.
+        // The session of a member whose host has died can keep the windows of an empty group alive, whose
+        // offsets may have been reset since. So each keeper compares its window with the stored state.
         for partition in table.partitions_of(&member.0) {
             partition.state.lock().must_verify = true;
             partition.wake_keeper.notify_one();
@@ -160,6 +166,7 @@ impl SharePartitionService {
         if !table.sessions.remove(session) {
             return;
         }
+        // After the group's last session, `release_all` also gives the share partition up.
         let was_last = !table.sessions.has_group(&session.group_id);
         for partition in table.partitions_of(&session.group_id) {
             partition.release_all(session.holder, &rules, was_last);
@@ -229,6 +236,7 @@ impl SharePartitionService {
         Ok(made)
     }
 
+    /// Removes the share partition from the table, unless a new one has replaced it.
     pub(super) fn forget(&self, partition: &Arc<SharePartition>) {
         let partitions = &mut self.table.lock().partitions;
         let listed = partitions.get(&partition.key);

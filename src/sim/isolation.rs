@@ -114,6 +114,7 @@ fn run_and_exit(seed: u64, simulation: impl FnOnce(u64) + Send + 'static) -> ! {
     }
     // A thread asks for the keys of its hash maps only once, so it must be a new one.
     let run = move || {
+        // Both generators get a seed that is derived from the run's, so that they repeat no other's numbers.
         ENTROPY.set(Some(fastrand::Rng::with_seed(!seed)));
         fastrand::seed(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         simulation(seed);

@@ -122,9 +122,11 @@ async fn store(
         .iter()
         .map(|resource| alteration(resource, changes.is_incremental));
     let Some(alterations) = alterations.collect::<Option<Vec<_>>>() else {
-        // As in Kafka, one unknown operation makes all resources fail with UNKNOWN_SERVER_ERROR.
+        // As in Kafka, one unknown operation makes all resources fail. `alter` gives each resource without a
+        // response UNKNOWN_SERVER_ERROR.
         return Ok(Vec::new());
     };
+    // The timeout of 0 has no effect, because the deadline is removed.
     let asker = context.for_controller(0).without_deadline();
     let route = match context.is_forwarded {
         true => RequestRoute::Forwarded,

@@ -62,6 +62,7 @@ pub async fn handle(
     let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
     let transactional_id = request.transactional_id.as_ref().map(|id| id.0.clone());
     let (mut layout, mut entries) = split_request(context, request, &context.broker.metadata.image());
+    // A guard proves to a partition's log that the coordinator has verified the transaction.
     let guards = match produce_transaction::verify(context, transactional_id, &entries).await {
         Ok((guards, refusals)) => {
             layout.refuse(&mut entries, refusals);
@@ -136,7 +137,7 @@ fn split_request(
     // The usual request has one partition, so it need not fill the two collections that find repeated ones.
     let is_single = matches!(request.topic_data.as_slice(), [topic] if topic.partition_data.len() == 1);
     let mut entries: Vec<(TopicIdPartition, Bytes)> = Vec::new();
-    let mut seen: HashMap<(Uuid, i32), usize> = HashMap::new();
+    let mut entry_indexes: HashMap<(Uuid, i32), usize> = HashMap::new();
     let mut refused: HashSet<(TopicName, Uuid, i32)> = HashSet::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
@@ -157,6 +158,7 @@ fn split_request(
                     let id = TopicIdPartition::new(topic.topic_id, topic.name.as_str(), index);
                     context.broker.replica_manager.remember_early_batch(&id, records);
                 }
+                // An unknown partition that is named twice is answered once.
                 if is_single || refused.insert((topic.name.clone(), topic.topic_id, index)) {
                     outcomes.push(PartitionOutcome::Refused(index, error, None));
                 }
@@ -166,7 +168,7 @@ fn split_request(
                 Ok(records) => {
                     // If a partition is named twice, Kafka appends the last records and answers once.
                     if !is_single {
-                        match seen.entry((known.id, index)) {
+                        match entry_indexes.entry((known.id, index)) {
                             Entry::Occupied(first) => {
                                 entries[*first.get()].1 = records;
                                 continue;

@@ -29,6 +29,7 @@ pub async fn handle(
     // The call blocks: it creates folders and may wait for the log cleaner.
     let altered = threads::spawn_blocking(move || {
         let alter = |(topic_partition, dir): (TopicPartition, PathBuf)| {
+            // A topic whose name is too long for a move gets that error below, even at a cordoned directory.
             if LogManager::can_be_moved(&topic_partition) && is_cordoned(replicas.log_manager(), &dir) {
                 tracing::warn!(partition = %topic_partition, dir = %dir.display(), "a move to a cordoned log directory is refused");
                 return (topic_partition, ErrorCode::InvalidReplicaAssignment);
@@ -48,7 +49,7 @@ pub async fn handle(
     Ok(Reply::Value(response_of(altered)))
 }
 
-/// A directory that is offline has its own error.
+/// False for a directory that is offline, so that the move fails with the error for that.
 fn is_cordoned(logs: &LogManager, absolute: &Path) -> bool {
     let dir = logs.find_log_dir(absolute);
     dir.is_some_and(|dir| logs.is_log_dir_online(dir) && logs.is_cordoned(dir))

@@ -28,7 +28,8 @@ const WARNING_INTERVAL_MS: i64 = 10_000;
 
 /// Creates topics with the permissions and the quota of the client.
 pub fn create(context: &RequestContext, names: Vec<String>) {
-    // With the defaults of other topics, that of tiered storage would lose its records after a week.
+    // `__remote_log_metadata` is left to tiered storage. With the defaults of other topics, it would lose its
+    // records after a week.
     let has_tiering = context.broker.replica_manager.has_tiering();
     let topics = names
         .iter()
@@ -39,12 +40,13 @@ pub fn create(context: &RequestContext, names: Vec<String>) {
     });
 }
 
-/// Like [`create`], for topics with settings of their own. A topic that has failed is not tried again for
-/// `memory_ms`. Returns those topics, each with the reason.
+/// Like [`create`], for the internal topics of a streams group, which come with their own settings. A topic
+/// that has failed is not tried again for `failure_pause_ms`. Returns the topics in such a pause, each with
+/// the reason.
 pub(in crate::api) fn create_whole(
     context: &RequestContext,
     mut topics: Vec<CreatableTopic>,
-    memory_ms: i64,
+    failure_pause_ms: i64,
 ) -> Vec<(String, String)> {
     let (broker, mut failed) = (&context.broker, Vec::new());
     let now_ms = broker.clock.monotonic_ms();
@@ -62,7 +64,7 @@ pub(in crate::api) fn create_whole(
             _ => true,
         }
     });
-    start(broker, topics, Some(memory_ms), |request| {
+    start(broker, topics, Some(failure_pause_ms), |request| {
         forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
     });
     failed
@@ -83,11 +85,11 @@ pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
 }
 
 /// Starts to create those of `topics` that are not being created yet. Their names must be valid. Only the
-/// topics of streams groups have `memory_ms`, the time for which a failure is remembered.
+/// topics of streams groups have a `failure_pause_ms`.
 fn start<Response>(
     broker: &Arc<Broker>,
     topics: impl IntoIterator<Item = CreatableTopic>,
-    memory_ms: Option<i64>,
+    failure_pause_ms: Option<i64>,
     send: impl FnOnce(CreateTopicsRequest) -> Response,
 ) where
     Response: Future<Output = Result<CreateTopicsResponse, ApiError>> + Send + 'static,
@@ -112,8 +114,8 @@ fn start<Response>(
     tokio::spawn(async move {
         let failures = failures_in(response.await, &names);
         let (creation, now_ms) = (&broker.auto_topic_creation, broker.clock.monotonic_ms());
-        if let Some(memory_ms) = memory_ms {
-            creation.remember(&failures, now_ms, memory_ms);
+        if let Some(failure_pause_ms) = failure_pause_ms {
+            creation.remember(&failures, now_ms, failure_pause_ms);
         }
         for name in &names {
             creation.in_flight.lock().remove(name);
@@ -125,7 +127,7 @@ fn start<Response>(
             *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
             let advice = match error.code {
                 // The topics of a streams group bring their own settings, so the advice is not for them.
-                ErrorCode::InvalidReplicationFactor if memory_ms.is_none() => {
+                ErrorCode::InvalidReplicationFactor if failure_pause_ms.is_none() => {
                     format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
                 }
                 ErrorCode::TopicAuthorizationFailed if is_internal(&topic) => {

@@ -18,6 +18,7 @@ pub async fn handle(
     let denied = take_denied(context, &mut request).await;
     let asker = context.for_controller(request.timeout_ms);
     let mut response = context.controller()?.delete_topics(&asker, request).await?;
+    // The response waits briefly until this node has applied the deletion and removed its logs.
     context.broker.wait_until_logs_match().await;
     response.responses.extend(denied);
     Ok(Reply::Value(response))
@@ -42,9 +43,9 @@ async fn take_denied(
     request.topics.extend(named);
     let key = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
     // Repeated topics stay in the request, because the controller's error for them takes precedence.
-    let invalid = duplicates(request.topics.iter().map(key));
+    let repeated = duplicates(request.topics.iter().map(key));
     request.topics.retain(|topic| {
-        let Some((name, error)) = denial(context, &image, topic).filter(|_| !invalid.contains(&key(topic)))
+        let Some((name, error)) = denial(context, &image, topic).filter(|_| !repeated.contains(&key(topic)))
         else {
             return true;
         };

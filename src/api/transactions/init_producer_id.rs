@@ -46,6 +46,8 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 4 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
+        // A broker that has lost touch with the controller sends the producer to look for another
+        // coordinator.
         Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }

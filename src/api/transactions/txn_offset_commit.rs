@@ -30,11 +30,14 @@ pub async fn handle(
     context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     let mut answer = CommitResults::new(context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS);
     let topics = std::mem::take(&mut request.topics);
+    // Partitions that are unknown or denied get their errors in `answer`. Only the others stay in the
+    // request.
     request.topics = answer.take_valid(context, topics);
     if request.topics.is_empty() {
         return Ok(Reply::Value(response(answer)));
     }
     let asked = request.topics.clone();
+    // A broker that has lost touch with the controller sends the producer to look for another coordinator.
     let committed = commit(context, request)
         .await
         .map_err(|error| cut_off::redirect(context, error));

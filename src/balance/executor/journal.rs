@@ -1,4 +1,6 @@
 //! What a run must leave to the next one if it is killed, and its form as JSON. Pure.
+//!
+//! An entry is saved before its change is sent, so it names what we *may* have done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The keys for TLS that the image bitnami/kafka makes from its folder `certs` and from KAFKA_TLS_*.
+//! The config keys for TLS that the image bitnami/kafka makes from its folder `certs` and from KAFKA_TLS_*.
 
 use std::path::PathBuf;
 
@@ -56,6 +56,7 @@ fn stores(container: &Container, node: &Settings) -> Result<Settings, CliError> 
         if let Some(password) = password.filter(|_| kind == "JKS") {
             keys.insert(format!("ssl.{store}.password"), password.to_owned());
         }
+        // The operator has configured this part, so no file is looked for.
         if node.contains_key(&key) || node.contains_key(&location) {
             continue;
         }

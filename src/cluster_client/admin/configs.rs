@@ -131,7 +131,9 @@ impl Cluster {
             });
             results.collect()
         };
-        // A broker checks its own configs before it forwards them. Only the active controller writes.
+        // A change of a broker's configs goes to that broker, which checks it before it forwards it. A client
+        // that talks to controllers sends it to the active one instead. Loggers always change on their own
+        // node.
         let asks_its_node = |resource: &ConfigResource| {
             !self.settings().uses_controllers || resource.resource_type == ConfigResourceType::BrokerLogger
         };
@@ -192,7 +194,8 @@ fn resource_of(resource_type: i8, name: &str) -> ConfigResource {
     ConfigResource::new(ConfigResourceType::from_id(resource_type), name)
 }
 
-/// Resources that any node can be asked about are listed under `None`.
+/// Groups the resources by the node to ask. A broker or its loggers is listed under its id if `asks_its_node`
+/// accepts it. All else can go to any node, and is listed under `None`.
 fn by_node<'a>(
     resources: impl IntoIterator<Item = &'a ConfigResource>,
     asks_its_node: impl Fn(&ConfigResource) -> bool,

@@ -163,6 +163,7 @@ impl Cluster {
                     results.insert(partition, check(it.error_code, None));
                 }
             }
+            // A partition that the response does not mention gets an error.
             Ok(completed(results, targets.keys().cloned()))
         };
         self.call(Route::Node(broker), request, read).await

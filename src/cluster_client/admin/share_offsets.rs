@@ -43,6 +43,7 @@ impl Cluster {
                 .map(|it| (it.group_id.to_string(), offsets_of(it)))
                 .collect()
         };
+        // `i16::MAX` puts no limit on the version of the request.
         self.call_coordinators(i16::MAX, groups, request, read).await
     }
 
@@ -68,6 +69,7 @@ impl Cluster {
         };
         let read = |response: AlterShareGroupOffsetsResponse| {
             let mut results = ByPartition::new();
+            // A request that missed the coordinator is repeated. Any other error is that of each partition.
             match check(response.error_code, response.error_message.as_ref()) {
                 Err(error) if error.is_misrouted() => return Err(error),
                 Err(error) => results.extend(offsets.iter().map(|(it, _)| (it.clone(), Err(error.clone())))),
@@ -81,6 +83,7 @@ impl Cluster {
                         .or_insert(check(it.error_code, it.error_message.as_ref()));
                 }
             }
+            // A partition that the response does not mention gets an error.
             Ok(with_left_out(results, offsets))
         };
         self.call_coordinator(i16::MAX, group, request, read).await

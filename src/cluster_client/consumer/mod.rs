@@ -39,17 +39,20 @@ pub(crate) use slice::{Slice, SliceReading, SliceRequest};
 use super::{ClusterError, ClusterResult};
 use crate::protocol::ErrorCode;
 
-/// A record is committed or acknowledged only after the caller has read it and then confirmed it.
+/// A record is committed or acknowledged only after the caller has seen it in `read` and then called
+/// `confirm`.
 pub(crate) trait RecordSource {
     /// Talks to the cluster until [`Self::stop`], and then leaves it. The error is that of the last commit.
     async fn run(&self) -> ClusterResult<()>;
 
     fn stop(&self);
 
-    /// Waits until there is something to read. False means that the end of the plan is reached.
+    /// Waits until there is something to read. False means that all partitions are read to the end offsets
+    /// that the caller has set in its `Plan`.
     async fn ready(&self) -> ClusterResult<bool>;
 
-    /// Shows the fetched records to `visit` until it leaves one, which is the first of the next call.
+    /// Shows the fetched records to `visit` until it returns `Verdict::Leave`. That record stays unread, and
+    /// is the first of the next call.
     fn read(&self, visit: impl FnMut(&ConsumerRecord<'_>) -> Verdict);
 
     /// Says that all records that were read have reached their destination.

@@ -1,4 +1,4 @@
-//! State that the parts of a consumer share, and for whose changes they wait.
+//! State that the parts of a consumer share and for whose changes they wait, and the pace of their retries.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::client::Backoff;
 
+/// The pause grows from 5 to 1000 ms.
 const BACKOFF: Backoff = Backoff::new(5, 1000);
 const CALM: Duration = Duration::from_secs(3);
 

@@ -1,6 +1,9 @@
 //! Producer ids, and the requests to the transaction coordinator.
 //!
 //! A transaction begins with its first record. Once a record has failed, the producer can only abort.
+//!
+//! A producer writes to one topic, and has a queue of batches for each partition. An `Identity` is a producer
+//! id with its epoch.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,6 +30,7 @@ pub(super) struct Transaction {
     pub(super) identity: Identity,
     /// True if the cluster's `transaction.version` is 2 or more.
     pub(super) is_v2: bool,
+    /// The partitions that AddPartitionsToTxn has added. With version 2, a write adds its partition itself.
     added: BTreeSet<usize>,
 }
 
@@ -103,7 +107,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Asks for what waiting batches lack: a producer id, or a place in the transaction.
+    /// Asks in the background for what waiting batches lack: a producer id, or a place in the transaction.
+    /// The answer comes to `on_identity` or `on_added`.
     pub(super) fn ask_coordinator(&mut self) {
         if self.is_asking_coordinator || !self.settings.is_idempotent {
             return;
@@ -139,6 +144,7 @@ impl Producer {
         let lacking = self.queues.iter_mut().filter(|queue| !queue.has_identity());
         match result {
             Ok(identity) => lacking.for_each(|queue| queue.set_identity(Some(identity))),
+            // The producer goes on and asks again. The queues only note why they make no progress.
             Err(error @ ClusterError::TimedOut(_)) => {
                 lacking.for_each(|it| it.obstacle = Some(error.clone()))
             }

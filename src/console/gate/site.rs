@@ -47,6 +47,7 @@ pub(crate) struct SiteSettings {
     pub(crate) address: ListenAddress,
     /// The names of this machine that need no setting.
     pub(crate) own_names: Vec<String>,
+    /// The further host names that the operator has allowed.
     pub(crate) more_names: Vec<String>,
     pub(crate) proxy_url: Option<String>,
 }
@@ -115,6 +116,7 @@ impl fmt::Display for Browser {
 #[derive(Debug, Clone)]
 pub(crate) struct Site {
     settings: SiteSettings,
+    /// The address of the listening socket.
     bound: SocketAddr,
     proxy: Option<Proxy>,
     /// The path of the pages below that of the proxy, with a slash at each end.
@@ -145,13 +147,15 @@ impl Site {
         })
     }
 
-    /// A browser gives a cookie to each port of a host, but only below the cookie's path. So another program
-    /// on this machine cannot get the cookie of a path that it does not know.
+    /// Moves the pages to a secret path. A browser gives a cookie to each port of a host, but only below the
+    /// cookie's path. So another program on this machine, which does not know that path, cannot get the
+    /// cookie.
     pub(crate) fn hide_pages_below(&mut self, secret: &str) {
         self.own_path = format!("/{secret}/");
     }
 
-    /// True if only this machine can use the console. A further name for loopback is that of a proxy.
+    /// True if only this machine can use the console. On loopback, a further host name shows that there is a
+    /// proxy.
     pub(crate) fn is_local(&self) -> bool {
         self.is_on_loopback() && self.proxy.is_none() && self.settings.more_names.is_empty()
     }
@@ -239,7 +243,8 @@ impl Site {
             .unwrap_or(path)
     }
 
-    /// Refuses what another site has made the browser send.
+    /// Refuses an unknown host name, an unknown proxy, and what another site has made the browser send.
+    /// Otherwise it says where the browser is.
     pub(crate) fn admit(
         &self,
         method: &Method,
@@ -287,16 +292,18 @@ impl Site {
         })
     }
 
-    /// Nobody can point an IP address or `localhost` elsewhere. Only a proxy leads other names to loopback.
+    /// True for `localhost` and loopback addresses, which nobody can point elsewhere, and for the hosts of
+    /// the listen address and of the proxy. Other IP addresses and this machine's names count only if the
+    /// console is not on loopback, where only an unknown proxy could have led them.
     fn is_own_name(&self, host: &str) -> bool {
         let address = host
             .trim_start_matches('[')
             .trim_end_matches(']')
             .parse::<IpAddr>();
-        let is_known = address.is_ok() || self.settings.own_names.iter().any(|name| name == host);
+        let is_address_or_own = address.is_ok() || self.settings.own_names.iter().any(|name| name == host);
         host == "localhost"
             || address.is_ok_and(|address| address.to_canonical().is_loopback())
-            || is_known && !self.is_on_loopback()
+            || is_address_or_own && !self.is_on_loopback()
             || host == self.settings.address.host()
             || self.proxy.as_ref().is_some_and(|proxy| proxy.host == host)
     }

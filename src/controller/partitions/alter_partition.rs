@@ -61,6 +61,7 @@ impl ControllerState {
         let unknown = ErrorCode::UnknownTopicOrPartition;
         let partition = changed.current(topic, index).ok_or(unknown)?;
         let (isr, recovery_state) = self.check_proposal(leader, partition, proposal)?;
+        // This gives no record if the partition stays as it is.
         let built = self.change_partition((topic, index, partition), BrokerChange::None, |builder| {
             builder
                 .election(self.allowed_election(topic))

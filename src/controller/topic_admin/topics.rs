@@ -1,6 +1,7 @@
 //! CreateTopics, DeleteTopics and CreatePartitions.
 //!
-//! Pure. The order of the checks and their messages are Kafka's.
+//! Pure. The order of the checks and their messages are Kafka's. The number beside a record is its version.
+//! `charge_partitions` counts against the client's quota of mutations, and fails if that is used up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -417,9 +418,9 @@ impl ControllerState {
             let topic = self.image().topics.by_id(topic_id);
             let charge = |()| context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len()));
             // The topic with the metadata of tiered storage must stay while another topic needs it.
-            let spared = topic.map_or(Ok(()), |topic| self.check_topic_can_be_spared(&topic.name));
-            if let Err(error) = spared.and_then(charge) {
-                responses.push(deleted(name, topic_id, Some(&error)));
+            let deletable = topic.map_or(Ok(()), |topic| self.check_topic_can_be_spared(&topic.name));
+            if let Err(error) = deletable.and_then(charge) {
+                responses.push(deletion_result(name, topic_id, Some(&error)));
                 continue;
             }
             let record = RemoveTopicRecord {
@@ -427,7 +428,7 @@ impl ControllerState {
                 ..RemoveTopicRecord::default()
             };
             records.push((record.into(), 0));
-            responses.push(deleted(name, topic_id, None));
+            responses.push(deletion_result(name, topic_id, None));
         }
         check_batch_size(&records)?;
         let mut response = DeleteTopicsResponse::default();
@@ -448,13 +449,17 @@ impl ControllerState {
             match &topic.name {
                 None if topic.topic_id.is_nil() => {
                     let error = invalid("Neither topic name nor id were specified.");
-                    responses.push(deleted(None, Uuid::nil(), Some(&error)));
+                    responses.push(deletion_result(None, Uuid::nil(), Some(&error)));
                 }
                 None => ids.push(topic.topic_id),
                 Some(name) if topic.topic_id.is_nil() => names.push(name.as_str()),
                 Some(name) => {
                     let error = invalid("You may not specify both topic name and topic id.");
-                    responses.push(deleted(Some(name.to_string()), topic.topic_id, Some(&error)));
+                    responses.push(deletion_result(
+                        Some(name.to_string()),
+                        topic.topic_id,
+                        Some(&error),
+                    ));
                 }
             }
         }
@@ -462,10 +467,14 @@ impl ControllerState {
         let ids = Deduplicated::of(ids.into_iter());
         for name in &names.more_than_once {
             let error = invalid("Duplicate topic name.");
-            responses.push(deleted(Some((*name).to_owned()), Uuid::nil(), Some(&error)));
+            responses.push(deletion_result(
+                Some((*name).to_owned()),
+                Uuid::nil(),
+                Some(&error),
+            ));
         }
         for id in &ids.more_than_once {
-            responses.push(deleted(None, *id, Some(&invalid("Duplicate topic id."))));
+            responses.push(deletion_result(None, *id, Some(&invalid("Duplicate topic id."))));
         }
         let mut to_remove = BTreeMap::new();
         for id in ids.once {
@@ -475,23 +484,23 @@ impl ControllerState {
                 }
                 None => {
                     let error = with_default_message(ErrorCode::UnknownTopicId);
-                    responses.push(deleted(None, id, Some(&error)));
+                    responses.push(deletion_result(None, id, Some(&error)));
                 }
             }
         }
         // A topic that is named both by its id and by its name is not deleted.
-        let mut taken: BTreeSet<Uuid> = ids.more_than_once;
+        let mut repeated_ids: BTreeSet<Uuid> = ids.more_than_once;
         for name in names.once {
             let Some(id) = self.image().topics.id_of(name) else {
                 let error = with_default_message(ErrorCode::UnknownTopicOrPartition);
-                responses.push(deleted(Some(name.to_owned()), Uuid::nil(), Some(&error)));
+                responses.push(deletion_result(Some(name.to_owned()), Uuid::nil(), Some(&error)));
                 continue;
             };
-            if taken.contains(&id) || to_remove.contains_key(&id) {
-                taken.insert(id);
+            if repeated_ids.contains(&id) || to_remove.contains_key(&id) {
+                repeated_ids.insert(id);
                 to_remove.remove(&id);
                 let error = invalid("The provided topic name maps to an ID that was already supplied.");
-                responses.push(deleted(Some(name.to_owned()), id, Some(&error)));
+                responses.push(deletion_result(Some(name.to_owned()), id, Some(&error)));
             } else {
                 to_remove.insert(id, Some(name.to_owned()));
             }
@@ -740,7 +749,7 @@ fn topic_error(name: TopicName, error: &ApiError) -> CreatableTopicResult {
     result
 }
 
-fn deleted(name: Option<String>, topic_id: Uuid, error: Option<&ApiError>) -> DeletableTopicResult {
+fn deletion_result(name: Option<String>, topic_id: Uuid, error: Option<&ApiError>) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.name = name.map(|name| TopicName(text(name)));
     result.topic_id = topic_id;

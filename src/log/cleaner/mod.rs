@@ -4,7 +4,7 @@
 //! records stay. `unified_log/replace.rs` swaps the new segments in.
 //!
 //! No request waits for these threads. They share one throttle and one memory budget, and an idle thread
-//! holds no buffer.
+//! holds no buffer. The *scrub*, which reads closed segments to find damage, starts its threads here too.
 
 pub(super) mod filter;
 pub(super) mod manager;
@@ -223,7 +223,8 @@ impl LogManager {
         (stats.bytes_read, stats.bytes_written)
     }
 
-    /// Cleans one log. Returns false if the thread should pause before it tries the next one.
+    /// Cleans the log that needs it most. Returns true if the next one can follow at once: this one is clean
+    /// now, or will be skipped as uncleanable.
     fn clean_filthiest(&self, config: &LogCleanerConfig, throttle: &IoThrottle) -> bool {
         let cleaner = &self.cleaner;
         if *cleaner.is_stopping.lock() || self.context.clock.now_ms() < *cleaner.no_space_until_ms.lock() {
@@ -232,7 +233,8 @@ impl LogManager {
         let logs = self.logs.load_full();
         let now_ms = self.context.clock.now_ms();
         let Some(target) = cleaner.manager.grab_filthiest(logs.values(), now_ms) else {
-            // A directory logs by itself that it is full or offline.
+            // Nothing is dirty, so there is time to write the checkpoints. Errors are ignored, because a
+            // directory logs by itself that it is full or offline.
             self.dirs
                 .iter()
                 .for_each(|dir| _ = dir.dir.flush_cleaner_checkpoint());
@@ -249,13 +251,15 @@ impl LogManager {
     fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &IoThrottle) -> Option<i64> {
         let clock = &self.context.clock;
         let pace = |bytes: u64| {
-            // A move to another log directory waits for this cleaning, so a pause aborts it.
-            // The callback sleeps for one piece of the throttle's wait, and returns false to abort.
+            // The callback sleeps for one piece of the throttle's wait, and returns false to abort the
+            // cleaning. It does so when the partition is paused, as by a move to another log directory, which
+            // waits for this.
             throttle.pace(bytes, &**clock, |piece| {
                 !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
             })
         };
         let began_ms = clock.monotonic_ms();
+        // On a follower, this leaves out a jump of the wall clock.
         let now_ms = target.log.trusted_time_ms(clock.now_ms());
         let mut pass = CleanerPass::new(target, config.pass_settings(), now_ms, &pace);
         let result = catch_unwind(AssertUnwindSafe(|| pass.run()));

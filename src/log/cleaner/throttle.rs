@@ -52,7 +52,8 @@ impl IoThrottle {
         Duration::from_secs_f64(((budget.free_at_ms - now_ms as f64) / 1000.0).clamp(0.0, 86_400.0))
     }
 
-    /// Counts the bytes and waits in short sleeps. Returns false as soon as `sleep` does.
+    /// Counts the bytes and waits in short sleeps, until the rate allows them or is changed. `sleep` is
+    /// called at least once and returns false to stop the work. Then this returns false too.
     pub fn pace(&self, bytes: u64, clock: &dyn Clock, mut sleep: impl FnMut(Duration) -> bool) -> bool {
         let rate = || self.budget.lock().bytes_per_second.to_bits();
         let (began_ms, first_rate) = (clock.monotonic_ms(), rate());

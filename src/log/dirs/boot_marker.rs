@@ -16,6 +16,7 @@ const BOOT_MARKER: &str = ".kavka_boot";
 pub(crate) struct BootMarker {
     path: PathBuf,
     disk: Arc<dyn Disk>,
+    /// True while the file exists.
     is_set: AtomicBool,
     was_found: AtomicBool,
 }
@@ -30,8 +31,8 @@ impl BootMarker {
         }
     }
 
-    /// The caller must hold the directory's lock. Another boot's marker is removed, because the volume could
-    /// return to that machine.
+    /// Looks for the marker at the start. The caller must hold the directory's lock. The marker of another
+    /// boot is removed: if the volume returned to the machine that wrote it, it would look valid again.
     pub fn read(&self) {
         if self.disk.exists(&self.path) {
             self.is_set.store(true, Ordering::Release);
@@ -43,7 +44,8 @@ impl BootMarker {
         self.was_found.store(self.is_set(), Ordering::Release);
     }
 
-    /// True if the start found the marker, even if the loss of some log has removed it since.
+    /// True if the start found this boot's marker, even if it was removed since because a log had lost
+    /// records.
     pub fn was_found(&self) -> bool {
         self.was_found.load(Ordering::Acquire)
     }
@@ -52,7 +54,8 @@ impl BootMarker {
         self.is_set.load(Ordering::Acquire)
     }
 
-    /// Without the marker, an election after a crash only waits for more replicas. So a failure is no error.
+    /// A failure is no error. Without the marker this broker cannot claim after a crash that its logs are
+    /// complete, so an election only waits for more replicas.
     pub fn write(&self) {
         let Some(boot_id) = self.disk.boot_id().filter(|_| !self.is_set()) else {
             return;

@@ -18,7 +18,8 @@ use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
 
-/// Rewrites the checkpoints that overstate a log. Only the log manager knows the directory's other logs.
+/// Rewrites a directory's checkpoint files that have too high an offset for a log. Only the log manager can,
+/// because it knows the directory's other logs.
 pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<(), LogError> + Send + Sync>;
 
 /// Says how the topic of this name is tiered now, if it is.
@@ -30,6 +31,7 @@ pub(crate) struct LogContext {
     pub cache: Arc<OpenFileCache>,
     pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: AtomicI32,
+    /// A file that holds disk space for the metadata log, and is deleted when the disk is full.
     pub reserve: OnceLock<Reserve>,
     /// It is set before the logs are loaded, if the node has tiered storage.
     pub tier_policies: OnceLock<TierPolicies>,
@@ -69,9 +71,11 @@ impl LogContext {
         })
     }
 
-    /// Lets logs with equal configurations use one copy. Most nodes have only a few different ones.
+    /// Lets logs with equal configurations use one copy. Most nodes have only a few different ones. It also
+    /// forces the settings that `__remote_log_metadata` needs.
     pub fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
-        // Local segments are deleted on the word of these records, so a power loss must not take them back.
+        // A local segment is deleted once a record of this topic says that it is copied. So a power loss must
+        // not take such a record back.
         if &*partition.topic == REMOTE_LOG_METADATA_TOPIC {
             config.flush_messages = 1;
             // They have no keys, so compaction would drop them all. An Apache Kafka controller allows it.
@@ -100,13 +104,16 @@ impl LogContext {
         (self.checkpointer)(log_dir, partition)
     }
 
-    /// Takes back a jump ahead that the wall clock has made since the start, unless replicated records have
-    /// confirmed it.
+    /// Returns `now_ms` without any jump ahead that the wall clock has made since the start, so that a wrong
+    /// clock does not expire producers early. A jump counts as far as replicated records have such timestamps
+    /// too.
     pub fn without_jump(&self, now_ms: i64) -> i64 {
         let origin_ms = self.monotonic_origin_ms.load(Ordering::Relaxed);
         now_ms.min(origin_ms.saturating_add(self.clock.monotonic_ms()))
     }
 
+    /// A follower calls this for the batches that it appends. Their time has been reached elsewhere, so
+    /// `without_jump` may go that far from now on.
     pub fn on_replicated_timestamp(&self, timestamp_ms: i64) {
         let origin_ms = timestamp_ms.saturating_sub(self.clock.monotonic_ms());
         // All fetchers come here, and they rarely have anything to write.

@@ -42,7 +42,8 @@ pub(crate) struct CheckpointedOffsets {
     pub is_recovery_point_lost: bool,
     pub log_start_offset: i64,
     pub high_watermark: i64,
-    /// True if the boot marker says that unflushed records have survived too.
+    /// True if unflushed records have survived too, because the machine has not restarted since they were
+    /// written. A file in the log directory, the boot marker, tells that.
     pub is_intact: bool,
 }
 
@@ -53,6 +54,7 @@ pub(crate) struct LogLoader {
     checkpointed: CheckpointedOffsets,
     segments: Segments,
     epochs: LeaderEpochCache,
+    /// How `leader-epoch-checkpoint` differs from `epochs`. If it `is_stale`, it has to be written again.
     epoch_file: EpochFile,
     /// The offsets of the producer snapshots.
     snapshots: BTreeSet<i64>,
@@ -108,6 +110,7 @@ impl LogLoader {
             true => log_end_offset,
             false => log_end_offset.min(self.checkpointed.recovery_point),
         };
+        // The recovery has read only the unflushed batches, so the epochs of the others are still missing.
         if !has_epoch_file && recovery_point > self.segments[0].base_offset() {
             self.epochs = self.epochs_of_batches(i64::MAX)?;
             self.epoch_file.is_stale = true;
@@ -269,8 +272,8 @@ impl LogLoader {
     /// Drops the epochs that lie outside the log.
     fn trim_epochs(&mut self, log_end_offset: i64) {
         self.epoch_file.is_stale |= self.epochs.truncate_from_end(log_end_offset.saturating_add(1));
-        // A leader that wrote nothing left its epoch at the log end. Every start drops it, so the file can
-        // stay.
+        // A leader that wrote nothing left its epoch right at the log end. Every start drops such an epoch,
+        // so this alone does not make the file stale.
         let latest_epoch = self.epochs.latest_epoch();
         if self.epochs.truncate_from_end(log_end_offset) {
             self.epoch_file.dropped_epoch = latest_epoch;
@@ -291,6 +294,7 @@ impl LogLoader {
         )
     }
 
+    /// Trims the epochs, rebuilds the producer state, and makes the log.
     fn finish(
         mut self,
         is_clean: bool,
@@ -308,7 +312,7 @@ impl LogLoader {
             .context
             .tier_policy(&self.topic_partition.topic)
             .is_some();
-        // Only a log that is or was tiered can start below its first segment.
+        // Only a log that is tiered, or whose tier mark says that it was, can start below its first segment.
         let offsets = match is_tiered || self.files.has_tier_mark() {
             true => self.checkpointed.log_start_offset..log_end_offset,
             false => self.checkpointed.log_start_offset.max(bases[0])..log_end_offset,

@@ -1,4 +1,12 @@
 //! Recovers segments: checks every batch, and rebuilds indexes, leader epochs and producer snapshots.
+//!
+//! A segment is *durable* if it was flushed. A log directory is *intact* if its boot marker shows that the
+//! machine has run on since the crash, so that even unflushed records have survived. A segment is *whole* if
+//! it is durable, or is closed and in an intact directory: no power loss can have torn it.
+//!
+//! A *gap* is a range of offsets without records, such as compaction leaves. A *hole* is a gap where records
+//! were lost. The *gap mark* is an offset in a file of the partition. Each segment above it was written right
+//! behind the one before, so a gap there is a hole. A gap below it is no loss.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,8 +25,8 @@ use crate::log::segment::floor_segment;
 use crate::record::BatchHeader;
 
 impl LogLoader {
-    /// Recovers the segments that need it, in order. Returns the log end offset if the last one was among
-    /// them.
+    /// Recovers the segments that need it, in order. `is_clean` means that a clean shutdown has flushed them
+    /// all. Returns the log end offset if the last segment was recovered.
     pub(super) fn recover_segments(&mut self, is_clean: bool) -> Result<Option<i64>, LogError> {
         let first_unflushed = match is_clean {
             true => self.segments.len(),
@@ -42,9 +50,11 @@ impl LogLoader {
         Ok(None)
     }
 
-    /// A power loss can take whole batches from the end of one segment and spare the next segment. Leader
+    /// Judges the gap `offsets` behind the segment at `index`: it is harmless, or is reported as damage, or
+    /// ends the log.
+    ///
+    /// A power loss can take whole batches from the end of one segment and leave the next segment. Leader
     /// epochs do not reveal such a hole, so a replica would keep it for ever. The log therefore ends there.
-    /// In a compacted log only the gap mark shows that a gap is such a hole.
     fn handle_hole(&mut self, index: usize, offsets: Range<i64>) -> Result<(), LogError> {
         let cleaned_to = self.files.log_dir.cleaned_to(&self.topic_partition)?;
         let CheckpointedOffsets {
@@ -58,7 +68,7 @@ impl LogLoader {
         {
             return Ok(());
         }
-        // Above the gap mark, each segment was written right behind the one before it.
+        // Only a simulation switches the rule off.
         let mark = self
             .files
             .read_gap_mark()?
@@ -74,6 +84,7 @@ impl LogLoader {
         let may_be_too_wide = mark.is_none() && !segment.fits(offsets.end);
         let first_lost = offsets.start.max(mark.unwrap_or(0));
         let may_be_flushed = first_lost < recovery_point || self.checkpointed.is_recovery_point_lost;
+        // Records may be lost, so the boot marker goes: the directory must no longer count as intact.
         if !may_be_compaction {
             self.give_up_intactness()
                 .map_err(self.files.failed("recovering", segment))?;
@@ -96,7 +107,6 @@ impl LogLoader {
         let segment = Arc::clone(&self.segments[index]);
         let (base_offset, path) = (segment.base_offset(), segment.path());
         let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
-        // No power loss can have torn a flushed segment, or a closed one in a directory that is intact.
         let is_whole = is_durable || self.checkpointed.is_intact && next_base.is_some();
         // Later snapshots stay only if the segment is whole. Otherwise they may describe lost records.
         let mut later_snapshots = BTreeSet::new();
@@ -108,10 +118,12 @@ impl LogLoader {
         } else if segment.size() > 0 {
             tracing::info!("recovering the unflushed segment {}", path.display());
         }
+        // The replay begins with the producers as they were before this segment. `false` stands for a start
+        // after a crash.
         let mut state = self.new_producer_state();
-        let before = self.checkpointed.log_start_offset..base_offset;
+        let earlier = self.checkpointed.log_start_offset..base_offset;
         self.files
-            .rebuild_producers(&mut state, &self.segments[..=index], before, false)?;
+            .rebuild_producers(&mut state, &self.segments[..=index], earlier, false)?;
 
         let replayed = match next_base.filter(|_| is_whole) {
             Some(end_offset) => self.replay_whole_segment(index, is_durable, end_offset, &mut state),
@@ -119,7 +131,8 @@ impl LogLoader {
         };
         let size = replayed.map_err(self.files.failed("recovering", &segment))?;
         let end_offset = state.map_end_offset();
-        // A later segment that overlaps this one was deleted once, and a power loss has brought it back.
+        // The log ends here if the replay stopped early, or if the next segment overlaps this one. Such a
+        // segment was deleted once, and a power loss has brought it back.
         if size < segment.size() || next_base.is_some_and(|next| next < end_offset) {
             tracing::warn!(
                 "{} is torn or damaged at byte {size}; the log ends at offset {end_offset}",
@@ -132,7 +145,8 @@ impl LogLoader {
 
         let write_failed = self.files.write_failed("recovering", &segment);
         unless_disk_full(segment.seal().map_err(&write_failed))?;
-        // No flush visits a segment below the recovery point, so a full disk lowers the recovery point.
+        // No flush visits a segment below the recovery point. So if a full disk refuses its indexes,
+        // `first_unsynced` lowers the recovery point.
         if is_durable && !unless_disk_full(segment.flush_indexes().map_err(&write_failed))? {
             self.first_unsynced.get_or_insert(base_offset);
         }
@@ -143,8 +157,9 @@ impl LogLoader {
         Ok(end_offset)
     }
 
-    /// Like `replay_batches`. Damage may have hit a marker, and then only the old transaction index and the
-    /// next snapshot still know how that transaction ended.
+    /// Like `replay_batches`, but if the segment has damage, its old transaction index is put back. The
+    /// damage may have hit a marker, and then only that index and the next snapshot still know how the
+    /// transaction ended.
     fn replay_whole_segment(
         &mut self,
         index: usize,

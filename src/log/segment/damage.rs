@@ -5,8 +5,8 @@
 //! next one that is. Nothing here repairs records: the cure for damage is another replica's copy.
 //!
 //! The ranges are kept in memory only, because Apache Kafka would not know a file of ours. After a restart
-//! the scrub finds them again. Damage to a batch's leader epoch goes unnoticed, and so does a base offset
-//! that moved into a gap.
+//! the scrub, which reads closed segments in the background, finds them again. Damage to a batch's leader
+//! epoch goes unnoticed, and so does a base offset that moved into a gap.
 
 use std::io;
 use std::ops::Range;
@@ -51,7 +51,8 @@ impl CheckingScanner {
         let Some(batch) = batch.filter(|(_, bytes)| crc_is_valid(bytes)) else {
             return Ok(None);
         };
-        // Compaction leaves gaps, but the batch after a gap cannot overtake its successor.
+        // A gap before this batch may be from compaction, or from damage to its base offset. It is damage if
+        // the next batch begins within that gap or within this batch.
         if header.base_offset > self.offsets.start
             && let Some(next) = unless_damaged(ahead.peek())?.flatten()
             && (self.offsets.start + 1..=header.last_offset()).contains(&next.header.base_offset)
@@ -105,6 +106,7 @@ impl CheckingScanner {
         // The batch's own length is tried first, because a record's value may itself hold a batch.
         unless_damaged(self.scanner.next_header())?;
         let mut end_offset = self.offset_if_damage_ends()?;
+        // That length leads to no sound batch, so one is searched for byte by byte.
         if end_offset.is_none() {
             self.scanner = start;
         }
@@ -122,6 +124,7 @@ impl CheckingScanner {
 
     /// Returns the offset at which the log goes on, if a sound batch or the end of the file comes next.
     fn offset_if_damage_ends(&mut self) -> io::Result<Option<i64>> {
+        // The file may be shorter than the segment's size. What it lacks belongs to the damage.
         if self.scanner.readable() == 0 {
             self.scanner.skip(self.scanner.remaining());
             return Ok(Some(self.offsets.end));

@@ -27,7 +27,7 @@ impl UnifiedLog {
         self.search_by_time(None, &Allowance::unlimited())
     }
 
-    /// `None` stands for the largest timestamp.
+    /// `None` stands for the largest timestamp. `allowance` limits the work of inflating batches.
     pub(crate) fn search_by_time(
         &self,
         timestamp: Option<i64>,
@@ -35,6 +35,7 @@ impl UnifiedLog {
     ) -> Result<Found, LogError> {
         loop {
             self.log_dir().check_online()?;
+            // This lock keeps truncations out. Their count shows whether one came while it was released.
             let mut reading = self.reading.read();
             let (segments, truncations) = (self.segments(), self.truncations());
             let (segment, timestamp, min_offset) = match timestamp {
@@ -61,6 +62,7 @@ impl UnifiedLog {
         }
     }
 
+    /// The first segment with a record of at least this time. One whose file is lost is passed over.
     fn first_segment_reaching<'a>(
         &self,
         segments: &'a [Arc<LogSegment>],
@@ -99,6 +101,7 @@ pub(crate) fn search_batch(
     allowance: &Allowance,
 ) -> Result<Found, RecordError> {
     let meter = EffortMeter::for_reading(allowance, header.compression()?);
+    // `i32::MAX` puts no limit on the size of a record.
     let mut reader = RecordReader::limited(batch, Some(meter), i32::MAX)?;
     while let Some(record) = reader.next_record()? {
         if record.timestamp >= timestamp && record.offset >= min_offset {

@@ -212,6 +212,7 @@ impl BrokerLifecycle {
         }
     }
 
+    /// A good answer is the broker epoch.
     pub fn on_registration_answer(&mut self, now_ms: i64, answer: Result<i64, ApiError>) {
         self.in_flight = false;
         match answer {
@@ -276,6 +277,7 @@ impl BrokerLifecycle {
         self.send_heartbeat_now(now_ms);
     }
 
+    /// This broker has acted on more of the metadata log.
     pub fn on_published(&mut self, now_ms: i64) {
         if self.is_waiting_for_metadata() {
             self.send_heartbeat_now(now_ms);
@@ -310,7 +312,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The broker shows at once that it lives, because a closed connection looks like a crash.
+    /// The connection to the controller has closed. The broker shows at once that it lives, because the
+    /// controller may take that for a crash.
     pub fn on_channel_interrupted(&mut self, now_ms: i64) {
         self.failures = 0;
         self.next_ms = now_ms;

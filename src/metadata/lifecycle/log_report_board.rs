@@ -1,7 +1,10 @@
 //! Holds the reports that this broker repeats in its heartbeats until their partitions have leaders.
 //!
-//! Partitions put them here, so a heartbeat never waits for a disk. Each regular heartbeat starts a round of
-//! all reports, because a new controller has none. The pages of a round follow each other at once.
+//! A *report* describes one replica's log of a partition without a leader, so that the controller can elect
+//! the best. Partitions put them here, so a heartbeat never waits for a disk.
+//!
+//! Each regular heartbeat starts a *round* of all reports, because a new controller has none. A *page* is the
+//! part of a round that one heartbeat carries. The pages of a round follow each other at once.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +37,7 @@ pub(crate) struct LogReportBoard {
 }
 
 pub(crate) struct ReportPage {
+    /// The encoded reports, for a tagged field of the heartbeat.
     pub field: Bytes,
     /// The next heartbeat should follow at once.
     pub has_more: bool,

@@ -3,6 +3,11 @@
 //! Kafka starts an election only after a timeout. This node also starts one early, when it knows no leader at
 //! its start or sees the leader's connection refused. That cannot unseat a working leader: an election begins
 //! with pre-votes, and a voter whose fetches succeed refuses them.
+//!
+//! To *stand* is to begin an election. A node stands when `role_deadline_ms` passes, and `stand_early` moves
+//! that time earlier. `regular_election_ms` is when Kafka's timeouts would have let it stand. A `Ballot`
+//! counts the answers of one round. An *unattached* node follows no leader, and a *prospective* one asks for
+//! pre-votes.
 
 use super::node::{LogView, Output, RaftNode};
 use super::outbox::RequestPurpose;
@@ -238,7 +243,7 @@ impl RaftNode {
         if heard.epoch < self.epoch || (is_newer && heard.epoch > REMOTE_EPOCH_MAX) {
             return false;
         }
-        // Others name this node as the leader of an epoch that it does not know if it has lost its disk.
+        // A claim that this node itself leads is ignored. Others make it if this node has lost its disk.
         if let Some(id) = heard.leader_id.filter(|id| *id != self.local.id) {
             if heard.endpoints.is_empty() {
                 heard.endpoints = self.quorum.last_voters().endpoints(id).to_vec();
@@ -312,7 +317,8 @@ impl RaftNode {
                 leader,
                 vote_granted,
             }) => *vote_granted && *error == ErrorCode::None && leader.epoch == self.epoch,
-            // Kafka 3.9 has no pre-votes, so it cannot protect a working leader from an early election.
+            // Kafka 3.9 has no pre-votes, so it cannot protect a working leader from an early election. It
+            // counts as granting one only when a regular election is due.
             Err(SendFailure::UnsupportedVersion) => {
                 matches!(self.role, QuorumRole::Prospective(_))
                     && self.now.monotonic_ms >= self.regular_election_ms

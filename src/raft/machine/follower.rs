@@ -3,6 +3,9 @@
 //!
 //! One fetch is in flight at a time, and only its answer changes the log. So an answer always continues the
 //! log as it was when the fetch was sent.
+//!
+//! A follower's `contact` is the outcome of its last fetch: `Alive`, `Lost`, or `Untried` before the first on
+//! a connection. `stand_early` makes a voter begin an election before its fetch timeout has passed.
 
 use std::sync::Arc;
 
@@ -103,7 +106,8 @@ impl RaftNode {
             return;
         }
         if state.contact == LeaderContact::Alive && matches!(result, Err(SendFailure::PeerGone)) {
-            // A proxy or a firewall resets connections too. Only a dead leader also refuses the next one.
+            // The connection was reset, but a proxy or a firewall does that too. Only a dead leader also
+            // refuses the next one. So the fetch is repeated at once, and the election waits a little.
             state.contact = LeaderContact::Untried;
             self.outbox.forget(RequestPurpose::Replicate);
             return self.stand_early_after(RECONNECT_PATIENCE_MS);
@@ -119,6 +123,8 @@ impl RaftNode {
         }
     }
 
+    /// Handles a good answer of the leader. It restarts the timers, and `forget` ends the pauses between
+    /// retries.
     pub(super) fn on_fetched(&mut self, response: RaftResponse, log: &dyn LogView) {
         self.role_deadline_ms = self.fetch_deadline_ms();
         self.regular_election_ms = self.role_deadline_ms;
@@ -153,8 +159,8 @@ impl RaftNode {
         }
     }
 
-    /// If this log lacks the leader's epoch, it is cut to the end of the epoch before, and the next fetch
-    /// checks again.
+    /// `leader_end` is where the last epoch that may be common ends at the leader. If this log lacks that
+    /// epoch, it is cut to the end of the epoch before, and the next fetch checks again.
     fn truncate(&mut self, leader_end: OffsetAndEpoch, log: &dyn LogView) {
         let local_end = log.end_offset_for_epoch(leader_end.epoch);
         // Epoch 0 never has a leader, so there is no end of it in this log to compare with.

@@ -70,7 +70,8 @@ impl Outbox {
         self.wake_ms = Some(self.wake_ms.unwrap_or(i64::MAX).min(time_ms));
     }
 
-    /// Returns an id if a request may be sent now.
+    /// Sends nothing itself. If the lane is free, it notes a request as in flight and returns its id.
+    /// Otherwise it notes when to try again.
     pub fn try_send(&mut self, lane: &Lane, now_ms: i64, timeout_ms: i64) -> Option<RequestId> {
         let state = self.lanes.entry(lane.clone()).or_default();
         if state.in_flight.is_some() || state.busy_until_ms > now_ms {

@@ -50,7 +50,8 @@ impl ClientSession {
             self.sent.clear();
             self.changed.clear();
             all = self.wanted.keys().copied().collect();
-            // If the leader grants no session, the first partitions could fill every response.
+            // Each full request begins with another partition. If the leader grants no session, the first
+            // ones could otherwise fill every response.
             let first = self.full_requests % all.len().max(1);
             all.rotate_left(first);
             self.full_requests += 1;

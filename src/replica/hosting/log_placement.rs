@@ -1,4 +1,7 @@
 //! Decides which logs on disk belong to this broker, and in which log directory a new log is created.
+//!
+//! A log's *standing* is assigned, removed or unknown. It counts as removed, and is deleted, only if a record
+//! of the metadata log proves the removal. An unknown log becomes a *stray*: its folder is renamed and kept.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -20,13 +23,13 @@ enum Removal {
 }
 
 impl ReplicaManager {
-    /// Without this, no log counts as removed at the start.
+    /// Gives access to the metadata log. Without it, no log counts as removed at the start.
     pub(crate) fn read_removals_from(&self, raft: RaftClient) {
         let _ = self.metadata_log.set(raft);
     }
 
-    /// The removals in this node's metadata log, up to the end of `image`. A snapshot only lacks what was
-    /// removed, and so would metadata that was lost or has been restored from an older copy.
+    /// The removals in this node's metadata log, up to the end of `image`. That a snapshot lacks a topic
+    /// proves nothing, because so would metadata that was lost or has been restored from an older copy.
     fn removals(&self, image: &MetadataImage) -> HashSet<Removal> {
         let mut removed = HashSet::new();
         let mut visit = |record: &MetadataRecord| match record {
@@ -51,7 +54,8 @@ impl ReplicaManager {
         removed
     }
 
-    /// Apache Kafka makes a stray of every log that is not assigned (`LogManager.isStrayReplica`).
+    /// Apache Kafka does not tell removed logs from unknown ones (`LogManager.isStrayReplica`). This may also
+    /// restore the log's topic id.
     fn standing_of(
         &self,
         image: &MetadataImage,
@@ -95,7 +99,8 @@ impl ReplicaManager {
                 self.log_manager().log_dirs().len() == 1
             }
             (_, Some(dir)) => **dir == *log.parent_dir(),
-            // A replica that has handed over is in the directory LOST, and a new disk has a new id.
+            // The directory id is none of ours: it is LOST for a replica that has withdrawn, and a new disk
+            // has a new id. Then no other directory may have a folder of this partition.
             (_, None) => self.log_manager().is_only_folder(log),
         };
         // An epoch that this topic has not reached yet must come from an earlier topic.
@@ -117,7 +122,8 @@ impl ReplicaManager {
     }
 
     /// A broker that has fallen far behind gets a snapshot, which proves no removal either. So the logs of
-    /// the topics that it lacks become strays, and keep their records.
+    /// the topics that it lacks are marked: their coming deletion makes strays of them, which keep their
+    /// records.
     pub(super) fn spare_logs_that_a_snapshot_lacks(&self, delta: &MetadataDelta) {
         for topic in delta
             .topics_delta()
@@ -135,6 +141,7 @@ impl ReplicaManager {
     }
 
     pub(super) fn load_logs(&self, image: &Arc<MetadataImage>) -> Result<(), LogError> {
+        // A crash during a move can leave a log in two directories. This tells which one the metadata names.
         let (assigned, directories) = (image.clone(), self.directories.clone());
         self.log_manager()
             .set_assigned(move |log| directories.is_assigned(&assigned, log));

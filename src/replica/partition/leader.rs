@@ -1,4 +1,7 @@
 //! What a partition does as the leader: it appends, raises the high watermark and changes the ISR.
+//!
+//! `role` is a lock that appends share and that a change of role takes alone. `waiters` are the requests that
+//! wait for this partition. `list_for_check` makes the periodic check of ISRs and disks look at it next time.
 
 use std::sync::Arc;
 
@@ -58,8 +61,8 @@ impl Partition {
         Ok(info)
     }
 
-    /// Like `append_validated`, but it leaves the sync of `flush.messages` to the caller. Followers copy and
-    /// sync the batch meanwhile.
+    /// Like `append_validated`, but it leaves the sync of `flush.messages` to the caller, who passes the
+    /// `DueSync` to `sync`. Followers copy and sync the batch meanwhile.
     pub(crate) fn write_validated(
         &self,
         batch: ValidatedAppend,
@@ -89,6 +92,7 @@ impl Partition {
             let log = Arc::clone(&log);
             return Ok((written?, Some(DueSync { log, number })));
         }
+        // The batch was refused, or no sync is due yet.
         self.unsynced.remove(number);
         // Even a refused batch may have held back the high watermark of others.
         self.raise_and_announce_high_watermark();
@@ -133,6 +137,7 @@ impl Partition {
             self.refused_batches.lock().on_appended(batch);
         }
         self.list_for_check();
+        // During the end of a move to another log directory, the new log gets each batch at once.
         self.update_mirror()?;
         info.last_leader_epoch = leader_epoch;
         for traffic in self.traffic() {
@@ -143,6 +148,7 @@ impl Partition {
 
     /// Returns the leader epoch if this broker leads and enough replicas are in sync.
     fn epoch_for_append(&self, required_acks: i16, expected_epoch: Option<i32>) -> Result<i32, ReplicaError> {
+        // With `true` it fails unless this broker leads.
         let state = self.checked_state(expected_epoch, true)?;
         let required = self.log.load().min_insync_replicas();
         if required_acks == ACKS_ALL && state.is_under_min_isr(required) {
@@ -156,7 +162,9 @@ impl Partition {
         Ok(state.leader_epoch())
     }
 
-    /// Returns the error that an idempotent producer gets instead of `error`, which is mostly the same.
+    /// Remembers the refusal of an idempotent producer's batch, and returns the error that it gets. That is
+    /// `error`, unless the batch is out of order only because an earlier one was refused: then it gets that
+    /// one's error.
     fn refuse_sequenced(
         &self,
         log: &UnifiedLog,
@@ -180,7 +188,8 @@ impl Partition {
         }
     }
 
-    /// A leader that resigns may truncate these batches and lead again before their producers hear of it.
+    /// Remembers each producer's first uncommitted batch as refused. A leader that resigns may truncate these
+    /// batches and lead again before their producers hear of it.
     pub(super) fn refuse_uncommitted_batches(&self) {
         let batches = self.log().first_uncommitted_batches();
         // Appends compare this with their own time, which is not the monotonic one.
@@ -191,7 +200,8 @@ impl Partition {
         }
     }
 
-    /// Once the log knows a producer, the log checks its sequence numbers itself.
+    /// Fails if an earlier batch of the producer was refused and has not come again. Once the log knows a
+    /// producer, the log checks its sequence numbers itself.
     fn check_overtakes_nothing(&self, batch: BatchStart, now_ms: i64) -> Result<(), LogError> {
         let overtaken = self.refused_batches.lock().overtaken_by(batch, now_ms);
         match overtaken {
@@ -251,7 +261,8 @@ impl Partition {
     fn raise_high_watermark(&self) -> Option<i64> {
         let log = self.log.load();
         let end = self.unsynced.limit(log.log_end_offset_metadata());
-        // An append whose sync has failed holds nothing back any more, and the partition stops only later.
+        // After a failed sync the directory is offline, but the partition stops only later. The append is no
+        // longer in `unsynced`, so only this keeps the high watermark from passing it.
         if log.syncs_appends() && !log.log_dir().is_online() {
             return None;
         }
@@ -318,6 +329,8 @@ impl Partition {
         change(&mut state);
         let after = state.isr().to_vec();
         drop(state);
+        // The new state may matter to requests that wait for followers to prove that this broker still leads,
+        // and to the answers of idle fetch sessions.
         self.confirmation_changed.notify_waiters();
         self.waiters.on_minor_change();
         self.list_for_check();

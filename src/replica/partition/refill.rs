@@ -54,7 +54,7 @@ impl Refill {
         self.new.log_end_offset().max(self.old.log_start_offset())
     }
 
-    /// The records were read from `offset` on.
+    /// Appends remote records, which were read from `offset` on.
     pub fn append(&self, offset: i64, slice: &FileSlice) -> Result<(), LogError> {
         let mut records = vec![0; slice.length];
         let read = slice.file.read_at(&mut records, slice.position);
@@ -70,7 +70,8 @@ impl Refill {
         follow_offsets(&self.new, self.old.high_watermark(), self.old.log_start_offset()).map(drop)
     }
 
-    /// Returns false if there was nothing to copy.
+    /// Copies some of the old log's local records, as a move to another directory does. Returns false if
+    /// there was nothing to copy.
     pub fn copy_local_chunk(&self) -> Result<bool, LogError> {
         Ok(self.partition.copy_to_future(&self.new)? > 0)
     }
@@ -86,7 +87,9 @@ impl Refill {
         if !(Self::is_wanted(partition, &self.old) && partition.complete_copy(new)? && is_whole()) {
             return Ok(false);
         }
+        // A follower may be fetching the old log anew into yet another log, which is dropped now.
         partition.discard_replacement(&mut partition.updating.lock());
+        // With `false` the old log is deleted, and not kept as a stray.
         partition
             .context
             .logs

@@ -1,11 +1,13 @@
 //! Lets the requests of a follower's session count as fetches of the partitions that they do not read. Pure.
 //!
 //! Each request of a session asks for all its partitions, at the offsets that were last named. While the
-//! follower has every record of a partition, reading it would only note the time. So the session notes the
-//! time once, and the leader of such a partition looks it up when it needs it.
+//! follower has every record of a partition, reading it would only note the time, which keeps the follower
+//! in the ISR. So the partition is *parked*: requests skip it, the session notes their time once, and the
+//! partition looks that time up when it needs it.
 //!
 //! The session ends this for a partition *before* it notes the time of a request that names or forgets the
-//! partition, that follows an event of it, or that comes from another broker or broker epoch.
+//! partition, that follows a change of it such as an append, or that comes from another broker or broker
+//! epoch.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,5 +1,5 @@
-//! Keeps the partitions without news out of a session's fetches, so that a fetch costs only as much as the
-//! others.
+//! Keeps the partitions without news out of a session's fetches, so that a fetch costs only as much as its
+//! partitions with news.
 //!
 //! Each partition of a session is in one of two states:
 //!
@@ -8,14 +8,20 @@
 //! | active | reads it | a response has told the fetcher all there is to know of it |
 //! | parked | skips it | it has an event, a request names it, or the `SessionReader` changes |
 //!
+//! An *event* is any change of the partition that could alter its answer, such as an append. A *watch* enters
+//! the partition in `changed` at its next event. A partition is named there by its `Turn`, a number that is
+//! its place in the session's order. A *shard* is the part of the session cache that holds the session.
+//!
 //! A partition is parked only after its watch is registered and it has been found unchanged since the
 //! response. It is read only after that watch has ended. So no event is lost. Whatever was not told stays
 //! active: errors, records that did not fit, and the news of a response that was withheld or never finished.
 //!
-//! A follower's request also vouches for its parked partitions (`idle_fetches`).
+//! A follower's request also counts as a fetch of its parked partitions, so that it stays in their ISRs
+//! (`idle_fetches`).
 //!
 //! The lock of the parked partitions is taken before that of the session's shard, and is held from the look
-//! at the session's epoch to the end of a step. So a request that another has overtaken changes nothing.
+//! at the session's epoch to the end of a step. So a request changes nothing once a later request of
+//! its session has arrived.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -49,7 +55,8 @@ pub(crate) struct SessionRequest {
     pub now_ms: i64,
 }
 
-/// All that decides the answer for a partition, besides that partition and what was requested of it.
+/// Who reads, and how. It is all that decides the answer for a partition, besides that partition and what was
+/// requested of it.
 #[derive(Debug)]
 struct SessionReader {
     params: FetchParams,
@@ -81,6 +88,7 @@ impl SessionReader {
     }
 }
 
+/// Dropping it ends the watch, and a follower's requests no longer count for the partition.
 #[derive(Debug)]
 struct ParkedPartition {
     _watch: WatchGuard,
@@ -90,8 +98,9 @@ struct ParkedPartition {
 #[derive(Debug)]
 struct ParkedPartitions {
     by_turn: OwnKeyMap<Turn, ParkedPartition>,
-    /// The epoch that the session's newest request has given it, and the sender of that request.
+    /// The epoch that the session's newest request has given it.
     epoch: i32,
+    /// The sender of that request.
     reader: SessionReader,
 }
 
@@ -112,6 +121,8 @@ pub struct IdlePartitions {
     last_request: Arc<LastRequestTime>,
 }
 
+/// Only tests call `changed`, `unpark` and `park`. A request takes the same steps through its `SessionFetch`,
+/// which also checks the session's epoch.
 impl IdlePartitions {
     pub(in crate::replica) fn new(session_id: i32, params: &FetchParams) -> Self {
         let parked = ParkedPartitions {
@@ -147,7 +158,7 @@ impl IdlePartitions {
         unparked.unwrap_or_default()
     }
 
-    /// Parks those of the `quiet` partitions of which the fetcher knows all there is to know.
+    /// Parks the partitions of the `quiet` answers, which the fetcher knows, unless they have changed since.
     pub fn park(&self, manager: &ReplicaManager, quiet: &[SessionResponse]) {
         self.park_unchanged(&mut self.parked.lock(), manager, quiet);
     }
@@ -249,8 +260,8 @@ impl ReplicaManager {
                     brokers: image.cluster.brokers.clone(),
                 }),
             };
-            // A turn is a partition's place in the session's order. Those are unparked that have had an event
-            // or are named, or all if the same request could now get other answers.
+            // The partitions are unparked that have had an event or that the request names. All are if the
+            // same request could now get other answers.
             let mut turns = idle.changed.take();
             if reader.gets_same_answers_as(&parked.reader) {
                 let requested = request.requested.iter().map(|(partition, _)| partition);
@@ -276,8 +287,9 @@ impl ReplicaManager {
             return (context, None);
         };
         parked.epoch = *epoch;
-        // The request vouches only for the partitions that are still parked.
+        // This comes after the unparking, so the request counts as a fetch only of what is still parked.
         idle.last_request.advance(self.context.now_ms());
+        // An earlier request of the session may still be waiting, which is of no use any more.
         idle.changed.wake_overtaken();
         let fetch = SessionFetch {
             idle: idle.clone(),
@@ -296,7 +308,7 @@ pub(crate) struct SessionFetch {
 }
 
 impl SessionFetch {
-    /// True if the request also stands for partitions that are not in its context.
+    /// True if the request also stands for parked partitions, which its `FetchContext` leaves out.
     pub fn has_parked(&self) -> bool {
         self.has_parked
     }
@@ -329,7 +341,8 @@ impl SessionFetch {
         items.sort_by_cached_key(|item| shard.turn_of(session_id, &partition_of(item)));
     }
 
-    /// Removes from `answers` the partitions without news, counts the others as told, and parks what it can.
+    /// Removes from `answers` the partitions without news, notes in the session what the response tells of
+    /// the others, and parks what it can.
     pub fn finish(
         &self,
         manager: &ReplicaManager,

@@ -1,7 +1,8 @@
 //! What this broker has read of each partition of `__remote_log_metadata`.
 //!
 //! The events of one such partition make up a *catalog* of remote segments. To know that a catalog is up to
-//! date, this broker asks the partition's leader for its end, and reads that far.
+//! date, this broker asks the partition's leader for its end, and reads that far. Below, "the topic" is
+//! `__remote_log_metadata`. A `key` names a tiered partition, and a *log* is the list of its remote segments.
 
 use std::sync::Arc;
 
@@ -54,7 +55,8 @@ impl State {
 
     fn cursor(&self, index: usize) -> Option<Cursor> {
         let (position, _) = self.partitions.get(index)?;
-        // A busy partition would never be complete if each answer replaced the one before.
+        // The end is asked for again only once the last answer is reached. A busy partition would never be
+        // complete if each answer replaced the one before.
         let has_reached_end = position.complete_at == position.end.0;
         Some(Cursor {
             topic_id: self.topic_id,
@@ -109,7 +111,8 @@ impl Catalogs {
         state.cursor(state.index_of(key))
     }
 
-    /// Returns the present moment, and has the catalog of `key` read up to it.
+    /// Begins a new moment and returns it. It only notes that the catalog of `key` is wanted up to that
+    /// moment, and does not wait for the reading.
     pub(super) fn refresh(&self, key: PartitionKey) -> Moment {
         let state = &mut *self.state.lock();
         state.now += 1;
@@ -120,7 +123,7 @@ impl Catalogs {
         state.now
     }
 
-    /// Returns `None` until its partition of the topic has been read to the end. That is not an empty log.
+    /// Returns `None` until the catalog of `key` has been read to its end once. That is not an empty log.
     pub(super) fn log(&self, key: PartitionKey) -> Option<Arc<RemoteLog>> {
         self.log_as_of(key, 1)
     }
@@ -163,8 +166,9 @@ impl Catalogs {
         orphans
     }
 
-    /// Does nothing if the partition has moved on since `cursor`, for two leaders may be asked at a time.
-    /// Returns true if the partition is now complete up to a later moment.
+    /// Applies what a response has brought for `cursor`. It does nothing if the partition has moved on since,
+    /// for two leaders may be asked at a time. Returns true if the partition is now complete up to a later
+    /// moment.
     pub(super) fn change(&self, cursor: &Cursor, change: impl FnOnce(&mut Position, &mut Catalog)) -> bool {
         let mut state = self.state.lock();
         let is_same_topic = state.topic_id == cursor.topic_id;

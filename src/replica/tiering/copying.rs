@@ -1,4 +1,7 @@
 //! A leader's copies: one segment after the other, for as long as one is due.
+//!
+//! The *catalog* is what this broker has read of `__remote_log_metadata`, the topic that lists the remote
+//! segments. A failed copy is marked there and deleted, and then tried again under a new id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +65,7 @@ pub(super) async fn run(
             Err(_) if !copier.leads() => return,
             Err(error) => return warn(&format!("copy {}", copier.partition.topic_partition()), &error),
         };
-        if !copier.give_up(&failed).await {
+        if !copier.discard(&failed).await {
             break failed;
         }
         // Each attempt leaves a segment in the catalog, which a store that is down must not fill.
@@ -70,8 +73,8 @@ pub(super) async fn run(
         pause = (pause * 2).clamp(interval, interval * PAUSE_INTERVALS_MAX);
         copier.pause_after(&failed, pause).await;
     };
-    // `give_up` may have left objects that no deletion job knows of, so they are deleted here. The job is
-    // dropped first, because the next copies need not wait for this.
+    // Only a `discard` that returned false ends the loop here. It may have left objects that no deletion job
+    // knows of. The job is dropped before they are deleted, because the next copies need not wait for that.
     let (tiering, key, segments) = (copier.tiering, job.key.0, [failed]);
     drop(job);
     tiering
@@ -113,7 +116,8 @@ impl Copier {
                 return Ok(CopyOutcome::Failed(Arc::new(segment)));
             }
         }
-        // From the first attempt on, a replica may count on the copy. So it is never given up here.
+        // A write that seems to fail may have arrived, and a replica may then delete its local segment. So
+        // this write is repeated until it succeeds, and the copy is not discarded.
         let finished = Event::update_of(
             &segment,
             SegmentState::CopyFinished,
@@ -194,7 +198,7 @@ impl Copier {
 
     /// Tries once to delete the copy, and leaves the rest to the leader's deletion job. Returns false if that
     /// is not enough: another broker has begun the deletion, perhaps before all objects were there.
-    async fn give_up(&self, segment: &Arc<RemoteSegment>) -> bool {
+    async fn discard(&self, segment: &Arc<RemoteSegment>) -> bool {
         let (tiering, key, segments) = (&self.tiering, self.partition.id().key(), [segment.clone()]);
         let remote = tiering.read_to_end(key).await;
         let known = remote.as_ref().ok().and_then(|remote| remote.segment(segment.id));
@@ -211,8 +215,8 @@ impl Copier {
             || is_untouched
     }
 
-    /// It ends early when the deletion job has removed what `failed` left, which shows that the store is
-    /// back.
+    /// Waits before the next attempt. The pause ends early when the deletion job has removed what `failed`
+    /// left, which shows that the store is back.
     async fn pause_after(&self, failed: &RemoteSegment, pause: Duration) {
         let (catalogs, key) = (&self.tiering.catalogs, self.partition.id().key());
         let is_left = || {

@@ -1,7 +1,8 @@
 //! A follower whose next records are only in remote storage begins where a remote segment ends, with the
 //! leader epochs and the producers that this segment has kept.
 //!
-//! A *retired* segment is from before tiering was last switched off, and its deletion may be under way.
+//! The *catalog* is this broker's list of the remote segments. A *retired* segment is from before tiering was
+//! last switched off, and its deletion may be under way.
 
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ pub(super) async fn run(
                 .get("follower.fetch.last.tiered.offset.enable")
                 .unwrap_or(false);
         let mut found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
+        // If the segment for the later beginning is lost, the leader's local start is tried.
         if skips_tiered && found.as_ref().is_err_and(TierError::is_lost_object) {
             found = beginning(tiering, &partition, &mut leader, false).await;
         }
@@ -44,6 +46,7 @@ pub(super) async fn run(
         };
         let (follower, leader_epoch) = (partition.clone(), leader.leader_epoch);
         let begin = move || follower.begin_after_remote_storage(leader_epoch, &beginning);
+        // With `true` the gate knows that this work waits for the disk.
         let begun = manager.gate.run(&partition.log().parent_dir(), true, begin).await;
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
     };
@@ -66,7 +69,8 @@ async fn beginning(
     leader: &mut OtherReplica<'_>,
     skips_tiered: bool,
 ) -> Result<Option<LocalBeginning>, TierError> {
-    // A leader that is older, or that does not know yet, still tells its local start.
+    // An older leader, or one that does not know its uploads yet, gives no such offset. Its local start then
+    // counts.
     let pending = match skips_tiered {
         true => leader.offset(EARLIEST_PENDING_UPLOAD).await.ok(),
         false => None,
@@ -79,7 +83,8 @@ async fn beginning(
     if offset <= log_start_offset {
         return Ok(None);
     }
-    // The record before that offset is of the same epoch, unless that epoch begins there.
+    // From here on, `epoch` is that of the record before `offset`. It differs only if the leader's previous
+    // epoch ends right at `offset`.
     let epoch = match epoch {
         ..=0 => epoch,
         _ => Some(leader.end_of(epoch - 1).await?)
@@ -104,7 +109,8 @@ async fn beginning(
                     producer_snapshot,
                 }));
             }
-            // A later segment knows the epochs and the producers too.
+            // The store has lost this segment's objects. A later segment knows the epochs and the producers
+            // too.
             Err(error) if error.is_loss() => {
                 let later = remote.holding(offset).filter(|later| !remote.is_retired(later));
                 let later = best_first(&remote, later);
@@ -142,7 +148,7 @@ fn best_first<'a>(
     segments
 }
 
-/// The first segment whose last record is one of the leader's.
+/// The first segment whose last record the leader has too, which shows in the end of that record's epoch.
 async fn first_matching(
     leader: &mut OtherReplica<'_>,
     segments: &[Arc<RemoteSegment>],

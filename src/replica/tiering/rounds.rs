@@ -2,6 +2,11 @@
 //!
 //! A round never waits for the store. So retention goes on while copies hang.
 //!
+//! The *catalog* lists the segments in the remote store, and is read from `__remote_log_metadata`. An
+//! *outline* is a copy of a local log's offsets, segments and epochs. A `Situation` pairs the two, and
+//! decides. Work with the store runs as a *job*. `begin_job` returns `None` while the partition has one of
+//! that kind.
+//!
 //! A log has a *policy* while its topic is tiered. When tiering is switched off, the leader writes a
 //! *barrier* into the catalog, which *retires* the segments before it: their deletion may be under way.
 
@@ -42,6 +47,8 @@ struct Rounds<'a> {
     manager: &'a Arc<ReplicaManager>,
     links: &'a Arc<ClusterLinks>,
     jobs: JoinSet<()>,
+    /// The standing of each partition at its last look in this interval. It is skipped while that is the
+    /// same.
     seen: BTreeMap<PartitionKey, Standing>,
     /// When each unfinished copy was first seen. The clock of the broker that began it may be far off.
     unfinished: BTreeMap<PartitionKey, BTreeMap<Uuid, Instant>>,
@@ -63,6 +70,7 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
                 std::panic::resume_unwind(panic);
             }
         }
+        // These followers were told by their leaders that their next records are only in remote storage.
         let behind = std::mem::take(&mut *tiering.behind.lock());
         for partition in behind.into_iter().filter_map(|key| manager.partition_by_key(key)) {
             if let Some(job) = tiering.begin_job(partition.id().key(), JobKind::Join) {
@@ -94,6 +102,8 @@ pub(super) async fn outline_of(
     on_disk(manager, partition, move || log.outline()).await
 }
 
+/// Runs `work` through the gate of the log's directory. With `true` the gate knows that it waits for the
+/// disk.
 pub(super) async fn on_disk<T: Send + 'static>(
     manager: &ReplicaManager,
     partition: &Partition,
@@ -111,6 +121,7 @@ impl Rounds<'_> {
         let (has_catalog, no_segments) = (self.tiering.has_catalog(), Arc::<RemoteLog>::default());
         for partition in partitions {
             let (key, log) = (partition.id().key(), partition.log());
+            // A new leader whose log may end below the store's records has to begin after them.
             if partition.waits_for_store()
                 && let Some(job) = self.tiering.begin_job(key, JobKind::Join)
             {
@@ -128,7 +139,8 @@ impl Rounds<'_> {
                 None if has_catalog => catalogs.log(key),
                 None => Some(no_segments.clone()),
             };
-            // A log stays of interest after tiering was switched off, until no trace of it is left.
+            // A log stays of interest after tiering was switched off, until no trace of it is left. The tier
+            // mark is a file which says that the log may begin below its first local segment.
             let was_tiered = log.tiered_since().is_some()
                 || log.has_tier_mark()
                 || log.has_remote_part()
@@ -156,7 +168,8 @@ impl Rounds<'_> {
         );
     }
 
-    /// Tells the logs of `__remote_log_metadata` what retention and DeleteRecords must spare.
+    /// Tells the logs of `__remote_log_metadata` from which offset on retention and DeleteRecords must keep
+    /// their records.
     fn protect_metadata(&self) {
         let image = self.tiering.parts.metadata.image();
         let Some(topic) = image.topics.by_name(REMOTE_LOG_METADATA_TOPIC) else {
@@ -172,7 +185,8 @@ impl Rounds<'_> {
     }
 
     /// Tells the log how far it is copied, starts to switch tiering off if that is due, restores what the log
-    /// lacks, and then does the leader's work.
+    /// lacks, and then does the leader's work. If the log has lost leader epochs that remote segments know,
+    /// it only restores them, and asks for another look at once.
     async fn visit(
         &mut self,
         partition: &Arc<Partition>,
@@ -189,10 +203,10 @@ impl Rounds<'_> {
             now_ms: tiering.parts.clock.now_ms(),
         });
         let tiered_end = policy.map(|_| situation.map_or(0, |it| it.tiered_end()));
-        let (shared, marked) = (outline.clone(), log.clone());
+        let (own_outline, own_log) = (outline.clone(), log.clone());
         on_disk(self.manager, partition, move || match tiered_end {
-            Some(offset) => marked.set_tiered_end(offset, &shared),
-            None => marked.end_tiering(),
+            Some(offset) => own_log.set_tiered_end(offset, &own_outline),
+            None => own_log.end_tiering(),
         })
         .await?;
         // Only the leader of a tiered log with a catalog reports lags.
@@ -220,9 +234,9 @@ impl Rounds<'_> {
             );
             self.seen.remove(&key);
             tiering.has_news.notify_one();
-            let (shared, log) = (outline.clone(), log.clone());
+            let (own_outline, log) = (outline.clone(), log.clone());
             return on_disk(self.manager, partition, move || {
-                log.prepend_epochs(&lost, &shared)
+                log.prepend_epochs(&lost, &own_outline)
             })
             .await;
         }
@@ -236,9 +250,12 @@ impl Rounds<'_> {
         }
     }
 
-    /// A hole is a stretch below the local log start that the store lacks. The leader is asked where its disk
-    /// begins if there is one, or if only retired segments hold the next records. A log that is no longer
-    /// tiered gets its remote records back if the store has all of them.
+    /// Starts a job with one or both of two steps. A *hole* is a stretch below the local log start that the
+    /// store lacks.
+    ///
+    /// The job asks the leader where its disk begins if there is a hole, or if only retired segments hold the
+    /// next records. It copies the remote records back if the log is no longer tiered and the store has all
+    /// of them.
     fn look_for_missing_records(
         &mut self,
         (partition, log): (&Arc<Partition>, &Arc<UnifiedLog>),
@@ -255,8 +272,9 @@ impl Rounds<'_> {
             partition.set_lacks_records(log, false);
         }
         let asks_leader = hole_end.is_some() || is_tiered && situation.is_held_back_by_retired();
-        // Before the barrier it is not known how many of the records stay. `hole_end` cannot stand in for the
-        // last term, because it also counts a segment that could not be read.
+        // The barrier must be written, because it says which records are given up, and the log must have
+        // dropped those. `hole_end` cannot stand in for the last term: it also counts a segment that could
+        // not be read.
         let restores = !is_tiered
             && !offsets.is_empty()
             && remote.is_all_retired()
@@ -300,8 +318,9 @@ impl Rounds<'_> {
             // -1 means no limit.
             false => Retention { ms: -1, bytes: -1 },
         };
-        // After tiering was switched off, a segment may have been deleted although another disk has its
-        // records.
+        // The first arm also passes the records that the store has deleted. That is wrong if another replica
+        // still has them on its disk, as it may after tiering was switched off. Then only the retention
+        // counts.
         let start = match policy {
             Some(_) if !log.lacks_records() => situation.log_start_offset(retention),
             _ => situation.retained_from(outline.log_start_offset, retention),
@@ -357,6 +376,7 @@ impl Rounds<'_> {
         deleter: Deleter<'_>,
     ) {
         let (tiering, key) = (self.tiering, partition.id().key());
+        // These are the remote segments that nobody needs.
         let mut garbage = situation.garbage(deleter);
         // The copy that runs cleans up after itself.
         if tiering.jobs.lock().contains(&(key, JobKind::Copy)) {
@@ -379,6 +399,7 @@ impl Rounds<'_> {
         if !garbage.is_empty()
             && let Some(job) = tiering.begin_job(key, JobKind::Delete)
         {
+            // The closure says that the deletion is still due, which garbage always is.
             self.jobs.spawn(deleting::of_garbage(job, garbage, || true));
         }
     }

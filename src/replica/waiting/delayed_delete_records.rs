@@ -44,7 +44,8 @@ impl DeletedRecords {
     pub async fn completed(mut self, timeout_ms: u64) -> Vec<(TopicPartition, DeleteRecordsResult)> {
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         while !self.pending.is_empty() {
-            let in_time = wait_for_all(
+            // The first closure says what to wait for, and the second whether that is still outstanding.
+            let is_before_deadline = wait_for_all(
                 &self.pending,
                 |pending| {
                     (
@@ -61,8 +62,8 @@ impl DeletedRecords {
                 deadline,
             )
             .await;
-            self.settle();
-            if !in_time {
+            self.remove_finished();
+            if !is_before_deadline {
                 break;
             }
         }
@@ -73,7 +74,7 @@ impl DeletedRecords {
     }
 
     /// Records the result of each pending partition whose followers have caught up or that has failed.
-    fn settle(&mut self) {
+    fn remove_finished(&mut self) {
         let results = &mut self.results;
         self.pending
             .retain(|pending| match pending.partition.low_watermark() {

@@ -71,7 +71,8 @@ impl NameAttribute<'_> {
         format!("{}={value}", self.keyword().unwrap_or(&self.oid))
     }
 
-    /// Java folds only these two types of string, and only for the attributes that have a keyword.
+    /// The form in which Java compares the attribute. Java applies `fold` only to these two types of string,
+    /// and only for the attributes that have a keyword.
     fn canonical(&self) -> (String, CanonicalValue) {
         let value = match self.keyword().is_some() && matches!(self.value.tag, UTF8_STRING | PRINTABLE_STRING)
         {
@@ -83,7 +84,8 @@ impl NameAttribute<'_> {
 
     /// Errs on the side of equality: the values may agree as raw bytes or as decoded texts.
     fn may_equal(&self, other: &Self) -> bool {
-        // NFKD can bring out capitals and blanks, which Java would keep. A second folding is stricter.
+        // NFKD can bring out capitals and blanks, which Java would keep. A second folding removes them, so
+        // that more values count as equal.
         let may_fold_alike = |one: &str, other: &str| fold(&fold(one)) == fold(&fold(other));
         let [own_bytes, other_bytes] = [self, other].map(|one| String::from_utf8_lossy(one.value.content));
         let mut texts = self.text().zip(other.text()).into_iter();
@@ -155,7 +157,8 @@ pub(super) fn canonical(name: &X509Name<'_>) -> Vec<CanonicalPart> {
     parts.iter().map(sorted).collect()
 }
 
-/// False only if the name is certainly not below `base`, in whatever type of string or form of Unicode.
+/// For the subtrees that a name constraint excludes, where a doubt must count as a match. False only if the
+/// name is certainly not below `base`, in whatever type of string or form of Unicode.
 pub(super) fn may_be_within(name: &X509Name<'_>, base: &X509Name<'_>) -> bool {
     let (Some(name), Some(base)) = (relative_names(name), relative_names(base)) else {
         return true;

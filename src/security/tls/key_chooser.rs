@@ -76,7 +76,7 @@ impl KeyChooser {
 impl ResolvesServerCert for KeyChooser {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let keys = self.usable(hello.signature_schemes(), PeerRole::Server, hello.server_name());
-        // With a key that does not fit, rustls sends handshake_failure, as Java does.
+        // If no key is usable, any is returned. rustls then sends handshake_failure, as Java does.
         keys.first().copied().or(self.0.first()).cloned()
     }
 }

@@ -94,10 +94,13 @@ impl NodeTls {
             .collect()
     }
 
+    /// The listeners on which the node accepts connections by the configuration that this was made with. The
+    /// checks of a configuration use it, and a running node uses `open_listeners`.
     pub fn bound_listeners(&self) -> impl Iterator<Item = &Arc<ListenerTls>> {
         self.listeners.iter().filter(|listener| listener.is_bound)
     }
 
+    /// Fails if a listener has no usable key store or trust store.
     pub fn check_started(&self) -> Result<(), ConfigError> {
         self.current()
             .iter()
@@ -124,7 +127,8 @@ impl NodeTls {
         })
     }
 
-    /// The configs that were stored before the start need not be compatible with those of the file.
+    /// Applies dynamic configs. With `is_start` they were stored before the node started, and their stores
+    /// need not be compatible with those of the file.
     pub fn reconfigure(&self, config: &KafkaConfig, is_start: bool) {
         self.change_each(|listener| listener.reconfigure(config, is_start));
     }

@@ -242,6 +242,8 @@ impl RecordReader {
         )
     }
 
+    /// Decrypts the record `window[start..]` to the front of `window`. Returns the length of its data, which
+    /// is 0 for any other message.
     fn open_one(
         &mut self,
         window: &mut [u8],
@@ -256,8 +258,8 @@ impl RecordReader {
             // Java sends user_canceled before its close_notify.
             (APPLICATION_DATA, []) | (ALERT, [_, USER_CANCELED]) => {}
             (APPLICATION_DATA, _) => {
-                // Each byte of data makes up for one record without data. If the count were reset instead,
-                // each byte of a login could come with the most key updates that are allowed.
+                // Each byte of data makes up for one record without data. If data reset the count instead, a
+                // peer could send 64 key updates with each byte of its login.
                 self.records_without_data = self.records_without_data.saturating_sub(length as u32);
                 return Ok(length);
             }

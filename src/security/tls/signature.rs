@@ -16,7 +16,7 @@ use super::der::{self, DerElement};
 pub(super) const SUPPORTED_KEYS: &str =
     "RSA of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, and Ed25519";
 
-/// The smallest of these keys has as many bytes as one of 2048 bits.
+/// A key of 2041 bits is the smallest that has as many bytes as one of 2048. Keys below 2048 are *short*.
 const RSA_BITS: std::ops::RangeInclusive<u32> = 2041..=8192;
 pub(super) const AWS_LC_RSA_BITS_MIN: u32 = 2048;
 
@@ -263,13 +263,14 @@ impl<'a> SubjectKey<'a> {
             RsaParameters::get(padding, hash.digest(), KeySize::Rsa2048).ok_or(SignatureFault::Unsupported)
         };
         let is_short = self.bits < AWS_LC_RSA_BITS_MIN;
-        // Java lets a key of PSS without parameters sign certificates in the old way, too.
+        // Java lets a key of PSS without parameters sign certificates with PKCS#1 padding, too.
         let key_type = if self.key_type == KeyType::RsaPss(None) {
             Rsa
         } else {
             self.key_type
         };
         let with_salt;
+        // The legacy algorithms of aws-lc-rs take short keys, but there is none for SHA-384 or PSS.
         let algorithm: &dyn VerificationAlgorithm = match (key_type, method) {
             (Rsa, RsaPkcs1(Sha1)) => &aws::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY,
             (Rsa, RsaPkcs1(Sha256)) => &aws::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY,

@@ -1,4 +1,7 @@
 //! Plugs the trust store and the permitted signature schemes into the handshakes of rustls.
+//!
+//! *Anchors* are the trusted certificates. The *guards* are the limits that Java's security properties set.
+//! `guards.client` holds when this node is the client, and `guards.server` when it is the server.
 
 use std::sync::{Arc, LazyLock};
 
@@ -40,6 +43,7 @@ pub(super) struct PeerVerifier {
 }
 
 impl PeerVerifier {
+    /// For a node that connects to others and verifies servers.
     pub(super) fn of_servers(
         anchors: Option<Arc<TrustAnchors>>,
         guards: Arc<JvmGuards>,
@@ -54,6 +58,7 @@ impl PeerVerifier {
         }
     }
 
+    /// For a listener, which verifies its clients and tells them the issuers that it trusts.
     pub(super) fn of_clients(
         anchors: Option<Arc<TrustAnchors>>,
         guards: Arc<JvmGuards>,
@@ -89,6 +94,8 @@ impl PeerVerifier {
         host: Option<&str>,
         now: UnixTime,
     ) -> Result<(), TrustError> {
+        // A rule with the condition `jdkCA` applies only to public authorities, for which the system's stand
+        // in.
         let asks_for_public = self.guards.disabled.asks_for_public_authorities();
         let demands = TrustDemands {
             role,

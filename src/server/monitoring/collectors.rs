@@ -25,7 +25,8 @@ pub(in crate::server) fn registry(
     status: BrokerStatus,
 ) -> Registry {
     let (requests, connections) = (sockets.request_metrics(), sockets.connection_limits());
-    // One data thread never waits for a disk, so the time limit on the questions to other leaders holds.
+    // `data` is the runtime on which the lag of groups asks other leaders for their offsets. One of its
+    // threads never waits for a disk, so the time limit on those requests holds.
     let (is_broker, data) = (node.config.is_broker(), node.data.clone());
     let threads = RequestThreads::new(if is_broker { &node.data } else { &node.control });
     let server_type = if is_broker {
@@ -50,7 +51,8 @@ pub(in crate::server) fn registry(
             broker.share_partitions.collect_metrics(page);
             broker.client_metrics.collect_metrics(page);
         }
-        // Those above hold locks that many requests need, so they must not wait for a processor.
+        // From here on this thread gives way to others. The collectors above must not, because they hold
+        // locks that many requests need.
         lower_priority();
         broker.raft.write_metrics(page);
         if let Some(controller) = &broker.controller {

@@ -1,4 +1,7 @@
 //! Writes records to stdout on another thread, because a reader may block a write for any time.
+//!
+//! The caller formats records into a buffer, the *piece*, and has it written as a whole. Only then do its
+//! records count as printed, so that they may be committed.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,8 +13,8 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::io::threads::spawn_blocking;
 
-/// A piece is the unit in which records count as printed. A fast reader gets large ones, which are cheaper. A
-/// slow one gets small ones, so that a rebalance does not wait long and an interruption repeats little.
+/// A fast reader gets large pieces, which are cheaper. A slow one gets small ones, so that a rebalance does
+/// not wait long and an interruption repeats little.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 const PIECE_BYTES_MAX: usize = 256 << 10;
 const SLOW_WRITE: Duration = Duration::from_millis(50);

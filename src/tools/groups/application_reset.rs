@@ -102,7 +102,8 @@ fn topics_of<'a>(call: &'a Call, flag: &str) -> ToolResult<Vec<&'a str>> {
     Ok(names.filter(|name| !name.is_empty()).collect())
 }
 
-/// A script that was written for Kafka's tool must not reach another cluster than it did with that.
+/// Refuses a call as Kafka's script (`Manner::Stock`) that has its address only in `--command-config`.
+/// Kafka's tool ignores that address, so the same call would now reset another cluster.
 fn check_address(call: &Call, properties: &Properties) -> ToolResult {
     let (flags, key) = (&call.flags, "bootstrap.servers");
     let is_named = flags.has("bootstrap-server")
@@ -162,6 +163,7 @@ async fn run(call: &Call) -> ToolResult {
 }
 
 impl Reset<'_> {
+    /// Fails if the application has members. With `--force` it removes those of a consumer group instead.
     async fn require_no_members(&self) -> ToolResult {
         let (cluster, application) = (&self.cluster, self.application);
         let groups = [application.to_owned()];
@@ -346,10 +348,12 @@ impl Reset<'_> {
         Ok(offsets.collect())
     }
 
-    /// Unlike the tools for groups, this one stops at a repeated flag and at a line that it would not use.
+    /// Where the offsets are to go. Unlike the tools for groups, this one stops at a repeated flag, and at a
+    /// line of the file that it would not use.
     fn target(&self, partitions: &[TopicPartition]) -> ToolResult<Target> {
         let flags = &self.call.flags;
         for flag in target::FLAGS {
+            // This is called only because it fails for a repeated flag.
             flags.text_if_declared(flag)?;
         }
         let target = target::target_of(flags, Some(self.application))?.unwrap_or(Target::Earliest);
@@ -375,6 +379,7 @@ impl Reset<'_> {
         match target {
             Target::File(plans) => bases.extend(plans.get(self.application).into_iter().flatten().cloned()),
             Target::Shift(_) => {
+                // With `true` it waits for the transactions that are committing offsets.
                 let committed = self
                     .cluster
                     .committed_offsets(self.application, Some(partitions), true)

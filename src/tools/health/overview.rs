@@ -24,6 +24,7 @@ pub(crate) struct Answers {
     pub(crate) metadata: ClusterResult<Metadata>,
     pub(crate) reassignments: ClusterResult<BTreeMap<TopicPartition, Reassignment>>,
     pub(crate) min_isrs: ClusterResult<BTreeMap<String, usize>>,
+    /// The topics that brokers store, but that this user may not describe.
     pub(crate) hidden_topics: ClusterResult<Vec<String>>,
     pub(crate) lags: ClusterResult<Vec<GroupLag>>,
     pub(crate) coordinator_failures: BTreeMap<i32, ClusterError>,
@@ -104,13 +105,13 @@ impl Overview {
             Err(ClusterError::TimedOut(_)) => "the quorum, which may have no leader",
             _ => "the quorum",
         };
-        it.voters = it.read(Part::Quorum, what, voters);
-        let moves = it.read(Part::Partitions, "the reassignments", answers.reassignments);
+        it.voters = it.ok_or_note(Part::Quorum, what, voters);
+        let moves = it.ok_or_note(Part::Partitions, "the reassignments", answers.reassignments);
         let min_isrs = it
-            .read(Part::Partitions, "the min ISR", answers.min_isrs)
+            .ok_or_note(Part::Partitions, "the min ISR", answers.min_isrs)
             .unwrap_or_default();
         let hidden = it
-            .read(Part::Partitions, "all topics", answers.hidden_topics)
+            .ok_or_note(Part::Partitions, "all topics", answers.hidden_topics)
             .unwrap_or_default();
         if !hidden.is_empty() {
             let text = format!(
@@ -119,14 +120,14 @@ impl Overview {
             );
             it.unread.push((Part::Partitions, text));
         }
-        if let Some(metadata) = it.read(Part::Partitions, "the topics", answers.metadata) {
+        if let Some(metadata) = it.ok_or_note(Part::Partitions, "the topics", answers.metadata) {
             let min_isr = |topic: &str| min_isrs.get(topic).copied().unwrap_or(0);
             it.add_partitions(
                 &metadata,
                 ReplicaSet::of_partitions(&metadata, &moves.unwrap_or_default(), min_isr),
             );
         }
-        it.groups = it.read(Part::Groups, "the ends of partitions", answers.lags);
+        it.groups = it.ok_or_note(Part::Groups, "the ends of partitions", answers.lags);
         let without_end = it
             .groups
             .iter()
@@ -137,13 +138,13 @@ impl Overview {
             it.unread.push((Part::Groups, text));
         }
         for (id, error) in answers.coordinator_failures {
-            it.read::<()>(Part::Groups, &format!("the groups of broker {id}"), Err(error));
+            it.ok_or_note::<()>(Part::Groups, &format!("the groups of broker {id}"), Err(error));
         }
         it
     }
 
     /// Returns the value of `answer`, or notes in `unread` why there is none.
-    fn read<T>(&mut self, part: Part, what: &str, answer: ClusterResult<T>) -> Option<T> {
+    fn ok_or_note<T>(&mut self, part: Part, what: &str, answer: ClusterResult<T>) -> Option<T> {
         answer
             .map_err(|error| self.unread.push((part, format!("Cannot read {what}: {error}"))))
             .ok()
@@ -155,7 +156,7 @@ impl Overview {
         registrations: ClusterResult<Registrations>,
         mut log_dirs: BTreeMap<i32, ClusterResult<Vec<LogDir>>>,
     ) {
-        let registrations = self.read(Part::Brokers, "the fenced brokers", registrations);
+        let registrations = self.ok_or_note(Part::Brokers, "the fenced brokers", registrations);
         self.cluster_id = registrations.as_ref().map(|it| it.cluster_id.clone());
         let registered = registrations
             .into_iter()
@@ -170,8 +171,8 @@ impl Overview {
                 Some(Err(ClusterError::Unanswered(_))) => BrokerState::Silent,
                 _ => BrokerState::Running,
             };
-            let log_dirs =
-                answer.and_then(|it| self.read(Part::Brokers, &format!("the disks of broker {id}"), it));
+            let log_dirs = answer
+                .and_then(|it| self.ok_or_note(Part::Brokers, &format!("the disks of broker {id}"), it));
             self.brokers.insert(
                 id,
                 Broker {
@@ -193,7 +194,7 @@ impl Overview {
             }
         }
         for (name, topic) in &metadata.topics {
-            self.read(Part::Partitions, name, topic.as_ref().map_err(Clone::clone));
+            self.ok_or_note(Part::Partitions, name, topic.as_ref().map_err(Clone::clone));
         }
         let of_groups = metadata
             .topic(GROUP_METADATA_TOPIC)
@@ -205,7 +206,8 @@ impl Overview {
             self.unread.push((Part::Groups, text));
         }
         let total = sets.len();
-        // Without a quorum, nobody takes a partition from a leader that has died.
+        // A partition whose leader does not answer counts as offline, although the metadata names that
+        // leader: without a quorum, nobody takes a partition from a broker that has died.
         let is_silent = |id| {
             self.brokers
                 .get(&id)

@@ -88,7 +88,7 @@ impl LineReader {
         })
     }
 
-    /// `headers` is only memory to work in.
+    /// `headers` is a buffer that the record borrows. Its old content is dropped.
     pub(super) fn read<'a>(
         &mut self,
         line: &'a str,

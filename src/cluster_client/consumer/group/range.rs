@@ -12,8 +12,8 @@ pub(super) struct Subscriber {
     pub(super) topics: Vec<String>,
 }
 
-/// Returns the partitions of each subscriber. Static members are ordered by their instance ids, so that they
-/// keep their partitions when they restart.
+/// Returns the partitions of each subscriber, by member id. Static members come first and are ordered by
+/// their instance ids, so that they keep their partitions when they restart.
 pub(super) fn assign<'a>(
     subscribers: &'a [Subscriber],
     partition_counts: &BTreeMap<String, i32>,
@@ -29,6 +29,7 @@ pub(super) fn assign<'a>(
         }
     }
     for (topic, mut members) in by_topic {
+        // A member may have named a topic twice.
         members.dedup();
         let count = partition_counts.get(topic).copied().unwrap_or(0);
         let member_count = i32::try_from(members.len()).unwrap_or(i32::MAX);

@@ -1,5 +1,8 @@
 //! A share session with one leader: it fetches, waits until the records are confirmed, and acknowledges them.
 //!
+//! The tool that uses the consumer *confirms* records when they have reached their destination, such as
+//! stdout. A *delivery* holds the records that one response has acquired of one partition.
+//!
 //! Acknowledgements travel in requests of their own, so a fetch can be cancelled without losing any. The
 //! leader releases whatever is not acknowledged when the session closes.
 
@@ -34,6 +37,7 @@ const TURN_WAIT_MS: i32 = 50;
 pub(super) struct Session<'a> {
     consumer: &'a ShareConsumer,
     leader: i32,
+    /// The connection. A request takes it out while it runs, so it is `None` after a failed or cancelled one.
     peer: Option<Peer>,
     epoch: i32,
     /// The topic id and the index of each partition that the leader has in the session.
@@ -103,8 +107,10 @@ impl<'a> Session<'a> {
         acknowledged
     }
 
+    /// After a transient error, asks for new metadata and pauses. Any other error fails the consumer.
     async fn recover(&mut self, error: ClusterError) {
-        // An error of our own has this code too, but time does not heal it.
+        // UNKNOWN_SERVER_ERROR is retried only if a broker sent it. Errors of this client have that code too,
+        // but time does not heal them.
         let is_brokers_fault =
             matches!(&error, ClusterError::Api(it) if it.code == ErrorCode::UnknownServerError);
         if !is_transient(&error) && !is_brokers_fault {
@@ -125,6 +131,8 @@ impl<'a> Session<'a> {
         self.consumer.state.update(|state| self.receive(state, response))
     }
 
+    /// Returns `None` if there is nothing to fetch. Otherwise it notes the request's partitions as the
+    /// session's.
     fn next_request(&mut self, state: &ShareState) -> Option<ShareFetchRequest> {
         let settings = &self.consumer.settings;
         let led = state.led_partitions().filter(|it| it.0 == self.leader);
@@ -135,6 +143,7 @@ impl<'a> Session<'a> {
             .records_left
             .map_or(i32::MAX, |left| left.try_into().unwrap_or(i32::MAX));
         let max_records = settings.max_poll_records.min(left);
+        // The consumer reads one topic, so any partition gives its id.
         let topic_id = wanted.first().filter(|_| max_records > 0)?.0;
         let partitions = wanted.iter().map(|(_, partition_index)| FetchPartition {
             partition_index: *partition_index,
@@ -161,6 +170,7 @@ impl<'a> Session<'a> {
             max_bytes: settings.fetch_max_bytes,
             max_records,
             batch_size: max_records,
+            // 1 (`record_limit`) makes `max_records` strict. With 0 the leader acquires whole batches.
             share_acquire_mode: settings.limits_acquired_records.unwrap_or(is_limited).into(),
             topics: vec![FetchTopic {
                 topic_id,
@@ -212,7 +222,7 @@ impl<'a> Session<'a> {
         let acknowledgements = deliveries.into_iter().map(Delivery::into_acknowledgements);
         let partitions: Vec<_> = acknowledgements
             .filter(|(_, runs)| !runs.is_empty())
-            .map(entry_of)
+            .map(request_entry_of)
             .collect();
         let topic = self
             .partitions
@@ -240,6 +250,7 @@ impl<'a> Session<'a> {
         .await;
         let response = response.and_then(|it| check(it.error_code, it.error_message.as_ref()).map(|()| it));
         match self.advance_epoch(response) {
+            // The request only closed the session, so its failure loses no acknowledgement.
             _ if is_empty => Ok(()),
             response => {
                 let mut answers = response?.responses.into_iter().flat_map(|topic| topic.partitions);
@@ -249,7 +260,7 @@ impl<'a> Session<'a> {
     }
 }
 
-fn entry_of((partition_index, runs): (i32, Vec<AcknowledgedRun>)) -> AcknowledgePartition {
+fn request_entry_of((partition_index, runs): (i32, Vec<AcknowledgedRun>)) -> AcknowledgePartition {
     let batches = runs
         .into_iter()
         .map(|(first_offset, last_offset, kind)| AcknowledgementBatch {

@@ -130,6 +130,7 @@ pub(super) async fn add(visit: &Visit) -> ConsoleResult {
     let adding = async {
         let acls = acls_of(&visit.form)?;
         visit.cluster.create_acls(&acls).await?;
+        // This waits briefly for all nodes to apply the change, so that the next page shows it.
         visit.cluster.settle().await;
         Ok(Reply::Done(
             Link::to(ACLS.0),

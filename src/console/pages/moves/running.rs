@@ -66,6 +66,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 
 /// Only a broker with several directories can copy between them, so only it is asked for all its replicas.
 async fn log_dirs(visit: &Visit, node: &Node, partitions: &[&TopicPartition]) -> ClusterResult<Vec<LogDir>> {
+    // This client asks only that broker, and only once.
     let broker = visit.cluster.only_at(node.address.clone());
     match broker.describe_log_dirs_with(node.id, partitions).await? {
         several if several.len() > 1 => broker.describe_log_dirs(node.id).await,
@@ -80,6 +81,8 @@ fn row(
     stored: &Stored<'_>,
     is_down: impl Fn(i32) -> bool,
 ) -> Markup {
+    // These are the replicas before the reassignment and after it. The largest old one shows how much is to
+    // be copied.
     let [from, to] = ends_of(reassignment);
     let size_on = |id: &i32| stored.get(&(*id, partition, false)).map(|(_, size)| *size);
     let whole = from.iter().filter_map(size_on).max();

@@ -1,4 +1,7 @@
 //! Where a search begins in each partition, where it has ended, and what it could not read.
+//!
+//! A page of records is the result of one search. The search has a *lane* for each chosen partition, in the
+//! order of `starts`. A `Cursor` holds an offset for each of them, and goes into the links to other pages.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -39,6 +42,7 @@ impl Start {
     }
 }
 
+/// Each partition begins at the offset in the link's cursor, or else at the origin that the user has chosen.
 pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice) -> Vec<Start> {
     let chosen = subject
         .topic
@@ -82,7 +86,7 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
 pub(super) struct Found {
     pub(super) starts: Vec<Start>,
     pub(super) search: Search,
-    /// The name of the bound that has stopped it.
+    /// The name of the limit that has stopped it, such as "time" or "fetched bytes".
     pub(super) bound: Option<&'static str>,
 }
 
@@ -94,7 +98,7 @@ impl Found {
     /// The page that goes on where the search stands, if offsets are left.
     pub(super) fn onward(&self, choice: &Choice, first_page: &Link) -> Option<Link> {
         let lanes = self.starts.iter().zip(&self.search.lanes);
-        let stands = lanes.map(|(start, lane)| match start.span {
+        let reached = lanes.map(|(start, lane)| match start.span {
             Some(_) => Some(self.search.position(lane)),
             None => start.offset,
         });
@@ -103,7 +107,7 @@ impl Found {
         } else {
             AFTER
         };
-        (self.search.offsets_left() > 0).then(|| first_page.clone().with(field, Cursor(stands.collect())))
+        (self.search.offsets_left() > 0).then(|| first_page.clone().with(field, Cursor(reached.collect())))
     }
 
     /// The page that goes the other way from where the search began, if there are offsets.
@@ -125,7 +129,7 @@ impl Found {
             },
         ));
         let batches = &self.search.unread_batches;
-        let unnamed = failures.len().saturating_sub(NAMED_PARTITIONS_MAX) + self.search.unread_batch_count
+        let not_listed = failures.len().saturating_sub(NAMED_PARTITIONS_MAX) + self.search.unread_batch_count
             - batches.len();
         html! {
             @if !failures.is_empty() || !batches.is_empty() {
@@ -136,7 +140,7 @@ impl Found {
                             li { "Partition " (index) ": " (text::name(reason)) }
                         }
                         @for batch in batches { li { (text::name(batch)) } }
-                        @if unnamed > 0 { li { "There are " (text::number(unnamed)) " more." } }
+                        @if not_listed > 0 { li { "There are " (text::number(not_listed)) " more." } }
                     }
                 }))
             }

@@ -28,7 +28,8 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
         let may_have_extra = extra > 0;
         let mut room = least + usize::from(may_have_extra);
         let kept = keep(&member.assignment, subscribed, &mut room, &mut unassigned);
-        // A member that does not fill the larger quota passes it on, as long as enough members follow.
+        // A member that does not fill the larger quota passes it on, if enough members follow to take all the
+        // larger quotas that are left.
         let leaves_extra = room > 0 && may_have_extra && group.members.len() - index > extra;
         room -= usize::from(leaves_extra);
         extra -= usize::from(may_have_extra && !leaves_extra);

@@ -1,8 +1,8 @@
 //! Moves a member one step from its current assignment towards its target. Pure.
 //!
-//! The member first revokes the partitions that it loses, and stays in its epoch until it confirms that. It
-//! then enters the target's epoch and gets the partitions that are free. The others follow once their owners
-//! have revoked them. No partition therefore ever has two owners.
+//! The member first revokes the partitions that it loses, and stays in its epoch until a heartbeat no longer
+//! lists them. It then enters the target's epoch and gets the partitions that are free. The others follow
+//! once their owners have revoked them. No partition therefore ever has two owners.
 //!
 //! | state | takes the next step when |
 //! | --- | --- |
@@ -72,17 +72,18 @@ impl Reconciliation<'_> {
         let mut assigned = (*member.assigned).clone();
         let mut revoked = (*member.pending_revocation).clone();
         // Kafka treats a member without subscriptions as changed even if it had no partitions.
-        let has_nothing = self.subscribed_topic_ids.is_empty() && revoked.is_empty();
+        let counts_as_changed = self.subscribed_topic_ids.is_empty() && revoked.is_empty();
         for (topic_id, partitions) in &*member.assigned {
             if !self.subscribed_topic_ids.contains(topic_id) {
                 assigned.remove(topic_id);
                 revoked.entry(*topic_id).or_default().extend(partitions);
             }
         }
-        if assigned.len() == member.assigned.len() && !has_nothing {
+        if assigned.len() == member.assigned.len() && !counts_as_changed {
             return member.clone();
         }
         let mut next = member.clone();
+        // The epoch stays, and becomes the previous epoch too.
         next.advance_to(member.member_epoch);
         next.assigned = Arc::new(assigned);
         if !revoked.is_empty() && self.owns_any_of(&revoked) {

@@ -2,6 +2,8 @@
 //!
 //! The group changes only through [`ConsumerGroup::swap`]. That method keeps the counts and indexes (the
 //! fields from `server_assignors` to `partition_epochs`) in step with the members.
+//!
+//! The functions that count take a last argument `add`: true counts something in, and false counts it out.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::swap;
@@ -39,6 +41,7 @@ pub struct ResolvedRegex {
 pub enum GroupChange {
     Membership(MembershipChange<ConsumerMember>),
     Regex(StrBytes, Option<Arc<ResolvedRegex>>),
+    /// Sets `has_subscription_metadata_record`.
     SubscriptionMetadata(bool),
 }
 
@@ -52,8 +55,8 @@ impl From<MembershipChange<ConsumerMember>> for GroupChange {
 pub struct ConsumerGroup {
     membership: Membership<ConsumerMember>,
     regexes: BTreeMap<StrBytes, Arc<ResolvedRegex>>,
-    /// True if the log still has a record that only Kafka before 4.1 writes. It is deleted at the next
-    /// refresh.
+    /// True if the log still has a ConsumerGroupPartitionMetadata record, which only Kafka before 4.1 writes.
+    /// It is deleted when the group next refreshes its view of the topics.
     has_subscription_metadata_record: bool,
     server_assignors: NameCounts,
     subscribed_topics: SubscribedTopics,

@@ -28,6 +28,8 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 struct CommitWriter {
     group_id: StrBytes,
     metadata_length_max: usize,
+    /// If the sender's epoch is outdated, this decides for each partition whether it may still commit
+    /// (KIP-1251).
     check: Option<PartitionCheck>,
     records: Vec<GroupRecord>,
 }

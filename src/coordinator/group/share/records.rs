@@ -142,6 +142,7 @@ pub fn group_tombstones(group: &ShareGroup) -> Vec<GroupRecord> {
     ]
 }
 
+/// Translates a record into the change that it makes to `group`, if it makes one. A tombstone has no `value`.
 pub fn change_of(
     group: &ShareGroup,
     key: &GroupRecordKey,

@@ -55,8 +55,9 @@ impl StateChange {
         written.await.map_err(for_client)
     }
 
-    /// The retries end with the leadership. A deletion has no epoch, so a late one would remove the state
-    /// that the next coordinator has initialized.
+    /// Sends the operations to the share coordinators side by side. Their retries end when this node no
+    /// longer coordinates the group: a deletion has no epoch, so a late one would remove the state that the
+    /// next coordinator has initialized.
     async fn execute(&self, operations: Vec<(PartitionId, StateOperation)>) -> Results {
         let ids: Vec<PartitionId> = operations.iter().map(|(id, _)| *id).collect();
         let deadline = Instant::now() + self.service.config.share.state_timeout;
@@ -110,8 +111,9 @@ impl StateChange {
         self.execute(operations.collect()).await
     }
 
-    /// A topic counts as initialized only as a whole. Its other partitions would later look as if they had
-    /// been added, and would start at 0.
+    /// Initializes the subscribed partitions that have no state. If one fails, none of its topic is recorded
+    /// as initialized. Otherwise the failed one would later look like a partition that was added to the
+    /// topic, and would start at offset 0 whatever `share.auto.offset.reset` says.
     async fn initialize_subscribed(&self) -> Result<(), ApiError> {
         let results = self
             .initialize(self.step(GroupShard::begin_initialization).await?)

@@ -8,6 +8,8 @@ use crate::coordinator::group::config::{BoundedSetting, DynamicSetting, GroupSet
 use crate::metadata::MetadataImage;
 use crate::protocol::StrBytes;
 
+/// The node's settings. A group's own value is kept within the limits of a `BoundedSetting`. The node's value
+/// of a `DynamicSetting` can also change while it runs.
 #[derive(Debug, Clone)]
 pub struct StreamsConfig {
     /// True if `group.coordinator.rebalance.protocols` contains `streams`.
@@ -26,6 +28,7 @@ pub struct StreamsConfig {
     pub stores_descriptions: bool,
 }
 
+/// The settings in force for one group.
 #[derive(Debug, Clone)]
 pub struct StreamsSettings {
     pub common: GroupSettings,
@@ -94,7 +97,8 @@ impl StreamsConfig {
 }
 
 impl StreamsSettings {
-    /// These must equal Kafka's, or a group would be reassigned when its coordinator moves.
+    /// A group is reassigned when these differ from the stored ones. So they must be spelt as Kafka does, or
+    /// that would happen whenever the coordinator moves between Kafka and kavka.
     pub fn assignment_configs(&self) -> AssignmentConfigs {
         let mut configs = AssignmentConfigs::new();
         configs.insert(

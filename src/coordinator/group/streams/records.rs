@@ -134,6 +134,7 @@ pub fn current_assignment(group_id: &StrBytes, member: &StreamsMember) -> GroupR
     )
 }
 
+/// The active, the standby and the warm-up tasks. Only the active ones are written with their epochs.
 fn held_task_ids(tasks: &TaskEpochs) -> [Vec<HeldTaskIds>; 3] {
     let mut lists = TaskRole::ALL.map(|role| {
         by_subtopology(tasks.keys(), role, |subtopology_id, partitions| HeldTaskIds {
@@ -142,7 +143,7 @@ fn held_task_ids(tasks: &TaskEpochs) -> [Vec<HeldTaskIds>; 3] {
             ..Default::default()
         })
     });
-    // The active tasks come first in the map, in the order of their entries.
+    // The map is sorted by role first, so its values begin with the active tasks, in the order of `lists[0]`.
     let mut epochs = tasks.values().copied();
     for active in &mut lists[0] {
         active.assignment_epochs = Some(epochs.by_ref().take(active.partitions.len()).collect());

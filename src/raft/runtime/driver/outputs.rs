@@ -9,6 +9,9 @@
 //! | the batches of a leader with other voters | resigns |
 //! | fetched batches or snapshot slices | fetches them again later |
 //! | `quorum-state`, an epoch's first batch, a truncation | takes no input until that write has succeeded |
+//!
+//! In the last case the output and all after it wait in `blocked`. `delivery` hands committed batches and
+//! changes of the leader to this node's listeners.
 
 use std::sync::Arc;
 
@@ -96,7 +99,7 @@ impl RaftDriver {
     }
 
     /// Ends a turn in which an output is blocked. Until there is room, this node knows no leader and refuses
-    /// all requests.
+    /// all requests. Returns when to try again, or `None` if the node is shutting down.
     pub(super) fn wait_for_room(&mut self) -> Result<Option<i64>, RaftError> {
         self.unanswered.clear();
         self.publish_no_leader();
@@ -107,6 +110,7 @@ impl RaftDriver {
         {
             self.delivery.set_leader(self.shared.status.lock().leader, None);
         }
+        // Without a high watermark, the listeners get no new batches.
         self.delivery.advance(&self.shared.log, None)?;
         let retry_ms = self.shared.clock.monotonic_ms() + NO_SPACE_RETRY_MS;
         Ok(self.shutdown_deadline_ms.is_none().then_some(retry_ms))
@@ -283,6 +287,8 @@ impl RaftDriver {
         }
     }
 
+    /// Writes the leader's batches: first those that a full disk has refused (`unwritten`), and then the new
+    /// ones.
     pub(super) fn write_queued_batches(&mut self) -> Result<(), RaftError> {
         if self
             .retry_ms
@@ -330,7 +336,7 @@ impl RaftDriver {
     }
 }
 
-/// Joins batches into as few writes as possible, each of at most `max_bytes`.
+/// Joins batches into as few writes as possible, each of at most `max_bytes`. Each comes with its end offset.
 fn grouped(pending: Vec<(Bytes, i64)>, max_bytes: usize) -> Vec<(Bytes, i64)> {
     let mut groups: Vec<(Bytes, i64)> = Vec::new();
     let mut joined = BytesMut::new();

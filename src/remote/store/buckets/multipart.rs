@@ -66,6 +66,7 @@ impl Multipart {
     }
 
     async fn send_part(&mut self) -> StoreResult<()> {
+        // This waits until the limits have room for one more part.
         self.wait_until_sending((SENDING_BYTES_MAX / self.part_bytes).clamp(1, SENDING_PARTS_MAX) - 1)
             .await?;
         let mut upload = match self.upload.take() {
@@ -95,8 +96,10 @@ impl Multipart {
         }
         self.wait_until_sending(0).await?;
         let completed = self.upload.as_mut().ok_or_else(interrupted)?.complete().await;
-        // The client takes a success for a failure if the key in it contains one of S3's error codes, as that
-        // of the topic `SlowDownEvents` does. Its retry then succeeds again, or finds no upload any more.
+        // `object_store` takes a success for a failure if the object's key in the response contains one of
+        // S3's error codes, as that of the topic `SlowDownEvents` does. It then retries. The final error
+        // either quotes a response of success, which ends with this tag, or says that the upload no longer
+        // exists.
         if let Err(error) = completed
             && !error.to_string().contains("</CompleteMultipartUploadResult>")
         {
@@ -142,7 +145,7 @@ impl Drop for Multipart {
         self.runtime.spawn(async move {
             sending.shutdown().await;
             if upload.abort().await.is_err() {
-                // The error would name the key, whose prefix may be masked.
+                // The error is left out, because it names the object's key, whose prefix may be a secret.
                 tracing::warn!(
                     "An upload could not be aborted. Its parts stay until a rule of the bucket removes them."
                 );

@@ -4,6 +4,9 @@
 //! is proven if it follows that of the batch before without a gap. That chain begins at the segment's start,
 //! or with a batch that ends where an index entry says. A gap may be left from compaction, so the batch after
 //! one counts only if it ends before both its successor and the next index entry.
+//!
+//! The segment is cached in *blocks*. A walk does no I/O: it stops with what it needs, and the caller fetches
+//! that and lets it go on from its `Place`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -48,6 +51,7 @@ impl Place {
         }
     }
 
+    /// The place of the last index entry before `offset`, or else the segment's start.
     pub(super) fn before(offset: i64, segment: &RemoteSegment, indexes: &Indexes) -> Self {
         let start = Self::start_of(segment);
         indexes.before_offset(offset).map_or(start, |entry| Self {
@@ -75,8 +79,10 @@ pub(super) enum Stop {
 pub(super) struct Walk<'a, F> {
     pub(super) segment: &'a RemoteSegment,
     pub(super) indexes: Option<&'a Indexes>,
+    /// Returns the cached block for a position in the segment, if there is one.
     pub(super) block_at: F,
     pub(super) place: Place,
+    /// The blocks that the walk has taken so far.
     pub(super) span: Span,
     /// The place of the first batch that was found. The last one ends at `place`.
     pub(super) first: Option<Place>,

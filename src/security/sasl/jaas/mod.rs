@@ -30,7 +30,8 @@ pub(super) fn of_node(
     let line = settings
         .text(JAAS_KEY)
         .filter(|_| settings.name_in_force(JAAS_KEY) == key);
-    // The usual message quotes the module's name, where a config provider may have put a secret of the node.
+    // `load` would refuse an unknown module with a message that quotes its name. In a dynamic config, a
+    // config provider may have put a secret of the node there, so the name is hidden.
     if settings.is_dynamic(JAAS_KEY)
         && line.is_some_and(|line| parse_line(line).is_ok_and(|module| is_foreign(&module)))
     {
@@ -47,6 +48,8 @@ pub(super) fn of_client(settings: &ListenerSettings<'_>) -> Result<Vec<LoginModu
     )
 }
 
+/// Parses `line`, the value of `key`. Without one, it takes the first of `entry_names` that the JAAS file
+/// has.
 fn load(key: &str, line: Option<&str>, entry_names: &[&str]) -> Result<Vec<LoginModule>, ConfigError> {
     if let Some(line) = line {
         let module = parse_line(line).map_err(|error| ConfigError::invalid(key, "[hidden]", error))?;

@@ -23,7 +23,8 @@ pub fn server(
 ) -> Result<Arc<dyn ServerMechanism>, ConfigError> {
     let (classes, options) = super::read_classes(settings, modules)?;
     let listener_name = settings.listener_name().to_owned();
-    // Without a handler class, Kafka ignores the JWKS and lets anybody in. We fail closed.
+    // The configured handler class decides whether signatures are checked. Without one, Kafka ignores the
+    // JWKS and lets anybody in, but here a JWKS turns the check on.
     let validator = if classes
         .validates_signatures
         .unwrap_or(settings.text(JWKS_URL).is_some())
@@ -91,7 +92,8 @@ impl ServerMechanism for Arc<OAuthServer> {
 
 struct OAuthServerExchange {
     server: Arc<OAuthServer>,
-    /// The login fails with this text when the client has acknowledged it.
+    /// A bad token is first answered with this text (RFC 7628). The login fails with it when the client has
+    /// acknowledged it with a lone separator.
     error_challenge: Option<String>,
 }
 

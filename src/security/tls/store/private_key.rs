@@ -63,6 +63,7 @@ fn decrypt_3des(parameters: &[u8], data: &[u8], password: &str) -> Option<Vec<u8
         .filter(|key| der::fields::<3>(key).is_some())
 }
 
+/// Pairs a private key with its chain. It fails unless the key is that of the first certificate.
 pub(super) fn certify(key: &[u8], chain: &[Vec<u8>]) -> Result<CertifiedKey, StoreError> {
     let leaf = chain
         .first()

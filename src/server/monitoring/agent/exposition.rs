@@ -1,5 +1,7 @@
-//! Writes the text of the agent's page. It remembers what the rules have made of each attribute, because a
-//! broker with 10,000 partitions has over 100,000 of them, and a pattern takes microseconds.
+//! Writes the page that the Prometheus JMX agent would serve, for which kavka stands in.
+//!
+//! The *rules* of the agent's file turn the attributes of MBeans into series. Their outcome is remembered,
+//! because a broker with 10,000 partitions has over 100,000 attributes, and a pattern takes microseconds.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
@@ -32,15 +34,19 @@ struct Family {
 struct Line {
     family: Arc<Family>,
     labels: Box<str>,
+    /// A rule may give a value in place of the attribute's.
     value: Option<f64>,
     factor: f64,
 }
 
 struct Remembered {
+    /// `None` if the attribute gives no series.
     line: Option<Arc<Line>>,
     /// If this is set, the line is right only as long as the attribute has this value.
     only_for: Option<Box<AttributeValue>>,
+    /// A pattern needed too many steps on this attribute.
     has_given_up: bool,
+    /// The number of the last page that had the attribute.
     last_page: u64,
 }
 
@@ -160,7 +166,8 @@ impl Exposition {
         }
     }
 
-    /// Of samples with the same labels, an old agent keeps the first. A new one tells them apart by a label.
+    /// Of samples with the same labels, an agent before version 1.0 keeps the first. A newer one tells them
+    /// apart by the label `_objectname`.
     fn write_metric(&self, samples: &[&Sample<'_>], text: &mut String) {
         let Some((first, ..)) = samples.first() else {
             return;

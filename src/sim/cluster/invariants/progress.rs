@@ -28,6 +28,7 @@ pub fn await_recovery(world: &mut World) {
 
 /// The clients must have ended.
 pub fn await_equal_replicas(world: &mut World) {
+    // These look again every 100 ms, until the function names no fault any more.
     world.run_until_none("the log directories are tidy", 100, directories::disorder);
     world.run_until_none("each log has its topic's configs", 100, configs::outdated_log);
     let names = Vec::from_iter(world.invariants.borrow().partitions.keys().cloned());
@@ -41,6 +42,7 @@ pub fn await_equal_replicas(world: &mut World) {
 fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
     let (image, end_offset) = (world.metadata(), partition.committed.end_offset);
     let registration = registration(&image, &partition.name).unwrap();
+    // A replica's log ends at the committed end, and any other broker has no log.
     let is_as_assigned = |id: &i32| {
         let ends = partition
             .log(*id)
@@ -63,6 +65,8 @@ fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
         && partition.damaged.iter().all(is_repaired)
 }
 
+/// Compares each replica, with its remote segments, to the records that the simulation saw committed. Checks
+/// that a loss would break are left out if the run has allowed one.
 fn check_final_logs(world: &World, partition: &PartitionInvariants) {
     let (name, committed) = (&partition.name, &partition.committed);
     for (id, replica) in &partition.replicas {

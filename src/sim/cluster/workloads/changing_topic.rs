@@ -37,8 +37,8 @@ impl Workload for ChangingTopic {
 
 async fn keep_changing(mut admin: Client, activity: &Activity) {
     let topic = ConfigResource::topic(CHANGING.name);
-    // A run leaves out some changes. Without compaction every record can be judged, and without retention
-    // every key.
+    // Some runs never compact, so that the checks can expect every record. Some never set a retention, so
+    // that they can expect every key.
     let (compacts, expires) = pick(&[(true, true), (true, false), (false, true)]);
     while activity.goes_on() {
         let mut configs = vec![("internal.segment.bytes", pick(&["500", "1000", "2500"]))];
@@ -49,6 +49,7 @@ async fn keep_changing(mut admin: Client, activity: &Activity) {
             configs.push(("retention.bytes", pick(&["-1", "-1", "2000", "4000"])));
             configs.push(("retention.ms", pick(&["-1", "-1", "-1", "2500"])));
         }
+        // Each config is left out one time in four.
         configs.retain(|_| fastrand::u8(..4) > 0);
         if admin.alter_configs(&topic, &configs).await.is_ok() {
             activity.count_success();

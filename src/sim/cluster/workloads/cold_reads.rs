@@ -1,4 +1,7 @@
 //! Consumers that keep going back to old records of a tiered topic, by offset and by time.
+//!
+//! The answers are compared with `seen`, the simulation's own record of what was committed. Its `has_lost` is
+//! true if the run has allowed committed records to be lost, and nothing below `deleted_below` need exist.
 
 use kavka_history::history::Isolation;
 
@@ -72,9 +75,9 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
                     activity.count_success();
                 }
             }
-            // Out of range is wrong for an offset that must survive, if the leader gave that answer. The
-            // bound is `promised_end`, because a loss is noted when its replica leads, but that replica may
-            // answer before it knows so.
+            // The leader must not call an offset out of range that has to survive. Those are the offsets up
+            // to `promised_end`. `has_lost` alone would not do: it is set once the replica that lacks records
+            // is seen to lead, and that replica may answer earlier.
             Err(error) => assert!(
                 !is_judged
                     || offset > seen.committed.promised_end()
@@ -127,6 +130,7 @@ impl Client {
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
         let error_of = |response: &ListOffsetsResponse| response.topics[0].partitions[0].error_code;
+        // The 7 is the version of the request.
         Ok(self.send(partition, 7, request, error_of).await?.topics[0].partitions[0].offset)
     }
 }
