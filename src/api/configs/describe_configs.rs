@@ -27,16 +27,9 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Result<Reply<DescribeConfigsResponse>, ApiError> {
-    let is_unknown = |resource: &DescribeConfigsResource| {
-        ConfigResourceType::from_id(resource.resource_type) == ConfigResourceType::Unknown
-    };
-    if request.resources.iter().any(is_unknown) {
-        let message = ErrorCode::InvalidRequest.message().to_owned();
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-    }
+    check_types(&request.resources)?;
     let image = context.broker.metadata.image();
     let config = context.broker.current_config.load();
-    check_types(&request.resources)?;
     let mut response = DescribeConfigsResponse::default();
     let mut repeats = Repeats::new();
     let mut seen: HashSet<(i8, StrBytes)> = HashSet::new();

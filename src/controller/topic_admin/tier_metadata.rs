@@ -45,7 +45,7 @@ impl ControllerState {
     }
 
     /// Fails if the topic must not be deleted.
-    pub(super) fn check_topic_can_be_spared(&self, topic: &str) -> Result<(), ApiError> {
+    pub(super) fn check_topic_may_be_deleted(&self, topic: &str) -> Result<(), ApiError> {
         self.refuse_harm(topic, ErrorCode::PolicyViolation, "be deleted")
     }
 

@@ -418,7 +418,7 @@ impl ControllerState {
             let topic = self.image().topics.by_id(topic_id);
             let charge = |()| context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len()));
             // The topic with the metadata of tiered storage must stay while another topic needs it.
-            let deletable = topic.map_or(Ok(()), |topic| self.check_topic_can_be_spared(&topic.name));
+            let deletable = topic.map_or(Ok(()), |topic| self.check_topic_may_be_deleted(&topic.name));
             if let Err(error) = deletable.and_then(charge) {
                 responses.push(deletion_result(name, topic_id, Some(&error)));
                 continue;
