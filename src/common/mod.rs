@@ -12,6 +12,7 @@ mod health_question;
 pub(crate) mod ids;
 pub(crate) mod meta_properties;
 pub(crate) mod metadata_version;
+pub(crate) mod node_report;
 pub(crate) mod node_view;
 pub(crate) mod placement;
 pub(crate) mod subscription_regex;

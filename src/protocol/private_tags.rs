@@ -7,3 +7,5 @@ pub(crate) const LOG_REPORTS_TAG: i32 = 27_489;
 pub(crate) const HEALTH_TAG: i32 = 27_480;
 /// In ApiVersions: whether a controller has ever been part of a quorum.
 pub(crate) const FOUNDING_TAG: i32 = 27_481;
+/// In DescribeCluster and DescribeQuorum: the question for a node's troubles, and its report.
+pub(crate) const REPORT_TAG: i32 = 27_482;

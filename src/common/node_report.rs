@@ -1,0 +1,196 @@
+//! What only a node knows of its own troubles, as it travels to `kavka status` and the console. Pure.
+//!
+//! The question and the report are a tagged field, which Apache Kafka ignores. A broker answers it in
+//! DescribeCluster, and the active controller in DescribeQuorum. Both answer only a user who may describe the
+//! cluster. The report is JSON, so that a tool can read the report of a newer node.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::TopicPartition;
+use crate::protocol::private_tags::REPORT_TAG;
+
+/// A report has at most this many troubles of one kind. The oldest are kept.
+pub(crate) const TROUBLES_OF_A_KIND_MAX: usize = 1000;
+
+type TaggedFields = BTreeMap<i32, Bytes>;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    pub(crate) node_id: i32,
+    /// The node's own clock, by which all times in the report are given.
+    pub(crate) now_ms: i64,
+    pub(crate) troubles: Vec<NodeTrouble>,
+    /// Coordinators hide a transaction from a user who may not describe its id. To such a user, every open
+    /// transaction would seem to hang.
+    pub(crate) may_describe_transactions: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NodeTrouble {
+    pub(crate) since_ms: Option<i64>,
+    pub(crate) kind: TroubleKind,
+}
+
+/// A `path` is a log directory as DescribeLogDirs names it. A `cause` is a phrase without a full stop, and
+/// never holds a secret.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TroubleKind {
+    /// The node is in contact with no active controller. `voters` has the id and the address of each.
+    NoQuorum {
+        voters: Vec<(i32, String)>,
+    },
+    /// Appends are refused.
+    DiskFull {
+        path: String,
+    },
+    DiskStalled {
+        path: String,
+    },
+    DiskFailed {
+        path: String,
+        cause: String,
+    },
+    /// The node's replica cannot serve the offsets from `first_offset` up to, but without, `end_offset`.
+    DamagedRange {
+        partition: Partition,
+        first_offset: i64,
+        end_offset: i64,
+    },
+    /// The controller elects no leader, because one of `brokers` may have the last copy of some records.
+    AwaitsReplicas {
+        partition: Partition,
+        brokers: Vec<i32>,
+    },
+    /// The latest request of this sort to the store of tiered storage has failed.
+    StoreFails {
+        request: StoreRequest,
+        cause: String,
+    },
+    /// Closed segments wait to be copied to the store.
+    StoreLags {
+        partition: Partition,
+        bytes: u64,
+    },
+    /// The store lacks an object of the segment that ends before `end_offset`.
+    LostObject {
+        partition: Partition,
+        first_offset: i64,
+        end_offset: i64,
+    },
+    /// The oldest open transaction of a partition that the node leads. `since_ms` is the timestamp of the
+    /// producer's last batch, which the producer chose, so it proves nothing by itself.
+    OpenTransaction {
+        partition: Partition,
+        producer_id: i64,
+        first_offset: i64,
+    },
+    GroupRebalances {
+        group: String,
+        rebalances: u32,
+    },
+    /// Records have reached the delivery limit, and the group has no dead-letter topic.
+    ShareGivesUp {
+        group: String,
+        topic: String,
+        records: u64,
+    },
+    DeadLettersWait {
+        group: String,
+        topic: String,
+        obstacle: DeadLetterObstacle,
+    },
+    /// Clients need this internal topic, but it cannot be created. `settings` are the keys that ask for more
+    /// replicas than there are brokers, with their values. It is empty if the cause is another.
+    InternalTopicMissing {
+        topic: String,
+        settings: Vec<(String, i32)>,
+        cause: String,
+    },
+    /// A reassignment adds `broker` to a partition that the node leads, and that replica has not caught up.
+    Move {
+        partition: Partition,
+        broker: i32,
+        records_behind: Option<i64>,
+    },
+    /// The broker's dynamic configs limit replication. `is_default` is true if they are those of all brokers.
+    Throttle {
+        keys: Vec<String>,
+        is_default: bool,
+    },
+    /// `cordoned.log.dirs` names a directory that `log.dirs` lacks, so no config of the broker can change.
+    StaleCordon {
+        path: String,
+    },
+    /// A certificate that the listener presents ends within 30 days. `file` is its key store, and `key` is
+    /// the config that makes the listener read its key store again, if it can.
+    CertificateExpires {
+        listener: String,
+        expires_ms: i64,
+        file: Option<String>,
+        key: Option<String>,
+    },
+    /// A trouble that only a newer node knows.
+    #[serde(untagged)]
+    Unknown(serde_json::Value),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum StoreRequest {
+    Copy,
+    Read,
+    Delete,
+}
+
+/// Why letters cannot be written to a dead-letter topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DeadLetterObstacle {
+    TopicMissing,
+    TopicNotEnabled,
+    Other(String),
+}
+
+/// A topic's name and a partition's index.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Partition(pub(crate) String, pub(crate) i32);
+
+impl From<&TopicPartition> for Partition {
+    fn from(partition: &TopicPartition) -> Self {
+        Self(partition.topic.to_string(), partition.partition)
+    }
+}
+
+impl From<&Partition> for TopicPartition {
+    fn from(partition: &Partition) -> Self {
+        Self::new(partition.0.as_str(), partition.1)
+    }
+}
+
+impl NodeReport {
+    /// The tagged fields of a request that asks for a report.
+    pub(crate) fn question() -> TaggedFields {
+        let mut fields = TaggedFields::new();
+        fields.insert(REPORT_TAG, Bytes::new());
+        fields
+    }
+
+    pub(crate) fn is_asked_in(request: &TaggedFields) -> bool {
+        request.contains_key(&REPORT_TAG)
+    }
+
+    pub(crate) fn add_to(&self, response: &mut TaggedFields) {
+        // These types have no map with odd keys, so they always serialize.
+        response.insert(REPORT_TAG, serde_json::to_vec(self).unwrap_or_default().into());
+    }
+
+    /// Returns `None` if the node does not know the question, or does not answer this user.
+    pub(crate) fn in_response(response: &TaggedFields) -> Option<serde_json::Result<Self>> {
+        Some(serde_json::from_slice(response.get(&REPORT_TAG)?))
+    }
+}
