@@ -241,3 +241,219 @@ tests:
           - exp_labels: {job: kavka, instance: b, severity: warning}
             exp_annotations:
               summary: b keeps failing to copy to or read from the store of tiered storage.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="no_quorum"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaNoQuorum, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaNoQuorum
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: no_quorum, severity: critical}
+            exp_annotations:
+              summary: a is in contact with no active controller.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="disk_full"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaDiskFull, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDiskFull
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: disk_full, severity: critical}
+            exp_annotations:
+              summary: A log directory of a is full, and refuses appends.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="disk_stalled"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaDiskStalled, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDiskStalled
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: disk_stalled, severity: critical}
+            exp_annotations:
+              summary: A write to a log directory of a hangs.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="lost_object"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaRemoteObjectLost, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaRemoteObjectLost
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: lost_object, severity: critical}
+            exp_annotations:
+              summary: The store of tiered storage lacks records that a was asked for.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="dead_letters_wait"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaDeadLettersWait, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDeadLettersWait
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: dead_letters_wait, severity: critical}
+            exp_annotations:
+              summary: A share group cannot write its dead letters on a.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="internal_topic_missing"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaInternalTopicMissing, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaInternalTopicMissing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: internal_topic_missing, severity: critical}
+            exp_annotations:
+              summary: a cannot create an internal topic that clients need.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_oldestseconds{job="kavka", instance="a", kind="store_lags"}'
+        values: 900x19 3600x40
+    alert_rule_test:
+      - {alertname: KavkaRemoteStoreLags, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaRemoteStoreLags
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: store_lags, severity: warning}
+            exp_annotations:
+              summary: Segments of a have waited for their copy for over 30 minutes.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="group_rebalances"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaGroupKeepsRebalancing, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaGroupKeepsRebalancing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: group_rebalances, severity: warning}
+            exp_annotations:
+              summary: A group that a coordinates keeps rebalancing.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="share_gives_up"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaShareGroupGivesUp, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaShareGroupGivesUp
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: share_gives_up, severity: warning}
+            exp_annotations:
+              summary: A share group without a dead-letter topic has given up records on a.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_oldestseconds{job="kavka", instance="a", kind="move"}'
+        values: 10800x19 43200x40
+    alert_rule_test:
+      - {alertname: KavkaSlowMove, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaSlowMove
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: move, severity: warning}
+            exp_annotations:
+              summary: A new replica has not caught up with a within six hours.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="stale_cordon"}'
+        values: 0x19 1x80
+    alert_rule_test:
+      - {alertname: KavkaStaleCordon, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaStaleCordon
+        eval_time: 90m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: stale_cordon, severity: warning}
+            exp_annotations:
+              summary: cordoned.log.dirs of a names a directory that it lacks.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="certificate_expires"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaCertificateExpires, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaCertificateExpires
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: certificate_expires, severity: warning}
+            exp_annotations:
+              summary: A certificate of a ends within 30 days.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="store_fails"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaRemoteStoreFails, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaRemoteStoreFails
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: a keeps failing to copy to or read from the store of tiered storage.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_log_disk_usablebytes{job="kavka", instance="a"}'
+        values: 50x19 5x40
+      - series: 'kavka_log_disk_totalbytes{job="kavka", instance="a"}'
+        values: 100x60
+    alert_rule_test:
+      - {alertname: KavkaDiskNearlyFull, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDiskNearlyFull
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: A disk of a is over 90 % full.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_cluster_partition_laststableoffsetlag{job="kavka", instance="a", topic="orders"}'
+        values: 0x19 5+1x40
+      - series: 'kafka_cluster_partition_laststableoffsetlag{job="kavka", instance="a", topic="busy"}'
+        values: 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2 9 2
+      - series: 'kavka_node_troubles_oldestseconds{job="kavka", instance="a", kind="open_transaction"}'
+        values: 0x19 0+60x40
+    alert_rule_test:
+      - {alertname: KavkaTransactionHangs, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaTransactionHangs
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, topic: orders, severity: warning}
+            exp_annotations:
+              summary: A transaction has held back the readers of orders for over 20 minutes.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="throttle"}'
+        values: 1x400
+      - series: 'kafka_server_replicamanager_reassigningpartitions{job="kavka", instance="b"}'
+        values: 1x19 0x380
+    alert_rule_test:
+      - {alertname: KavkaForgottenThrottle, eval_time: 370m, exp_alerts: []}
+      - alertname: KavkaForgottenThrottle
+        eval_time: 390m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: throttle, severity: warning}
+            exp_annotations:
+              summary: a throttles replication, although no partition is being reassigned.

@@ -52,6 +52,52 @@ groups:
         annotations:
           summary: "Records on a disk of {{ $labels.instance }} are damaged."
 
+      - alert: KavkaNoQuorum
+        expr: kavka_node_troubles_present{kind="no_quorum"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is in contact with no active controller."
+
+      - alert: KavkaDiskFull
+        expr: kavka_node_troubles_present{kind="disk_full"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A log directory of {{ $labels.instance }} is full, and refuses appends."
+
+      - alert: KavkaDiskStalled
+        expr: kavka_node_troubles_present{kind="disk_stalled"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A write to a log directory of {{ $labels.instance }} hangs."
+
+      - alert: KavkaRemoteObjectLost
+        expr: kavka_node_troubles_present{kind="lost_object"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The store of tiered storage lacks records that {{ $labels.instance }} was asked for."
+
+      - alert: KavkaDeadLettersWait
+        expr: kavka_node_troubles_present{kind="dead_letters_wait"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A share group cannot write its dead letters on {{ $labels.instance }}."
+
+      - alert: KavkaInternalTopicMissing
+        expr: kavka_node_troubles_present{kind="internal_topic_missing"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot create an internal topic that clients need."
+
+      - alert: KavkaDiskNearlyFull
+        expr: kavka_log_disk_usablebytes / kavka_log_disk_totalbytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is over 90 % full."
+
       - alert: KavkaUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
         for: 10m
@@ -83,6 +129,7 @@ groups:
         expr: >-
           sum by (job, instance) (rate(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[10m])) > 0
           or sum by (job, instance) (rate(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[10m])) > 0
+          or sum by (job, instance) (kavka_node_troubles_present{kind="store_fails"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -93,6 +140,64 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A share group has given up dead letters on {{ $labels.instance }}."
+
+      - alert: KavkaRemoteStoreLags
+        expr: kavka_node_troubles_oldestseconds{kind="store_lags"} > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "Segments of {{ $labels.instance }} have waited for their copy for over 30 minutes."
+
+      - alert: KavkaGroupKeepsRebalancing
+        expr: kavka_node_troubles_present{kind="group_rebalances"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A group that {{ $labels.instance }} coordinates keeps rebalancing."
+
+      - alert: KavkaShareGroupGivesUp
+        expr: kavka_node_troubles_present{kind="share_gives_up"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A share group without a dead-letter topic has given up records on {{ $labels.instance }}."
+
+      - alert: KavkaSlowMove
+        expr: kavka_node_troubles_oldestseconds{kind="move"} > 21600
+        labels: {severity: warning}
+        annotations:
+          summary: "A new replica has not caught up with {{ $labels.instance }} within six hours."
+
+      - alert: KavkaStaleCordon
+        expr: kavka_node_troubles_present{kind="stale_cordon"} > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "cordoned.log.dirs of {{ $labels.instance }} names a directory that it lacks."
+
+      - alert: KavkaCertificateExpires
+        expr: kavka_node_troubles_present{kind="certificate_expires"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} ends within 30 days."
+
+      - alert: KavkaTransactionHangs
+        # The age goes by the producer's timestamps. So the partition must also show that nothing has ended.
+        expr: >-
+          (kafka_cluster_partition_laststableoffsetlag > 0
+          and resets(kafka_cluster_partition_laststableoffsetlag[20m]) == 0)
+          and on (job, instance) kavka_node_troubles_oldestseconds{kind="open_transaction"} > 1200
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has held back the readers of {{ $labels.topic }} for over 20 minutes."
+
+      - alert: KavkaForgottenThrottle
+        expr: >-
+          kavka_node_troubles_present{kind="throttle"} > 0
+          unless on (job) kafka_server_replicamanager_reassigningpartitions > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} throttles replication, although no partition is being reassigned."
 
       - alert: KavkaFewFileDescriptors
         expr: process_open_fds / process_max_fds > 0.9 and on (job, instance) kafka_server_raft_metrics_current_epoch

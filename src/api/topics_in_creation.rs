@@ -1,9 +1,10 @@
 //! What a node remembers between the requests that create topics on first use (`topics/auto_topic_creation`).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use parking_lot::Mutex;
 
+use crate::common::failed_creation::FailedCreation;
 use crate::protocol::ApiError;
 
 /// Beyond this number a failure is forgotten at once, so that its topic is only tried again sooner.
@@ -14,6 +15,8 @@ pub struct AutoTopicCreation {
     pub(super) in_flight: Mutex<HashSet<String>>,
     /// For each topic of a streams group that could not be created: why, and when that is forgotten.
     pub(super) failures: Mutex<HashMap<String, (String, i64)>>,
+    /// The topics of the coordinators whose latest creation has failed.
+    pub(super) internal_failures: Mutex<BTreeMap<String, FailedCreation>>,
     pub(super) next_warning_ms: Mutex<i64>,
 }
 

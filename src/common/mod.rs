@@ -7,6 +7,7 @@ pub(crate) mod client_quotas;
 mod config_resource;
 mod delegation_token;
 pub(crate) mod embedded_protocol;
+pub(crate) mod failed_creation;
 pub(crate) mod feature_table;
 mod health_question;
 pub(crate) mod ids;
@@ -18,6 +19,7 @@ pub(crate) mod placement;
 pub(crate) mod subscription_regex;
 pub(crate) mod topic_name;
 mod topic_partition;
+pub(crate) mod trouble_list;
 
 pub use config_resource::{ConfigResource, ConfigResourceType};
 pub use delegation_token::DelegationToken;

@@ -39,6 +39,7 @@ pub use dirs::reserve::Reserve;
 pub use error::LogError;
 pub use manager::background::BackgroundIntervals;
 pub use manager::description::{LogDescription, LogDirContent, LogDirDescription};
+pub(crate) use manager::metrics::label_of;
 pub use manager::scrub::LogScrubConfig;
 pub(crate) use manager::strays::LogStanding;
 pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};

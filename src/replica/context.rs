@@ -1,5 +1,7 @@
 //! The settings and services that all partitions of a broker share.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -96,6 +98,8 @@ pub(crate) struct ReplicationContext {
     pub check_requested: Notify,
     /// The partitions in which something has happened, so that the next periodic check looks at them.
     pub check_list: CheckList,
+    /// The directories in which the last check has found a write that hangs, and since when it does.
+    pub stalled_dirs: Mutex<BTreeMap<Arc<Path>, i64>>,
     pub leader_throttle: Mutex<ReplicationThrottle>,
     pub follower_throttle: Mutex<ReplicationThrottle>,
     /// What heartbeats tell the controller about the logs of partitions that have no leader.
@@ -131,6 +135,7 @@ impl ReplicationContext {
             proposal_submitted: Notify::new(),
             check_requested: Notify::new(),
             check_list: CheckList::default(),
+            stalled_dirs: Mutex::default(),
             leader_throttle: throttle(),
             follower_throttle: throttle(),
             log_reports: Arc::default(),

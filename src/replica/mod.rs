@@ -14,6 +14,7 @@
 //! | partitions without a leader | `leaderless/` |
 //! | stalled disks, and moves between log directories | `log_dirs/` |
 //! | tiered storage | `tiering/` |
+//! | what the broker reports of itself | `metrics` and `troubles` |
 //! | producer ids from the controller | `producer_ids` |
 //! | this broker as a producer to any partition | `broker_producer` |
 
@@ -37,6 +38,7 @@ pub(crate) mod test_brokers;
 pub(crate) mod test_support;
 mod throttle;
 pub(crate) mod tiering;
+mod troubles;
 pub(crate) mod waiting;
 
 // Programs know these modules by their paths without the folder.

@@ -177,6 +177,7 @@ impl ReplicaManager {
             .iter()
             .filter(|partition| partition.has_stalled_write());
         let stalled_dirs = BTreeSet::from_iter(stalled.map(|partition| partition.log().parent_dir()));
+        self.note_stalled_dirs(&stalled_dirs);
         // So after a stall all partitions are checked, listed or not.
         if !stalled_dirs.is_empty() {
             let mut others = self.online_partitions();

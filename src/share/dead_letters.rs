@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::service::SharePartitionService;
 use super::share_partition::SharePartition;
 use super::window::{Cause, DeadLetter};
+use crate::common::node_report::DeadLetterObstacle;
 use crate::log::FetchIsolation;
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -40,6 +41,22 @@ const ATTEMPTS_BEFORE_WARNING: u32 = 6;
 /// The keys and values of the original records, by offset.
 type Copies = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
 
+/// Why an attempt to write letters has failed, for the log and for the broker's report.
+struct FailedAttempt {
+    error: ApiError,
+    obstacle: DeadLetterObstacle,
+}
+
+impl From<ApiError> for FailedAttempt {
+    fn from(error: ApiError) -> Self {
+        let cause = error.message_or_default().trim_end_matches('.').to_owned();
+        Self {
+            error,
+            obstacle: DeadLetterObstacle::Other(cause),
+        }
+    }
+}
+
 /// The task that writes the letters of `source` until none is left.
 pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<SharePartition>) {
     let writer = LetterWriter { service, source };
@@ -49,7 +66,9 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
     );
     let (mut failures, mut logged_cause) = (0, None);
     while let Some(letters) = writer.next_letters() {
-        match writer.write_some(&letters).await {
+        let written = writer.write_some(&letters).await;
+        writer.note_obstacle(written.as_ref().err());
+        match written {
             Ok(count) => {
                 failures = 0;
                 if logged_cause.take().is_some() {
@@ -60,7 +79,7 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
                 }
                 writer.source.wake_keeper.notify_one();
             }
-            Err(error) => {
+            Err(FailedAttempt { error, .. }) => {
                 // An operator who has mended one cause looks for the next.
                 let is_news = logged_cause.as_ref().is_some_and(|logged| *logged != error);
                 if is_news || failures % 30 == ATTEMPTS_BEFORE_WARNING {
@@ -95,15 +114,22 @@ impl LetterWriter {
         let mut state = self.source.state.lock();
         let letters = Vec::from_iter(state.open_window()?.dead_letters().take(LETTERS_IN_BATCH_MAX));
         if letters.is_empty() {
-            state.is_writing_letters = false;
+            (state.is_writing_letters, state.letter_obstacle) = (false, None);
             self.source.wake_keeper.notify_one();
             return None;
         }
         Some(letters)
     }
 
+    fn note_obstacle(&self, failed: Option<&FailedAttempt>) {
+        let now_ms = self.service.parts.clock.monotonic_ms();
+        let known = &mut self.source.state.lock().letter_obstacle;
+        let since_ms = known.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
+        *known = failed.map(|failed| (since_ms, failed.obstacle.clone()));
+    }
+
     /// Returns how many of the first letters are written or given up.
-    async fn write_some(&self, letters: &[DeadLetter]) -> Result<usize, ApiError> {
+    async fn write_some(&self, letters: &[DeadLetter]) -> Result<usize, FailedAttempt> {
         let settings = self.service.settings_of(&self.source.key.group_id);
         let Some(topic) = settings.dead_letter_topic() else {
             return Ok(self.give_up(letters, "the group has no dead-letter topic any more"));
@@ -111,7 +137,10 @@ impl LetterWriter {
         let image = self.service.parts.metadata.image();
         let (target, size_max) = self.find_target(&image, topic).await?;
         let (copies, covered) = match settings.copies_records_to_letters() {
-            true => self.copy_records(letters, size_max).await?,
+            true => self
+                .copy_records(letters, size_max)
+                .await
+                .map_err(ApiError::from)?,
             false => (Copies::new(), letters.len()),
         };
         let letters = &letters[..covered];
@@ -124,7 +153,7 @@ impl LetterWriter {
         }
         match written {
             Err(error) if is_about_content(&error) => Ok(self.give_up(&letters[..1], &error.to_string())),
-            written => written,
+            written => Ok(written?),
         }
     }
 
@@ -144,34 +173,33 @@ impl LetterWriter {
         &self,
         image: &MetadataImage,
         name: &str,
-    ) -> Result<(TopicIdPartition, usize), ApiError> {
+    ) -> Result<(TopicIdPartition, usize), FailedAttempt> {
         let config = self.service.parts.config.load();
-        let unfit = |why: String| {
-            Err(ApiError::new(
-                ErrorCode::InvalidConfig,
-                format!("Topic {name} {why}."),
-            ))
-        };
+        let unfit = |why: &str| ApiError::new(ErrorCode::InvalidConfig, format!("Topic {name} {why}."));
         let prefix: String = config
             .get("errors.deadletterqueue.topic.name.prefix")
             .unwrap_or_default();
         if !name.starts_with(&prefix) || name.starts_with("__") {
-            return unfit(format!("must begin with '{prefix}' and not with '__'"));
+            return Err(unfit(&format!("must begin with '{prefix}' and not with '__'")).into());
         }
         let Some(topic) = image.topics.by_name(name) else {
             if !config
                 .get::<bool>("errors.deadletterqueue.auto.create.topics.enable")
                 .unwrap_or_default()
             {
-                return unfit("does not exist".to_owned());
+                let (error, obstacle) = (unfit("does not exist"), DeadLetterObstacle::TopicMissing);
+                return Err(FailedAttempt { error, obstacle });
             }
             self.create_topic(name, config.request_timeout_ms).await?;
-            return unfit("is being created".to_owned());
+            return Err(unfit("is being created").into());
         };
         let overrides = image.configs.topic_overrides(name);
         let own = |key| overrides.get(key).map(|text: &String| text.trim());
         if !own(TOPIC_SWITCH).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
-            return unfit(format!("needs {TOPIC_SWITCH}=true"));
+            return Err(FailedAttempt {
+                error: unfit(&format!("needs {TOPIC_SWITCH}=true")),
+                obstacle: DeadLetterObstacle::TopicNotEnabled,
+            });
         }
         let size_max = own("max.message.bytes").and_then(|text| text.parse().ok());
         let size_max = size_max.unwrap_or(config.log_config.max_message_bytes.max(0) as usize);

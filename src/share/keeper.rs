@@ -259,6 +259,8 @@ impl Keeper {
         for records in given_up.iter().flatten() {
             let now_ms = self.service.parts.clock.monotonic_ms();
             self.service.give_up_log.write(&self.shared, records, now_ms);
+            self.service
+                .note_given_up(&self.shared.key, self.state_epoch, records);
         }
     }
 

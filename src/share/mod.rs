@@ -15,6 +15,7 @@
 //! | `rewind` | takes the stored state back if the log has lost records |
 //! | `give_up_log` | names the records that are given up in the broker's log |
 //! | `dead_letters` | writes a letter for each record that is given up (KIP-1191) |
+//! | `troubles` | reports the groups that give up records, or whose dead letters wait |
 //! | `settings`, `metrics` | the configs of a group, and the numbers under Kafka's names |
 
 mod dead_letters;
@@ -29,6 +30,7 @@ mod service;
 mod sessions;
 mod settings;
 mod share_partition;
+mod troubles;
 mod window;
 
 pub(crate) use delivery::{Delivery, RecordsPart};

@@ -25,6 +25,7 @@ use super::metrics::Meters;
 use super::sessions::{Session, Sessions};
 use super::settings::{BrokerSettings, GroupSettings};
 use super::share_partition::{Confirmation, SharePartition};
+use super::troubles::RecentLosses;
 use super::window::Acknowledgement;
 use crate::client::ControllerChannel;
 use crate::config::CurrentConfig;
@@ -84,6 +85,7 @@ pub(crate) struct SharePartitionService {
     pub(super) has_served_reset: AtomicBool,
     /// Logs the records that a group no longer tries to deliver.
     pub(super) give_up_log: GiveUpLog,
+    pub(super) recent_losses: Mutex<RecentLosses>,
     /// The bytes that all share partitions together may keep of inflated batches.
     pub(super) inflated_bytes: Arc<Semaphore>,
     pub(super) meters: Meters,
@@ -100,6 +102,7 @@ impl SharePartitionService {
             session_ended: Notify::new(),
             has_served_reset: AtomicBool::new(false),
             give_up_log: GiveUpLog::new(),
+            recent_losses: Mutex::default(),
             inflated_bytes: Arc::new(Semaphore::new(INFLATED_BYTES_MAX)),
             meters: Meters::default(),
         })

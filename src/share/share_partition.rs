@@ -18,6 +18,7 @@ use super::delivery::KeptBatch;
 use super::log_reader::error_code;
 use super::metrics::GroupMeters;
 use super::window::{Acknowledgement, AcquiredRange, Holder, Rules, Window};
+use crate::common::node_report::DeadLetterObstacle;
 use crate::coordinator::share::SharePartitionKey;
 use crate::log::TopicPartition;
 use crate::metrics::Meter;
@@ -82,6 +83,8 @@ pub(super) struct State {
     pub alarm_ms: i64,
     /// A task is copying records that were given up to the group's dead-letter topic.
     pub is_writing_letters: bool,
+    /// Since when that task fails, on the monotonic clock, and why it did the last time.
+    pub letter_obstacle: Option<(i64, DeadLetterObstacle)>,
     /// The fetches, by the order of their arrival.
     pub waiting: BTreeMap<u64, WaitingFetch>,
     pub unsent: Vec<UnsentRange>,

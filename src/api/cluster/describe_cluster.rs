@@ -3,8 +3,10 @@
 //! Version 1 names the kind of endpoint that the client expects (KIP-919), and 2 lists fenced brokers on
 //! demand (KIP-1073).
 
+use super::troubles;
 use crate::api::topics::cluster_view::{BrokerNode, ClusterView};
 use crate::api::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use crate::common::node_report::NodeReport;
 use crate::protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use crate::protocol::{ErrorCode, StrBytes};
@@ -31,6 +33,12 @@ pub async fn handle(
     response.cluster_id = StrBytes::from_string(context.broker.cluster_id.clone());
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = context.authorized_cluster_operations();
+    }
+    if own_type == BROKERS
+        && NodeReport::is_asked_in(&request.unknown_tagged_fields)
+        && let Some(report) = troubles::broker_report(context).await
+    {
+        report.add_to(&mut response.unknown_tagged_fields);
     }
     let image = context.broker.metadata.image();
     let view = ClusterView {

@@ -1,6 +1,7 @@
 //! The requests about the cluster as a whole, and those that nodes send to the active controller.
 //!
-//! `envelope` runs a forwarded request. `founding` and `health` add kavka's own answers to ApiVersions.
+//! `envelope` runs a forwarded request. `founding` and `health` add kavka's own answers to ApiVersions, and
+//! `troubles` adds its report to DescribeCluster and DescribeQuorum.
 
 pub mod alter_partition;
 pub mod api_versions;
@@ -12,6 +13,7 @@ pub mod describe_cluster;
 pub mod envelope;
 pub(crate) mod founding;
 pub(crate) mod health;
+pub(crate) mod troubles;
 pub mod unregister_broker;
 pub mod unregister_controller;
 pub mod update_features;

@@ -157,6 +157,18 @@ impl RequestContext {
         })
     }
 
+    /// True if the client may perform the operation on every resource of the type.
+    pub(in crate::api) fn is_authorized_on_all(
+        &self,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> bool {
+        self.authorizer().is_none_or(|authorizer| {
+            let image = self.broker.metadata.load();
+            authorizer.authorizes_on_all(&image.acls.index, self.client(), operation, resource_type)
+        })
+    }
+
     /// Fails with the error code of the resource type and no message.
     pub fn authorize(
         &self,

@@ -4,7 +4,9 @@
 //! - 2: directory ids, error messages and the voters' listeners (KIP-853).
 
 use super::quorum_messages::metadata_partition;
+use crate::api::cluster::troubles;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::common::node_report::NodeReport;
 use crate::protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
@@ -23,10 +25,17 @@ pub async fn handle(
     if !is_metadata_partition(&request) {
         return Ok(Reply::Value(unknown_partitions(version, &request)));
     }
-    match context.broker.raft.handle(RaftRequest::DescribeQuorum).await {
-        RaftResponse::DescribeQuorum(description) => Ok(Reply::Value(response(version, description))),
-        other => Err(other.error().into()),
+    let description = match context.broker.raft.handle(RaftRequest::DescribeQuorum).await {
+        RaftResponse::DescribeQuorum(description) => description,
+        other => return Err(other.error().into()),
+    };
+    let is_leader = description.is_some();
+    let mut response = response(version, description);
+    if is_leader && NodeReport::is_asked_in(&request.unknown_tagged_fields) {
+        let report = troubles::controller_report(context).await;
+        report.add_to(&mut response.unknown_tagged_fields);
     }
+    Ok(Reply::Value(response))
 }
 
 fn is_metadata_partition(request: &DescribeQuorumRequest) -> bool {

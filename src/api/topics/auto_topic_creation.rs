@@ -10,6 +10,7 @@ use crate::api::pipeline::forwarding;
 pub use crate::api::topics_in_creation::AutoTopicCreation;
 use crate::api::{ApiError, Broker, RequestContext};
 use crate::client::MISSING_PERMISSION_ADVICE;
+use crate::common::failed_creation::FailedCreation;
 use crate::config::KafkaConfig;
 use crate::protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
@@ -118,6 +119,10 @@ fn start<Response>(
             creation.remember(&failures, now_ms, failure_pause_ms);
         }
         for name in &names {
+            if is_internal(name) {
+                let failure = failures.iter().find(|(topic, _)| topic == name);
+                note_internal_creation(&broker, name, failure.map(|(_, error)| error));
+            }
             creation.in_flight.lock().remove(name);
         }
         let mut next_warning_ms = creation.next_warning_ms.lock();
@@ -138,6 +143,34 @@ fn start<Response>(
             tracing::warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
         }
     });
+}
+
+/// Keeps the failure for the broker's report, or forgets the last one.
+fn note_internal_creation(broker: &Broker, topic: &str, error: Option<&ApiError>) {
+    let mut known = broker.auto_topic_creation.internal_failures.lock();
+    let earlier = known.remove(topic);
+    let Some(error) = error else { return };
+    let config = &broker.config;
+    let factor = creatable_topic(config, topic).replication_factor;
+    let mut settings = vec![(replication_factor_key(topic).to_owned(), i32::from(factor))];
+    let min_isr = match topic {
+        TRANSACTION_STATE_TOPIC => Some((
+            "transaction.state.log.min.isr",
+            config.transaction_state_log_min_isr,
+        )),
+        SHARE_GROUP_STATE_TOPIC => Some((
+            "share.coordinator.state.topic.min.isr",
+            config.share_coordinator_state_topic_min_isr.into(),
+        )),
+        _ => None,
+    };
+    settings.extend(min_isr.map(|(key, value)| (key.to_owned(), value)));
+    let (brokers, now_ms) = (
+        broker.metadata.load().cluster.brokers.len(),
+        broker.clock.monotonic_ms(),
+    );
+    let failure = FailedCreation::new(settings, brokers, error.message_or_default(), now_ms);
+    known.insert(topic.to_owned(), failure.after(earlier.as_ref()));
 }
 
 fn failures_in(

@@ -212,6 +212,11 @@ impl ControllerState {
         }
     }
 
+    pub(super) fn first_report_ms(&self, found: PartitionRef<'_>) -> Option<i64> {
+        let present = self.present_logs(found);
+        present.received.iter().map(|received| received.since_ms).min()
+    }
+
     /// The brokers whose logs the comparison of this partition still waits for.
     pub(in crate::controller) fn awaited_replicas(
         &self,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::elections::PartitionRef;
 use super::log_reports::is_comparable;
+use crate::common::node_report::{Partition, TroubleKind};
 use crate::controller::state::ControllerState;
 use crate::metadata::{MetadataImage, PartitionRegistration};
 
@@ -20,6 +22,34 @@ pub(in crate::controller) fn is_waiting(image: &MetadataImage, partition: &Parti
         && is_comparable(image, partition)
 }
 
+impl ControllerState {
+    /// The brokers that a waiting partition waits for.
+    fn missing_brokers(&self, found @ (_, _, partition): PartitionRef<'_>) -> Vec<i32> {
+        match partition.needs_comparison() {
+            true => self.awaited_replicas(found),
+            false => partition.isr.iter().chain(&partition.elr).copied().collect(),
+        }
+    }
+
+    /// Each wait, with the monotonic time of the first report of a log, if there is one.
+    pub(in crate::controller) fn waits(&self) -> Vec<(Option<i64>, TroubleKind)> {
+        let mut waits = Vec::new();
+        for found @ (topic, index, _) in
+            self.partitions_where(|partition| is_waiting(self.image(), partition))
+        {
+            let (partition, brokers) = (
+                Partition(topic.name.to_string(), index),
+                self.missing_brokers(found),
+            );
+            if !brokers.is_empty() {
+                let kind = TroubleKind::AwaitsReplicas { partition, brokers };
+                waits.push((self.first_report_ms(found), kind));
+            }
+        }
+        waits
+    }
+}
+
 #[derive(Debug, Default)]
 pub(in crate::controller) struct WaitWarnings {
     missing: BTreeSet<i32>,
@@ -32,13 +62,8 @@ impl WaitWarnings {
     pub fn next(&mut self, now_ms: i64, state: &ControllerState) -> Option<String> {
         let (mut missing, mut count, mut example) = (BTreeSet::new(), 0, None);
         if !state.log_reports.is_empty() {
-            for found @ (topic, index, partition) in
-                state.partitions_where(|it| is_waiting(state.image(), it))
-            {
-                match partition.needs_comparison() {
-                    true => missing.extend(state.awaited_replicas(found)),
-                    false => missing.extend(partition.isr.iter().chain(&partition.elr)),
-                }
+            for found @ (topic, index, _) in state.partitions_where(|it| is_waiting(state.image(), it)) {
+                missing.extend(state.missing_brokers(found));
                 count += 1;
                 example.get_or_insert_with(|| format!("{}-{index}", topic.name));
             }

@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::context::ControllerContext;
 use super::metrics::{ControllerCounters, EventTimes};
 use super::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
+use crate::common::trouble_list::TroubleList;
 use crate::config::KafkaConfig;
 use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
 use crate::controller::nodes::liveness::{HeartbeatConnection, Liveness};
@@ -299,6 +300,16 @@ impl ControllerService {
     ) {
         let operation = ControllerOperation::news(news);
         let _ = self.requests.send(ControllerEvent::Request(operation)).await;
+    }
+
+    /// Adds the partitions that wait for replicas. Unlike a request, this waits for no commit.
+    pub(crate) async fn add_troubles(&self, list: &mut TroubleList) {
+        let (sender, receiver) = oneshot::channel();
+        self.tell(move |worker| drop(sender.send(worker.state().waits())))
+            .await;
+        for (since_ms, kind) in receiver.await.unwrap_or_default() {
+            list.add(since_ms, kind);
+        }
     }
 
     /// Must be called when a fetch of the metadata log arrives, because it shows that its sender lives.

@@ -39,6 +39,8 @@ pub trait GroupKind {
 
     fn state_name(&self) -> &'static str;
 
+    fn member_count(&self) -> usize;
+
     /// True if the group may expire or give its name to a new group.
     fn is_unused(&self) -> bool;
 

@@ -1,4 +1,5 @@
-//! The metrics of the group coordinator, under the names of Kafka's `group-coordinator-metrics`.
+//! The metrics of the group coordinator, under the names of Kafka's `group-coordinator-metrics`, and the
+//! troubles that it reports.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,6 +10,7 @@ use futures_util::future::join_all;
 use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
 use super::shard::GroupShard;
+use crate::common::trouble_list::TroubleList;
 use crate::metrics::Page;
 
 /// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
@@ -113,6 +115,21 @@ impl GroupCoordinatorService {
         ] {
             let sample = (&[][..], counter.load(Relaxed) as f64);
             page.counter(("kafka.server", "group-coordinator-metrics", name), [sample]);
+        }
+    }
+
+    /// Adds the groups that keep rebalancing. A shard that has not answered within `patience` is left out.
+    pub(crate) async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
+        let now_ms = list.now_ms;
+        let asked = self.runtime.partition_ids().into_iter().map(|partition| {
+            let read = self
+                .runtime
+                .read(partition, move |shard, _| shard.restless_groups(now_ms));
+            tokio::time::timeout(patience, read)
+        });
+        let answers = join_all(Vec::from_iter(asked)).await;
+        for (since_ms, kind) in answers.into_iter().flatten().flatten().flatten() {
+            list.add_by_wall_clock(Some(since_ms), kind);
         }
     }
 

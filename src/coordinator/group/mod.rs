@@ -16,7 +16,7 @@
 //! | `offsets/` | committing, fetching, deleting and expiring offsets |
 //! | `records` | the records of classic groups and of offsets |
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
-//! | `metrics` | counts the groups by type and state |
+//! | `metrics` | counts the groups by type and state, and names those that keep rebalancing |
 //! | `config` | the settings |
 
 mod assignor;

@@ -160,15 +160,17 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         self.leader_epoch = leader_epoch;
     }
 
-    fn operation_context(&self) -> OperationContext {
+    fn begin_operation(&mut self) -> OperationContext {
+        let now_ms = self.clock.now_ms();
+        self.shard.set_time(now_ms);
         OperationContext {
-            now_ms: self.clock.now_ms(),
+            now_ms,
             next_offset: self.next,
         }
     }
 
     pub fn start(&mut self, image: &Arc<MetadataImage>) {
-        let context = self.operation_context();
+        let context = self.begin_operation();
         let outcome = self.shard.on_loaded(&context, image);
         self.apply(outcome.map(|()| None), None);
     }
@@ -184,7 +186,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
                     self.parked.insert(token, sender);
                     token
                 });
-                let context = self.operation_context();
+                let context = self.begin_operation();
                 let outcome = operation(&mut self.shard, &context);
                 self.apply(outcome, parked);
             }
@@ -200,7 +202,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             let Some(event) = self.timers.pop_due(now_ms) else {
                 break;
             };
-            let context = self.operation_context();
+            let context = self.begin_operation();
             let outcome = self.shard.on_timer(&context, event);
             self.apply(outcome.map(|()| None), None);
         }
@@ -279,7 +281,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
 
     fn notify(&mut self, waiting: CommitWaiter<S>, result: Result<(), ErrorCode>) {
         if let Some(pending) = waiting.pending {
-            let context = self.operation_context();
+            let context = self.begin_operation();
             let outcome = self.shard.on_appended(&context, pending, result);
             self.apply(outcome.map(|()| None), None);
         }

@@ -200,6 +200,8 @@ pub trait CoordinatorShard: Send + Sized + 'static {
     /// Undoes the records from this offset on, which could not be appended.
     fn revert(&mut self, offset: i64) -> Vec<Effect<Self::Timer, Self::Reply>>;
 
+    /// Called before each operation, for a shard that needs the time while it replays that one's records.
+    fn set_time(&mut self, _now_ms: i64) {}
     /// Called once after the load, before any operation.
     fn on_loaded(&mut self, context: &OperationContext, image: &Arc<MetadataImage>) -> Outcome<Self, ()>;
     fn on_metadata_update(&mut self, _image: &Arc<MetadataImage>, _changes: &TopicChanges) {}

@@ -14,6 +14,7 @@ mod table_memory;
 pub(super) mod throttle;
 pub(super) mod transactions;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -84,6 +85,8 @@ pub(crate) struct Cleaner {
     last_stats: Mutex<PassStats>,
     /// This is `None` until the threads are started.
     settings: Mutex<Option<CleanerSettings>>,
+    /// The indexes of the cleaning threads that have not ended. This is locked after `settings`.
+    live_indexes: Mutex<BTreeSet<usize>>,
 }
 
 #[derive(Debug, Clone)]
@@ -109,6 +112,19 @@ impl Cleaner {
             self.stopping.wait_for(&mut is_stopping, duration);
         }
         !*is_stopping
+    }
+
+    /// Returns `None` if the thread with this index has to end. It gives its index up before the settings can
+    /// change again, so a later rise of `log.cleaner.threads` either keeps it or replaces it.
+    fn settings_for_thread(&self, index: usize) -> Option<CleanerSettings> {
+        let settings = self.settings.lock();
+        let wanted = settings
+            .clone()
+            .filter(|settings| index < settings.config.threads);
+        if wanted.is_none() {
+            self.live_indexes.lock().remove(&index);
+        }
+        wanted
     }
 
     /// Aborts the running cleanings and waits for the threads.
@@ -172,13 +188,19 @@ impl LogManager {
 
     fn start_cleaner_threads(self: &Arc<Self>, indexes: Range<usize>) -> io::Result<()> {
         for index in indexes {
-            self.spawn_rounds(&format!("log-cleaner-{index}"), Duration::ZERO, move |manager| {
-                let CleanerSettings { config, throttle } = manager.cleaner.settings.lock().clone()?;
-                (index < config.threads).then(|| match manager.clean_filthiest(&config, &throttle) {
-                    true => Duration::ZERO,
-                    false => Duration::from_millis(config.backoff_ms),
-                })
-            })?;
+            // A thread that has not yet noticed an earlier, lower number simply goes on.
+            if !self.cleaner.live_indexes.lock().insert(index) {
+                continue;
+            }
+            let started =
+                self.spawn_rounds(&format!("log-cleaner-{index}"), Duration::ZERO, move |manager| {
+                    let CleanerSettings { config, throttle } = manager.cleaner.settings_for_thread(index)?;
+                    Some(match manager.clean_filthiest(&config, &throttle) {
+                        true => Duration::ZERO,
+                        false => Duration::from_millis(config.backoff_ms),
+                    })
+                });
+            started.inspect_err(|_| _ = self.cleaner.live_indexes.lock().remove(&index))?;
         }
         Ok(())
     }

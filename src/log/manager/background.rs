@@ -188,7 +188,9 @@ impl LogManager {
                 LogTask::Checkpoint(name) => _ = self.checkpoint_dir(dir, name),
             }
         }
-        dir.dir.run_deletions(self.context.clock.now_ms())
+        let next_deletion_ms = dir.dir.run_deletions(self.context.clock.now_ms());
+        self.measure_space(dir);
+        next_deletion_ms
     }
 
     pub(super) fn logs_in(&self, dir: &Arc<LogDir>) -> impl Iterator<Item = Arc<UnifiedLog>> + use<> {

@@ -83,7 +83,7 @@ impl LogManager {
 }
 
 /// Kafka labels a directory with its absolute path.
-fn label_of(dir: &Path) -> String {
+pub(crate) fn label_of(dir: &Path) -> String {
     let absolute = std::path::absolute(dir);
     absolute.as_deref().unwrap_or(dir).display().to_string()
 }

@@ -20,6 +20,7 @@ mod replacement;
 pub(super) mod scrub;
 mod shutdown;
 pub(super) mod strays;
+mod troubles;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,6 +35,7 @@ use uuid::Uuid;
 
 use self::checkpoints::{Departures, WrittenCheckpoints, new_checkpointer};
 use self::moves::IsAssigned;
+use self::troubles::DirCondition;
 use super::checkpoint::CLEAN_SHUTDOWN;
 use super::cleaner::Cleaner;
 use super::dirs::LogDir;
@@ -106,6 +108,8 @@ pub(super) struct ManagedDir {
     expected_truncations: Mutex<checkpoint::PartitionOffsets>,
     /// Held while a checkpoint is collected and written, so that the last writer has the newest offsets.
     checkpointing: Mutex<WrittenCheckpoints>,
+    /// This lock is never held during file work.
+    condition: Mutex<DirCondition>,
 }
 
 pub(super) type Logs = SharedMap<TopicPartition, Arc<UnifiedLog>>;
@@ -179,6 +183,7 @@ impl ManagedDir {
             departures: Mutex::default(),
             expected_truncations: Mutex::default(),
             checkpointing: Mutex::default(),
+            condition: Mutex::default(),
         })
     }
 
@@ -474,7 +479,7 @@ impl LogManager {
     /// Measures the free space of every directory, and releases preallocated space in a full one. The server
     /// calls this regularly, so that appends need not measure. It also creates a deleted reserve again.
     pub fn check_room(&self) {
-        for dir in self.online_dirs() {
+        for dir in self.all_dirs().iter().filter(|dir| dir.dir.is_online()) {
             dir.dir.probe_space();
             if dir.dir.is_full() {
                 for (log, _) in self
@@ -487,6 +492,7 @@ impl LogManager {
                 dir.dir.probe_space();
             }
         }
+        self.note_conditions();
         if let Some(reserve) = self.context.reserve.get() {
             reserve.restore();
         }

@@ -173,14 +173,14 @@ impl ProducerState {
             .is_some_and(|entry| entry.current_txn_first_offset().is_some())
     }
 
+    /// The producer of the oldest open transaction.
+    pub(crate) fn oldest_open_transaction(&self) -> Option<&ProducerStateEntry> {
+        self.entry(self.ongoing_txns.values().next()?.producer_id)
+    }
+
     /// True if the oldest open transaction should have been aborted long ago.
     pub fn has_late_transaction(&self, now_ms: i64) -> bool {
-        let oldest = self
-            .ongoing_txns
-            .values()
-            .next()
-            .and_then(|txn| self.entry(txn.producer_id));
-        oldest.is_some_and(|entry| {
+        self.oldest_open_transaction().is_some_and(|entry| {
             entry.last_timestamp > 0
                 && now_ms - entry.last_timestamp
                     > self.max_transaction_timeout_ms + LATE_TRANSACTION_BUFFER_MS

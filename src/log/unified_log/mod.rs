@@ -62,6 +62,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -75,7 +76,7 @@ use super::dirs::LogDir;
 use super::dirs::partition_files::PartitionFiles;
 use super::error::unless_disk_full;
 use super::leader_epoch_cache::LeaderEpochCache;
-use super::producer_state::{BatchStart, ProducerState};
+use super::producer_state::{BatchStart, ProducerState, ProducerStateEntry};
 use super::segment::{LogSegment, Segments, floor_segment};
 use super::validator::ValidatorConfig;
 use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
@@ -603,6 +604,17 @@ impl UnifiedLog {
     /// True if an open transaction should have been aborted long ago.
     pub fn has_late_transaction(&self, now_ms: i64) -> bool {
         self.writer.lock().producer_state.has_late_transaction(now_ms)
+    }
+
+    /// The producer of the oldest open transaction. The outer `None` means that a write has kept the log busy
+    /// for longer than `patience`.
+    pub(crate) fn oldest_open_transaction(&self, patience: Duration) -> Option<Option<ProducerStateEntry>> {
+        // Most logs have none, and they should not wait for the writer lock.
+        if self.first_unstable.load().is_none() {
+            return Some(None);
+        }
+        let writer = self.writer.try_lock_for(patience)?;
+        Some(writer.producer_state.oldest_open_transaction().cloned())
     }
 
     /// Panics unless offsets, segments and epochs are in the order that this file's header describes.

@@ -221,6 +221,11 @@ impl RaftClient {
         self.shared.status.lock().contact
     }
 
+    /// Since when this node is in contact with no active controller, on the monotonic clock.
+    pub(crate) fn contact_lost_ms(&self) -> Option<i64> {
+        self.shared.status.lock().contact_lost_ms
+    }
+
     /// Whether this node has ever seen a quorum. Any epoch above 0 proves that. Records and voters need no
     /// check of their own, because they come only from a leader, so the epoch rises before them.
     pub(crate) fn past(&self) -> QuorumPast {

@@ -276,7 +276,7 @@ impl RaftDriver {
     /// Shows the state after a turn to the handles, and tells the node which controller is active.
     fn publish(&self) {
         self.shared.timings.lock().note_turn(&self.node);
-        *self.shared.status.lock() = QuorumStatus::of(&self.node);
+        self.shared.status.lock().update(&self.node);
         // A node that has been unable to store fetched metadata for a fetch timeout names no active
         // controller. So its broker stops its heartbeats and is fenced. Otherwise the controller would make
         // it the leader of partitions, and it would never learn of that.

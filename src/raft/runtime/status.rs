@@ -21,6 +21,8 @@ pub(crate) enum QuorumContact {
 #[derive(Debug, Clone)]
 pub(super) struct QuorumStatus {
     pub(in crate::raft) contact: QuorumContact,
+    /// While there is no contact: since when, on the monotonic clock. The driver sets it.
+    pub(in crate::raft) contact_lost_ms: Option<i64>,
     pub(in crate::raft) leader: LeaderAndEpoch,
     /// The leader as responses name it, even if it has resigned.
     pub(in crate::raft) named_leader: CurrentLeader,
@@ -52,6 +54,7 @@ impl QuorumStatus {
                 QuorumRole::Follower(_) | QuorumRole::Leader(_) => QuorumContact::CatchingUp,
                 _ => QuorumContact::None,
             },
+            contact_lost_ms: None,
             leader: node.leader_and_epoch(),
             named_leader: node.current_leader(),
             high_watermark: node.high_watermark,
@@ -72,6 +75,13 @@ impl QuorumStatus {
             observer_count: leading.map(|state| state.observer_count()),
             has_uncommitted_voters: node.voter_change.is_some() || !node.are_voters_committed(),
         }
+    }
+
+    /// Takes the state after a turn.
+    pub(super) fn update(&mut self, node: &RaftNode) {
+        let lost_ms = self.contact_lost_ms.unwrap_or(node.now.monotonic_ms);
+        *self = Self::of(node);
+        self.contact_lost_ms = (self.contact == QuorumContact::None).then_some(lost_ms);
     }
 
     /// `kind` is the type of the MBeans, and `state_label` the label that holds the role. Dashboards spell

@@ -4,11 +4,13 @@
 //! reading/   answers reads from one bounded cache, downloads what is missing, and reads ahead
 //! upload     writes the three objects of a segment: its log, its indexes and its manifest
 //! objects    what both share: the bucket behind time limits, the settings and the key pairs
+//! failures   which sorts of request fail at present
 //! buckets/   a directory, S3, GCS and Azure
 //! format/    keys, manifests, chunks, encryption and indexes
 //! ```
 
 mod buckets;
+mod failures;
 mod format;
 mod objects;
 mod reading;
@@ -26,10 +28,12 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 
+pub(crate) use self::failures::StoreFailures;
 use self::objects::Objects;
 use self::reading::Reader;
 use self::upload::Uploader;
 use super::RemoteSegment;
+use crate::common::node_report::StoreRequest;
 use crate::config::store_settings::StoreSettings;
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::disk::FileSlice;
@@ -174,7 +178,9 @@ impl SegmentStore {
         segment: &RemoteSegment,
         source: &mut dyn SegmentSource,
     ) -> StoreResult<Option<Bytes>> {
-        self.uploader.upload(segment, source).await
+        let uploaded = self.uploader.upload(segment, source).await;
+        self.failures().note(StoreRequest::Copy, uploaded.as_ref().err());
+        uploaded
     }
 
     /// See [`Bucket::check_not_replaced`].
@@ -184,7 +190,13 @@ impl SegmentStore {
 
     /// Deletes whatever a copy of this segment has left, whole or not.
     pub(crate) async fn delete(&self, segment: &RemoteSegment) -> StoreResult<()> {
-        self.objects.delete(segment).await
+        let deleted = self.objects.delete(segment).await;
+        self.failures().note(StoreRequest::Delete, deleted.as_ref().err());
+        deleted
+    }
+
+    pub(crate) fn failures(&self) -> &StoreFailures {
+        &self.objects.failures
     }
 
     /// Answers from the cache, or begins the downloads that are missing and wakes `waker` when one has ended.

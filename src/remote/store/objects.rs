@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 
 use super::format::cipher::KeyRing;
 use super::format::keys::{Object, ObjectKeys};
-use super::{Bucket, StoreError, StoreResult, damaged, interrupted};
+use super::{Bucket, StoreError, StoreFailures, StoreResult, damaged, interrupted};
+use crate::common::node_report::StoreRequest;
 use crate::config::ConfigError;
 use crate::config::store_settings::StoreSettings;
 use crate::remote::RemoteSegment;
@@ -24,6 +25,7 @@ pub(super) struct Objects {
     pub(super) bucket: Arc<dyn Bucket>,
     pub(super) settings: StoreSettings,
     pub(super) key_ring: KeyRing,
+    pub(super) failures: StoreFailures,
     downloads: Semaphore,
 }
 
@@ -33,6 +35,7 @@ impl Objects {
             bucket,
             key_ring: KeyRing::load(&settings.key_pairs)?,
             settings,
+            failures: StoreFailures::default(),
             downloads: Semaphore::new(DOWNLOADS_MAX),
         })
     }
@@ -90,7 +93,9 @@ impl Objects {
             let _permit = self.downloads.acquire().await.map_err(|_| interrupted())?;
             self.bucket.get(&key, range, bytes_max).await
         };
-        self.call(&keys, timeout, download).await
+        let downloaded = self.call(&keys, timeout, download).await;
+        self.failures.note(StoreRequest::Read, downloaded.as_ref().err());
+        downloaded
     }
 
     pub(super) async fn delete(&self, segment: &RemoteSegment) -> StoreResult<()> {

@@ -158,7 +158,7 @@ impl PartitionState {
             .retain(|follower| registration.replicas.contains(&follower.replica_id));
         for &id in &registration.replicas {
             if id != registration.leader && self.follower(id).is_none() {
-                self.followers.push(FollowerProgress::new(id));
+                self.followers.push(FollowerProgress::new(id, now_ms));
             }
         }
         let leadership = self.leadership.get_or_insert(Leadership {
@@ -510,10 +510,12 @@ pub struct FollowerProgress {
     pub(crate) answered_round: u64,
     /// It has fetched again after the response of this round.
     pub(crate) confirmed_round: u64,
+    /// When this leader first knew of it as a follower.
+    pub(crate) known_since_ms: i64,
 }
 
 impl FollowerProgress {
-    fn new(replica_id: i32) -> Self {
+    fn new(replica_id: i32, now_ms: i64) -> Self {
         Self {
             replica_id,
             broker_epoch: UNKNOWN_BROKER_EPOCH,
@@ -527,6 +529,7 @@ impl FollowerProgress {
             deliveries: 0,
             answered_round: 0,
             confirmed_round: 0,
+            known_since_ms: now_ms,
         }
     }
 

@@ -151,7 +151,7 @@ fn pending_shrink_still_waits_for_the_removed_one() {
 
 #[test]
 fn follower_is_caught_up_now_at_the_end_and_at_its_last_fetch_where_it_reached_the_end_of_then() {
-    let mut follower = FollowerProgress::new(2);
+    let mut follower = FollowerProgress::new(2, 0);
 
     assert!(!follower.is_caught_up(100, 2_000, 500));
 

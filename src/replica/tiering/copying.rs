@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::metrics::{Lags, TierMeter};
 use super::rounds::{on_disk, outline_of};
 use super::{Job, TierError, Tiering, new_segment_id, warn};
+use crate::common::node_report::StoreRequest;
 use crate::log::{SegmentCopy, SegmentIndexes};
 use crate::remote::events::Event;
 use crate::remote::planner::Situation;
@@ -97,7 +98,10 @@ impl Copier {
         let (key, name) = (self.partition.id().key(), segment.partition.clone());
         tiering.meters.add(&name.topic, TierMeter::CopyRequests, 1);
         let count_error = |_: &TierError| tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
-        tiering.check_store().await.inspect_err(count_error)?;
+        tiering
+            .check_store(StoreRequest::Copy)
+            .await
+            .inspect_err(count_error)?;
         // A second attempt gets another id. An announcement that arrived twice would make Apache Kafka forget
         // that the copy has finished.
         tiering
@@ -171,6 +175,7 @@ impl Copier {
         tiering
             .meters
             .update_copy_lag(id.key(), &Lags::of(&situation, &[]));
+        tiering.note_backlog(id.key(), &situation, &policy);
         let (tiered_end, next) = (situation.tiered_end(), situation.next_copy(&policy));
         let open = move || {
             log.set_tiered_end(tiered_end, &outline)?;

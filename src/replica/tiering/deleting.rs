@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::metrics::TierMeter;
 use super::{Job, TierError, Tiering, warn};
+use crate::common::node_report::StoreRequest;
 use crate::remote::events::Event;
 use crate::remote::{RemoteSegment, SegmentState};
 use crate::replica::PartitionKey;
@@ -31,7 +32,7 @@ pub(super) async fn of_garbage(
             return;
         }
         let deleted = async {
-            tiering.check_store().await?;
+            tiering.check_store(StoreRequest::Delete).await?;
             tiering.mark(key, segments, SegmentState::DeleteStarted).await?;
             tiering.delete_marked(key, segments).await
         };
@@ -62,12 +63,14 @@ pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
 
 impl Tiering {
     /// Fails if the store should have objects, but looks as if something else stood in its place. Copies to a
-    /// wrong store would be out of reach later, and deletions there would leak the real objects.
-    pub(super) async fn check_store(&self) -> Result<(), TierError> {
+    /// wrong store would be out of reach later, and deletions there would leak the real objects. A failure
+    /// counts as one of the `request` that was to follow.
+    pub(super) async fn check_store(&self, request: StoreRequest) -> Result<(), TierError> {
         if !self.catalogs.has_finished_segment() {
             return Ok(());
         }
-        Ok(self.parts.store.check_not_replaced().await?)
+        let (store, checked) = (&self.parts.store, self.parts.store.check_not_replaced().await);
+        Ok(checked.inspect_err(|error| store.failures().note(request, Some(error)))?)
     }
 
     /// Writes the new state of the segments to `__remote_log_metadata`.

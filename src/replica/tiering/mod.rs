@@ -16,6 +16,7 @@
 //! joining          a follower that has to begin where remote storage ends
 //! asking           the questions to other replicas
 //! metrics          Kafka's meters and gauges
+//! troubles         what the broker reports of a store that fails, lags or has lost objects
 //! ```
 //!
 //! Invariants:
@@ -37,6 +38,7 @@ mod restoring;
 mod rounds;
 mod switching_off;
 mod topic;
+mod troubles;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -137,6 +139,7 @@ pub(in crate::replica) struct Tiering {
     has_news: Notify,
     abort_searches: Mutex<reading::AbortSearches>,
     meters: metrics::TierMeters,
+    troubles: troubles::TierTroubles,
 }
 
 /// Its key stays in `Tiering::jobs` until this is dropped.
@@ -220,6 +223,7 @@ impl Tiering {
             has_news: Notify::new(),
             abort_searches: Mutex::default(),
             meters: metrics::TierMeters::default(),
+            troubles: troubles::TierTroubles::default(),
             parts,
         }
     }

@@ -15,11 +15,12 @@ use indexmap::IndexMap;
 
 use super::metrics::TierMeter;
 use super::{NO_CATALOG, TierError, Tiering, warn};
+use crate::common::node_report::StoreRequest;
 use crate::io::disk::FileSlice;
 use crate::log::leader_epoch_cache::EpochEntry;
 use crate::log::{AbortedTransaction, AbortedTxn, FetchIsolation, TimestampAndOffset, UnifiedLog};
-use crate::remote::catalog::RemoteLog;
-use crate::remote::store::{ReadRequest, RemoteRead};
+use crate::remote::catalog::{Piece, RemoteLog};
+use crate::remote::store::{ReadRequest, RemoteRead, StoreError};
 use crate::replica::partition::ReadLimits;
 use crate::replica::{OffsetSpec, PartitionKey};
 use crate::stable_sort::StableSort;
@@ -180,7 +181,8 @@ impl RemotePart<'_> {
                 min_one_batch: limits.min_one_batch,
                 next: next.as_ref().map(|next| &next.segment),
             };
-            match ready!(self.tiering.parts.store.poll_read(&request, waker))? {
+            let read = ready!(self.tiering.parts.store.poll_read(&request, waker));
+            match read.map_err(|error| self.failed(&piece, error))? {
                 RemoteRead::Records {
                     slice,
                     next_offset,
@@ -190,6 +192,7 @@ impl RemotePart<'_> {
                         true => ready!(self.aborted(offset..next_offset, waker))?,
                         false => Vec::new(),
                     };
+                    self.tiering.note_read(self.key, offset..next_offset);
                     return Poll::Ready(Ok(RemoteFetch::Records(
                         slice,
                         is_read_committed.then_some(aborted),
@@ -204,6 +207,23 @@ impl RemotePart<'_> {
         Poll::Ready(Ok(RemoteFetch::Nothing))
     }
 
+    /// Notes for the broker's report why the beginning of `piece` could not be read.
+    fn failed(&self, piece: &Piece, error: StoreError) -> TierError {
+        let tiering = self.tiering;
+        if error.is_loss() {
+            let offsets = piece.segment.offsets.start..piece.offsets.end;
+            tiering.note_loss(self.key, offsets, piece.offsets.start);
+        } else {
+            // A read can fail although its downloads succeed, as it does without the key of the objects.
+            tiering
+                .parts
+                .store
+                .failures()
+                .note(StoreRequest::Read, Some(&error));
+        }
+        error.into()
+    }
+
     /// The gap that compaction has left may reach into the local segments.
     fn after_gap(
         &self,
@@ -211,7 +231,11 @@ impl RemotePart<'_> {
         isolation: FetchIsolation,
         limits: ReadLimits,
     ) -> Result<RemoteFetch, TierError> {
-        if offset < self.log.local_log_start_offset() {
+        let local_start = self.log.local_log_start_offset();
+        if offset < local_start {
+            let next = self.remote.pieces(offset..local_start, &self.epochs).next();
+            let end = next.map_or(local_start, |piece| piece.offsets.start);
+            self.tiering.note_loss(self.key, offset..end, offset);
             return Err(TierError::NoSegment);
         }
         let mut found = self
@@ -262,7 +286,8 @@ impl RemotePart<'_> {
                 .remote
                 .piece_at(position, &self.epochs)
                 .ok_or(TierError::NoSegment)?;
-            let Poll::Ready(all) = self.tiering.parts.store.poll_aborted(&piece.segment, waker)? else {
+            let polled = self.tiering.parts.store.poll_aborted(&piece.segment, waker);
+            let Poll::Ready(all) = polled.map_err(|error| self.failed(&piece, error))? else {
                 let mut searches = searches.lock();
                 if searches.len() >= ABORT_SEARCHES_MAX {
                     searches.shift_remove_index(0);
@@ -306,13 +331,11 @@ impl RemotePart<'_> {
         }
         for piece in pieces {
             let timestamp = wanted.unwrap_or(piece.segment.max_timestamp_ms);
-            if let Some(found) = self
-                .tiering
-                .parts
-                .store
-                .search(&piece.segment, piece.offsets, timestamp)
-                .await?
-            {
+            let store = &self.tiering.parts.store;
+            let searched = store
+                .search(&piece.segment, piece.offsets.clone(), timestamp)
+                .await;
+            if let Some(found) = searched.map_err(|error| self.failed(&piece, error))? {
                 return Ok(Some(found));
             }
         }

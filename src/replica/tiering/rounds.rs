@@ -87,6 +87,7 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
         tiering.update_quotas();
         rounds.visit_partitions().await;
         rounds.visit_deleted_topics();
+        tiering.forget_past_troubles(manager);
         tokio::time::sleep_until(due.min(Instant::now() + PAUSE_MIN)).await;
         let _ = timeout_at(due, tiering.has_news.notified()).await;
     }
@@ -212,6 +213,7 @@ impl Rounds<'_> {
         // Only the leader of a tiered log with a catalog reports lags.
         if situation.and(policy).and(led_epoch).is_none() {
             tiering.meters.set_lags(partition.id(), None);
+            tiering.forget_backlog(key);
         }
         let has_remote_part = log.has_remote_part();
         if let Some(leader_epoch) = led_epoch
@@ -386,6 +388,7 @@ impl Rounds<'_> {
         tiering
             .meters
             .set_lags(partition.id(), Some(Lags::of(&situation, &garbage)));
+        tiering.note_backlog(key, &situation, policy);
         if situation.next_copy(policy).is_some()
             && let Some(job) = tiering.begin_job(key, JobKind::Copy)
         {

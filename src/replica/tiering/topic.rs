@@ -16,6 +16,8 @@ use tokio::task::JoinSet;
 use super::catalogs::{Cursor, Moment, Position, events_in};
 use super::{NO_CATALOG, RETRY_PAUSE_MIN, TierError, Tiering, warn};
 use crate::client::{Address, Peer, warn_if_denied};
+use crate::common::failed_creation::FailedCreation;
+use crate::config::KafkaConfig;
 use crate::config::tiering::is_tiered;
 use crate::metadata::{ConfigResourceType, MetadataImage};
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
@@ -88,10 +90,12 @@ pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
                 .filter(|(it, _)| it.resource_type == ConfigResourceType::Topic);
             needs_topic = topics.any(|(_, overrides)| is_tiered(overrides));
         }
-        if topic.is_none()
-            && needs_topic
-            && let Err(error) = create(tiering, links, &image).await
-        {
+        let created = match topic.is_none() && needs_topic {
+            true => create(tiering, links, &image).await,
+            false => Ok(()),
+        };
+        note_creation(tiering, &image, created.as_ref().err());
+        if let Err(error) = created {
             warn("create its topic", &error);
             tokio::time::sleep(tiering.interval().min(Duration::from_secs(5))).await;
         }
@@ -99,39 +103,63 @@ pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
     }
 }
 
+/// Keeps the failure for the broker's report, or forgets the last one.
+fn note_creation(tiering: &Tiering, image: &MetadataImage, error: Option<&TierError>) {
+    let mut known = tiering.troubles.failed_creation.lock();
+    *known = error.map(|error| {
+        let (key, factor) = replication_factor(&tiering.parts.config.load(), image);
+        let settings = Vec::from_iter(factor.map(|factor| (key, i32::from(factor))));
+        let cause = match error {
+            TierError::Metadata(error) => error.message_or_default().to_owned(),
+            error => error.to_string(),
+        };
+        let (brokers, now_ms) = (image.cluster.brokers.len(), tiering.parts.clock.monotonic_ms());
+        FailedCreation::new(settings, brokers, &cause, now_ms).after(known.as_ref())
+    });
+}
+
+fn key_prefix(config: &KafkaConfig) -> String {
+    config
+        .get("remote.log.metadata.manager.impl.prefix")
+        .unwrap_or_default()
+}
+
+/// Returns the key that decides the topic's replication factor, and the factor unless it is malformed.
+fn replication_factor(config: &KafkaConfig, image: &MetadataImage) -> (String, Option<i16>) {
+    let key = format!(
+        "{}remote.log.metadata.topic.replication.factor",
+        key_prefix(config)
+    );
+    match config.original(&key) {
+        Some(given) => (key, given.trim().parse().ok()),
+        // Kafka's default of three replicas would fail on the single node of a newcomer.
+        None if image.cluster.brokers.len() < 3 => {
+            let factor = config.offsets_topic_replication_factor.min(3);
+            ("offsets.topic.replication.factor".to_owned(), Some(factor))
+        }
+        None => (key, Some(3)),
+    }
+}
+
 /// Unlike Kafka, this waits for the first tiered topic, so that a cluster without one has no more partitions.
 async fn create(tiering: &Tiering, links: &ClusterLinks, image: &MetadataImage) -> Result<(), TierError> {
     let config = tiering.parts.config.load();
-    let prefix: String = config
-        .get("remote.log.metadata.manager.impl.prefix")
-        .unwrap_or_default();
+    let prefix = key_prefix(&config);
     let given = |key| {
         config
             .original(&format!("{prefix}remote.log.metadata.topic.{key}"))
             .map(str::trim)
     };
-    // Kafka's default of three replicas would fail on the single node of a newcomer.
-    let is_small = image.cluster.brokers.len() < 3;
-    let replicas = if is_small {
-        config
-            .get::<i16>("offsets.topic.replication.factor")
-            .unwrap_or(3)
-            .min(3)
-    } else {
-        3
-    };
-    let invalid = |_| {
+    let invalid = || {
         ApiError::new(
             ErrorCode::InvalidConfig,
             format!("a number of {prefix}* is malformed"),
         )
     };
-    let replicas = given("replication.factor")
-        .map_or(Ok(replicas), str::parse)
-        .map_err(invalid)?;
+    let replicas = replication_factor(&config, image).1.ok_or_else(invalid)?;
     let partitions = given("num.partitions")
         .map_or(Ok(50), str::parse)
-        .map_err(invalid)?;
+        .map_err(|_| invalid())?;
     let configs = [
         ("cleanup.policy", "delete"),
         ("remote.storage.enable", "false"),

@@ -108,6 +108,19 @@ impl Authorizer {
         entry.map_or_else(|| "DefaultAllow".to_owned(), matching_acl)
     }
 
+    /// True if the client may perform the operation on all resources of the type. It errs towards false.
+    pub(crate) fn authorizes_on_all(
+        &self,
+        acls: &AclIndex,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> bool {
+        self.is_super_user(client.principal)
+            || acls.allows_on_every_resource(client, operation, resource_type)
+            || self.allow_everyone_if_no_acl_found && !acls.has_acls_of_type(resource_type)
+    }
+
     /// True if the client may perform the operation on at least one resource of the type.
     pub fn authorize_by_resource_type(
         &self,

@@ -220,6 +220,39 @@ impl AclIndex {
             .map(|acl| &*acl.entry)
     }
 
+    /// True if any principal has an ACL on some resource of this type.
+    pub(super) fn has_acls_of_type(&self, resource_type: ResourceType) -> bool {
+        let mut acls = self
+            .by_principal
+            .values()
+            .flat_map(|acls| acls.values())
+            .flatten();
+        acls.any(|acl| acl.entry.resource_type == resource_type as i8)
+    }
+
+    /// True if a wildcard allows the operation, and no ACL denies it on any resource of the type.
+    pub(super) fn allows_on_every_resource(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> bool {
+        let acls = self
+            .acls_of(client.principal)
+            .flat_map(|acls| acls.values())
+            .flatten();
+        let mut has_wildcard = false;
+        for acl in
+            acls.filter(|acl| acl.entry.resource_type == resource_type as i8 && acl.covers(client, operation))
+        {
+            if !acl.entry.allows() {
+                return false;
+            }
+            has_wildcard |= acl.entry.is_wildcard();
+        }
+        has_wildcard
+    }
+
     /// True if some ACL allows the operation and is not overruled, which means that a single ACL denies it on
     /// all the resources that the first one covers. For example, denying the prefix `a` overrules allowing
     /// the prefix `ab`, but denying the literal `ab` does not.

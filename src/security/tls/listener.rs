@@ -97,6 +97,14 @@ struct ListenerState {
     start_failure: Option<ConfigError>,
 }
 
+/// When the first of the certificates that a listener presents ends.
+#[derive(Debug, Clone)]
+pub(crate) struct CertificateEnd {
+    pub(crate) expires_ms: i64,
+    /// The key store, unless the configs hold it as text.
+    pub(crate) file: Option<String>,
+}
+
 pub struct ListenerTls {
     pub name: String,
     /// Counts the clients that a handshake has let in. With SASL, the login counts them instead.
@@ -119,6 +127,7 @@ pub struct ListenerTls {
     pub failure_delay: Duration,
     server: ArcSwap<ServerConfig>,
     client: Arc<TlsClient>,
+    certificate_end: Mutex<Option<CertificateEnd>>,
     /// No connection takes this lock, so it may be held while files are read.
     state: Mutex<ListenerState>,
 }
@@ -160,6 +169,7 @@ impl ListenerTls {
             client: Arc::new(TlsClient {
                 config: options.client_config(&stores)?.into(),
             }),
+            certificate_end: Mutex::default(),
             state: Mutex::new(ListenerState {
                 options,
                 stores,
@@ -190,6 +200,11 @@ impl ListenerTls {
             .chain(&state.stores.warnings)
             .cloned()
             .collect()
+    }
+
+    /// Returns `None` if the listener has no key.
+    pub(crate) fn certificate_end(&self) -> Option<CertificateEnd> {
+        self.certificate_end.lock().clone()
     }
 
     /// The client follows each change of this listener's stores.
@@ -328,6 +343,10 @@ impl ListenerTls {
                 "new connections use the new key store and trust store"
             );
         }
+        *self.certificate_end.lock() = stores.earliest_end_ms().map(|expires_ms| CertificateEnd {
+            expires_ms,
+            file: state.settings.key_store_file(),
+        });
         (state.stores, state.looks_since_refusal, state.start_failure) = (stores, None, None);
         Ok(())
     }

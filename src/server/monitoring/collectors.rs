@@ -2,14 +2,16 @@
 
 use std::sync::{Arc, OnceLock};
 
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::group_lag;
 use super::request_threads::RequestThreads;
 use crate::api::Broker;
+use crate::api::cluster::troubles;
 use crate::metadata::lifecycle::broker_lifecycle::BrokerState;
 use crate::metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleStatus;
-use crate::metrics::{Registry, lower_priority, process};
+use crate::metrics::{Page, Registry, lower_priority, process};
 use crate::network::{SocketServer, login};
 use crate::server::NodeEnvironment;
 use crate::server::broker_listeners::BrokerListeners;
@@ -51,10 +53,13 @@ pub(in crate::server) fn registry(
             broker.share_partitions.collect_metrics(page);
             broker.client_metrics.collect_metrics(page);
         }
+        collect_troubles(&broker, &data, page);
         // From here on this thread gives way to others. The collectors above must not, because they hold
         // locks that many requests need.
         lower_priority();
         broker.raft.write_metrics(page);
+        broker.replica_manager.log_manager().collect_space_metrics(page);
+        collect_certificate_ends(&broker, page);
         if let Some(controller) = &broker.controller {
             controller.collect_metrics(page);
         }
@@ -74,4 +79,24 @@ pub(in crate::server) fn registry(
         }
     });
     registry
+}
+
+/// It blocks, and the questions to the coordinators run on `runtime`.
+fn collect_troubles(broker: &Broker, runtime: &Handle, page: &mut Page) {
+    let measures = runtime.block_on(troubles::of_node(broker)).measures();
+    let rows = measures.map(|(kind, values)| ([("kind", kind)], values));
+    for (column, name) in ["Present", "OldestSeconds"].into_iter().enumerate() {
+        let samples = rows.iter().map(|(labels, values)| (&labels[..], values[column]));
+        page.gauge(("kavka.node", "Troubles", name), samples);
+    }
+}
+
+fn collect_certificate_ends(broker: &Broker, page: &mut Page) {
+    let (listeners, now_ms) = (broker.tls.open_listeners(), broker.clock.now_ms());
+    let rows = Vec::from_iter(listeners.iter().filter_map(|listener| {
+        let left_ms = listener.certificate_end()?.expires_ms.saturating_sub(now_ms);
+        Some(([("listener", listener.name.as_str())], (left_ms / 1000) as f64))
+    }));
+    let samples = rows.iter().map(|(labels, seconds)| (&labels[..], *seconds));
+    page.gauge(("kavka.node", "Certificate", "SecondsLeft"), samples);
 }

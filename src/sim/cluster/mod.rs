@@ -70,6 +70,7 @@ fn run(setup: Setup) {
         tiers::await_tidy_bucket(&mut world);
     }
     progress::await_equal_replicas(&mut world);
+    world.run_until_none("no node reports a past trouble", 100, progress::outdated_trouble);
     if has_tiers {
         delete_topics_and_their_objects(
             &mut world,

@@ -25,6 +25,10 @@ impl GroupKind for ClassicGroup {
         self.state().name()
     }
 
+    fn member_count(&self) -> usize {
+        self.len()
+    }
+
     fn is_unused(&self) -> bool {
         self.is_in(Empty)
     }

@@ -48,8 +48,13 @@ impl GroupShard {
         let Group::Classic(group) = self.groups.get_mut(group_id)? else {
             return None;
         };
+        let generation_id = group.generation_id();
         let mut classic = ClassicOperation::new(group, &self.config, context);
         let response = operation(&mut classic);
+        if classic.group.generation_id() != generation_id {
+            self.rebalances
+                .note(classic.group.group_id(), classic.group.len());
+        }
         // The operation has changed the group itself, so its records are only written.
         classic.outcome.replay = false;
         Some(classic.outcome.map(|()| response))

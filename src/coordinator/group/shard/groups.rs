@@ -156,6 +156,9 @@ impl GroupShard {
 
     /// Adds, replaces or (with `None`) removes a group on behalf of the record at `offset`.
     pub fn set_group(&mut self, offset: i64, group_id: &StrBytes, group: Option<Group>) {
+        if group.is_none() {
+            self.rebalances.forget(group_id);
+        }
         let undo = GroupUndo::Replace(replace_group(&mut self.groups, group_id.clone(), group));
         self.undo.push(offset, (group_id.clone(), undo));
     }

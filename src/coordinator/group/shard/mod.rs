@@ -7,6 +7,7 @@
 
 mod admin;
 pub mod groups;
+mod rebalances;
 mod replay;
 pub mod timers;
 
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::groups::{Group, GroupUndo};
+use self::rebalances::RecentRebalances;
 use self::timers::GroupTimer;
 use super::config::GroupConfig;
 use super::membership::assignor_slot::AssignorSlot;
@@ -55,6 +57,7 @@ pub struct GroupShard {
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
     pub(super) assignor_slot: AssignorSlot,
+    pub(super) rebalances: RecentRebalances,
     /// The metadata offset of the latest topic creation or change of ACLs, or of the load. The regular
     /// expressions of subscriptions that were resolved before it are stale.
     pub(super) new_topics_version: i64,
@@ -73,6 +76,7 @@ impl GroupShard {
             image: Arc::new(MetadataImage::empty()),
             topic_hashes: TopicHashes::default(),
             assignor_slot: AssignorSlot::default(),
+            rebalances: RecentRebalances::default(),
             new_topics_version: -1,
             topics: HashSet::new(),
         }
@@ -140,6 +144,10 @@ impl CoordinatorShard for GroupShard {
     fn revert(&mut self, offset: i64) -> Vec<GroupEffect> {
         self.offsets.revert(offset);
         self.revert_groups(offset)
+    }
+
+    fn set_time(&mut self, now_ms: i64) {
+        self.rebalances.now_ms = Some(now_ms);
     }
 
     fn on_loaded(&mut self, context: &OperationContext, image: &Arc<MetadataImage>) -> GroupOutcome<()> {

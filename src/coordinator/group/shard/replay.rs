@@ -65,6 +65,10 @@ impl GroupShard {
         {
             // `apply` returns the change that undoes it, which is kept until the record is committed.
             let inverse = group.apply(change);
+            // This record has the new group epoch, and follows those of the members that have caused it.
+            if K::is_group_key(&record.key) {
+                self.rebalances.note(&group_id, group.member_count());
+            }
             if !self.undo.is_committed(offset) {
                 let undo = GroupUndo::Change(Box::new(move |group| {
                     if let Some(group) = K::of_mut(group) {

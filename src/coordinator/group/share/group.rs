@@ -144,6 +144,10 @@ impl GroupKind for ShareGroup {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
 
+    fn member_count(&self) -> usize {
+        self.len()
+    }
+
     fn is_unused(&self) -> bool {
         false
     }

@@ -24,6 +24,10 @@ impl GroupKind for StreamsGroup {
         self.state()
     }
 
+    fn member_count(&self) -> usize {
+        self.len()
+    }
+
     fn is_unused(&self) -> bool {
         self.is_empty()
     }

@@ -37,6 +37,14 @@ impl Stores {
         }
     }
 
+    /// The earliest end of a certificate in the chains of the keys.
+    pub fn earliest_end_ms(&self) -> Option<i64> {
+        let certificates = self.keys.iter().flat_map(|key| &key.cert);
+        let parsed = certificates.filter_map(|encoded| der::certificate(encoded));
+        let ends = parsed.map(|certificate| certificate.validity().not_after.timestamp());
+        ends.min().map(|seconds| seconds.saturating_mul(1000))
+    }
+
     fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {
         let mut entries = source.read()?;
         // The entries with a private key come first, and each kind is in the order of the aliases.
@@ -287,6 +295,14 @@ impl StoreSettings {
                 .map_err(|error| source.failed(error))?;
         }
         Ok(stores)
+    }
+
+    /// Returns `None` unless the key store is a file.
+    pub fn key_store_file(&self) -> Option<String> {
+        match &self.key_store.as_ref()?.place {
+            StorePlace::File(path) => Some(path.clone()),
+            StorePlace::Inline(_) => None,
+        }
     }
 
     pub fn stamps(&self) -> FileStamps {

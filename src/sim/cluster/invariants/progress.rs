@@ -4,6 +4,8 @@
 use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::{PartitionInvariants, compaction, configs, directories, exactly_once, registration};
+use crate::api::cluster::troubles;
+use crate::common::node_report::{StoreRequest, TroubleKind};
 use crate::sim::isolation::note;
 
 pub fn is_fully_replicated(world: &World) -> bool {
@@ -37,6 +39,33 @@ pub fn await_equal_replicas(world: &mut World) {
         world.run_until(&format!("{name} has settled"), is_settled);
         check_final_logs(world, &world.invariants.borrow().partitions[&name]);
     }
+}
+
+/// Describes a trouble that a node still reports although the cluster has mended all of that kind.
+pub fn outdated_trouble(world: &World) -> Option<String> {
+    let is_outdated = |kind: &TroubleKind| match kind {
+        // A failed read is remembered for longer than a run waits.
+        TroubleKind::StoreFails { request, .. } => *request != StoreRequest::Read,
+        TroubleKind::NoQuorum { .. }
+        | TroubleKind::DiskFull { .. }
+        | TroubleKind::DiskStalled { .. }
+        | TroubleKind::DiskFailed { .. }
+        | TroubleKind::StoreLags { .. }
+        | TroubleKind::Move { .. } => true,
+        _ => false,
+    };
+    world.machines.iter().find_map(|(id, machine)| {
+        let node = machine.node.as_ref()?;
+        let services = node.services()?;
+        let report = node
+            .process
+            .inspect(|| troubles::known_at_once(services).into_report(*id));
+        let trouble = report
+            .troubles
+            .iter()
+            .find(|trouble| is_outdated(&trouble.kind))?;
+        Some(format!("node {id} reports {trouble:?}"))
+    })
 }
 
 fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {

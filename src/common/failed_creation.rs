@@ -1,0 +1,63 @@
+//! Remembers why an internal topic could not be created, and says for how long that still holds. Pure.
+
+use super::node_report::TroubleKind;
+use super::trouble_list::TroubleList;
+
+/// Whoever needs the topic tries again well within this time, which renews the failure.
+const MEMORY_MS: i64 = 60_000;
+
+/// All times are from the monotonic clock.
+#[derive(Debug)]
+pub(crate) struct FailedCreation {
+    since_ms: i64,
+    last_ms: i64,
+    /// The keys of the replication factor and of any minimum of in-sync replicas, with their values. This is
+    /// empty unless there were too few brokers for that factor.
+    settings: Vec<(String, i32)>,
+    cause: String,
+}
+
+impl FailedCreation {
+    /// `settings` begins with the replication factor, and `brokers` is the number of registered brokers.
+    pub(crate) fn new(mut settings: Vec<(String, i32)>, brokers: usize, cause: &str, now_ms: i64) -> Self {
+        if !settings
+            .first()
+            .is_some_and(|(_, factor)| exceeds(*factor, brokers))
+        {
+            settings.clear();
+        }
+        Self {
+            since_ms: now_ms,
+            last_ms: now_ms,
+            settings,
+            cause: cause.trim_end_matches('.').to_owned(),
+        }
+    }
+
+    /// Makes this failure continue the one before it.
+    pub(crate) fn after(mut self, earlier: Option<&Self>) -> Self {
+        self.since_ms = earlier.map_or(self.since_ms, |earlier| earlier.since_ms);
+        self
+    }
+
+    /// The caller has seen that the topic is still missing.
+    pub(crate) fn add_to(&self, list: &mut TroubleList, topic: &str, brokers: usize) {
+        let still_holds = match self.settings.first() {
+            Some((_, factor)) => exceeds(*factor, brokers),
+            None => list.monotonic_ms - self.last_ms < MEMORY_MS,
+        };
+        if still_holds {
+            let too_high = self.settings.iter().filter(|(_, value)| exceeds(*value, brokers));
+            let kind = TroubleKind::InternalTopicMissing {
+                topic: topic.to_owned(),
+                settings: too_high.cloned().collect(),
+                cause: self.cause.clone(),
+            };
+            list.add(Some(self.since_ms), kind);
+        }
+    }
+}
+
+fn exceeds(replicas: i32, brokers: usize) -> bool {
+    usize::try_from(replicas).is_ok_and(|replicas| replicas > brokers)
+}

@@ -1,0 +1,193 @@
+//! Remembers which copies wait and which objects are lost, and reports the troubles of tiered storage.
+//!
+//! All times are from the monotonic clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::{JobKind, Tiering};
+use crate::common::failed_creation::FailedCreation;
+use crate::common::node_report::{StoreRequest, TROUBLES_OF_A_KIND_MAX, TroubleKind};
+use crate::common::trouble_list::TroubleList;
+use crate::config::tiering::TierPolicy;
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::remote::planner::Situation;
+use crate::replica::{PartitionKey, ReplicaManager};
+
+/// A failed read is reported for this long, unless another read follows.
+const READ_MEMORY: Duration = Duration::from_secs(120);
+const MARKS_MAX: usize = 64;
+
+/// The closed segments of one partition that wait for their copy.
+#[derive(Debug, Default)]
+struct Backlog {
+    bytes: u64,
+    /// The records below each of these offsets have waited since that time. The oldest come first.
+    marks: VecDeque<(i64, i64)>,
+}
+
+impl Backlog {
+    fn update(&mut self, waiting: Range<i64>, now_ms: i64) {
+        self.marks.retain(|(end, _)| *end > waiting.start);
+        if self.marks.back().is_none_or(|(end, _)| *end < waiting.end) {
+            // With too many marks, the newest records count as old as those before them.
+            let merged = (self.marks.len() >= MARKS_MAX).then(|| self.marks.pop_back());
+            let since_ms = merged.flatten().map_or(now_ms, |(_, since_ms)| since_ms);
+            self.marks.push_back((waiting.end, since_ms));
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Loss {
+    first_offset: i64,
+    /// The offset of the read that has failed. Earlier records of a damaged object may be readable.
+    failed_offset: i64,
+    since_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TierTroubles {
+    backlogs: Mutex<BTreeMap<PartitionKey, Backlog>>,
+    /// The key is the partition and the offset after the lost records.
+    losses: Mutex<BTreeMap<(PartitionKey, i64), Loss>>,
+    /// Why `__remote_log_metadata` could not be created, while it is needed.
+    pub(super) failed_creation: Mutex<Option<FailedCreation>>,
+}
+
+impl Tiering {
+    /// Segments that the policy holds back, or that have open transactions, do not wait for the store.
+    pub(super) fn note_backlog(&self, key: PartitionKey, situation: &Situation<'_>, policy: &TierPolicy) {
+        let Some(offset) = situation.next_copy(policy) else {
+            return self.forget_backlog(key);
+        };
+        let (bytes, end) = situation.uncopied().fold((0, offset), |(bytes, _), segment| {
+            (bytes + segment.size_bytes, segment.offsets.end)
+        });
+        let mut backlogs = self.troubles.backlogs.lock();
+        let backlog = backlogs.entry(key).or_default();
+        backlog.bytes = bytes;
+        backlog.update(offset..end, self.parts.clock.monotonic_ms());
+    }
+
+    pub(super) fn forget_backlog(&self, key: PartitionKey) {
+        self.troubles.backlogs.lock().remove(&key);
+    }
+
+    /// The read of `failed_offset` has shown that the store lacks the records at `offsets`.
+    pub(super) fn note_loss(&self, key: PartitionKey, offsets: Range<i64>, failed_offset: i64) {
+        let mut losses = self.troubles.losses.lock();
+        if losses.len() < TROUBLES_OF_A_KIND_MAX {
+            losses.entry((key, offsets.end)).or_insert(Loss {
+                first_offset: offsets.start,
+                failed_offset,
+                since_ms: self.parts.clock.monotonic_ms(),
+            });
+        }
+    }
+
+    /// The records at `offsets` have been read, which may disprove a loss.
+    pub(super) fn note_read(&self, key: PartitionKey, offsets: Range<i64>) {
+        let mut losses = self.troubles.losses.lock();
+        if let Some((&found, loss)) = losses.range((key, offsets.start.saturating_add(1))..).next()
+            && found.0 == key
+            && loss.failed_offset < offsets.end
+        {
+            losses.remove(&found);
+        }
+    }
+
+    /// Forgets what concerns partitions that this broker no longer leads, and records that need no store.
+    pub(super) fn forget_past_troubles(&self, manager: &ReplicaManager) {
+        let led_log = |key| {
+            let partition = manager.partition_by_key(key)?;
+            partition.is_leader().then(|| partition.log())
+        };
+        self.troubles
+            .backlogs
+            .lock()
+            .retain(|key, _| led_log(*key).is_some());
+        self.troubles.losses.lock().retain(|(key, end), loss| {
+            led_log(*key).is_some_and(|log| {
+                let first_offset = loss.first_offset.max(log.log_start_offset());
+                first_offset < log.local_log_start_offset().min(*end)
+            })
+        });
+    }
+
+    pub(in crate::replica) fn add_troubles(&self, list: &mut TroubleList, manager: &ReplicaManager) {
+        self.forget_past_troubles(manager);
+        self.add_store_failures(list);
+        for (key, backlog) in &*self.troubles.backlogs.lock() {
+            if let Some(partition) = manager.partition_by_key(*key) {
+                let kind = TroubleKind::StoreLags {
+                    partition: partition.topic_partition().into(),
+                    bytes: backlog.bytes,
+                };
+                list.add(backlog.marks.front().map(|(_, since_ms)| *since_ms), kind);
+            }
+        }
+        for ((key, end_offset), loss) in &*self.troubles.losses.lock() {
+            if let Some(partition) = manager.partition_by_key(*key) {
+                let kind = TroubleKind::LostObject {
+                    partition: partition.topic_partition().into(),
+                    first_offset: loss.first_offset.max(partition.log().log_start_offset()),
+                    end_offset: *end_offset,
+                };
+                list.add(Some(loss.since_ms), kind);
+            }
+        }
+        if let Some(failure) = &*self.troubles.failed_creation.lock()
+            && !self.has_catalog()
+        {
+            let brokers = self.parts.metadata.load().cluster.brokers.len();
+            failure.add_to(list, REMOTE_LOG_METADATA_TOPIC, brokers);
+        }
+    }
+
+    /// A failed copy or deletion matters only while there is such work.
+    fn add_store_failures(&self, list: &mut TroubleList) {
+        let copy_memory = match self.troubles.backlogs.lock().is_empty() {
+            true => Duration::ZERO,
+            false => Duration::MAX,
+        };
+        // A deletion that is still due is under way, or is tried again in the next round.
+        let is_deleting = self.jobs.lock().iter().any(|(_, kind)| *kind == JobKind::Delete);
+        let delete_memory = match is_deleting {
+            true => Duration::MAX,
+            false => 2 * self.interval() + Duration::from_secs(1),
+        };
+        for (request, memory) in [
+            (StoreRequest::Copy, copy_memory),
+            (StoreRequest::Read, READ_MEMORY),
+            (StoreRequest::Delete, delete_memory),
+        ] {
+            if let Some(failure) = self.parts.store.failures().latest(request, memory) {
+                let since_ms = list.monotonic_ms - failure.first.elapsed().as_millis() as i64;
+                let cause = failure.cause;
+                list.add(Some(since_ms), TroubleKind::StoreFails { request, cause });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod troubles_test {
+    use super::*;
+
+    #[test]
+    fn backlog_is_as_old_as_its_oldest_segment() {
+        let mut backlog = Backlog::default();
+        backlog.update(0..10, 1000);
+        backlog.update(0..20, 2000);
+        assert_eq!(backlog.marks.front(), Some(&(10, 1000)));
+        backlog.update(10..20, 3000);
+        assert_eq!(backlog.marks, [(20, 2000)]);
+        (21..1000).for_each(|end| backlog.update(10..end, 4000));
+        assert_eq!(backlog.marks.len(), MARKS_MAX);
+        assert_eq!(backlog.marks.back(), Some(&(999, 4000)));
+    }
+}

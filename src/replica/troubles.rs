@@ -1,0 +1,81 @@
+//! The troubles of this broker's partitions: stalled disks, open transactions and moves. No file is touched.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::isr::handover::STALL_MS_MIN;
+use super::{Partition, ReplicaManager};
+use crate::common::node_report::TroubleKind;
+use crate::common::trouble_list::TroubleList;
+use crate::log::label_of;
+
+/// How long a look at a log's transactions waits for a write to end.
+const LOG_PATIENCE: Duration = Duration::from_millis(5);
+/// After this many logs have been busy for too long, no other is waited for. Their disk may have stalled.
+const BUSY_LOGS_MAX: usize = 4;
+
+impl ReplicaManager {
+    pub(super) fn note_stalled_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
+        // A write counts as stalled only when it has hung for this long.
+        let hung_ms = self.context.session_timeout_ms().max(STALL_MS_MIN);
+        let mut known = self.context.stalled_dirs.lock();
+        known.retain(|dir, _| stalled.contains(dir));
+        for dir in stalled {
+            known
+                .entry(dir.clone())
+                .or_insert(self.context.now_ms() - hung_ms);
+        }
+    }
+
+    pub(crate) fn add_troubles(&self, list: &mut TroubleList) {
+        for (dir, since_ms) in &*self.context.stalled_dirs.lock() {
+            list.add(Some(*since_ms), TroubleKind::DiskStalled { path: label_of(dir) });
+        }
+        let mut busy_logs = 0;
+        for partition in self
+            .online_partitions()
+            .iter()
+            .filter(|partition| partition.is_leader())
+        {
+            add_moves(list, partition);
+            let patience = LOG_PATIENCE * u32::from(busy_logs < BUSY_LOGS_MAX);
+            let Some(oldest) = partition.log().oldest_open_transaction(patience) else {
+                busy_logs += 1;
+                continue;
+            };
+            if let Some(producer) = oldest
+                && let Some(first_offset) = producer.current_txn_first_offset()
+            {
+                let kind = TroubleKind::OpenTransaction {
+                    partition: partition.topic_partition().into(),
+                    producer_id: producer.producer_id,
+                    first_offset,
+                };
+                let since_ms = Some(producer.last_timestamp).filter(|timestamp| *timestamp > 0);
+                list.add_by_wall_clock(since_ms, kind);
+            }
+        }
+        if let Some(tiering) = self.context.tiering.get() {
+            tiering.add_troubles(list, self);
+        }
+    }
+}
+
+fn add_moves(list: &mut TroubleList, partition: &Partition) {
+    let end_offset = partition.log().log_end_offset();
+    let state = partition.state();
+    let added = state.registration().adding_replicas.iter();
+    let behind = added.filter(|id| !state.isr().contains(id));
+    for follower in behind.filter_map(|id| state.follower(*id)) {
+        // It is negative until the follower has fetched.
+        let fetch_offset = follower.log_end.message_offset;
+        let kind = TroubleKind::Move {
+            partition: partition.topic_partition().into(),
+            broker: follower.replica_id,
+            records_behind: (fetch_offset >= 0).then(|| (end_offset - fetch_offset).max(0)),
+        };
+        list.add(Some(follower.known_since_ms), kind);
+    }
+}

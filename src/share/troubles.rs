@@ -1,0 +1,154 @@
+//! Reports the share groups that lose records at the delivery limit, and those whose dead letters wait.
+//!
+//! A *loss* is a record that is given up at that limit in a group without a dead-letter topic. Losses outlive
+//! the group's sessions. All times are from the monotonic clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use super::service::SharePartitionService;
+use super::window::{GiveUpReason, GivenUp};
+use crate::common::node_report::{TROUBLES_OF_A_KIND_MAX, TroubleKind};
+use crate::common::trouble_list::TroubleList;
+use crate::coordinator::share::{SharePartitionKey, StateOperation};
+use crate::protocol::StrBytes;
+
+const MEMORY_MS: i64 = 3_600_000;
+/// The losses within this time are counted together.
+const STEP_MS: i64 = 60_000;
+/// Letters that are written within this time have only waited for a new topic or a new leader.
+const LETTER_PATIENCE_MS: i64 = 2000;
+
+#[derive(Default)]
+pub(super) struct TopicLosses {
+    /// The partition of the latest loss and its state epoch, which a reset of the group raises.
+    latest: (i32, i32),
+    /// The beginning of each step with the number of its records, the oldest first.
+    steps: VecDeque<(i64, u64)>,
+}
+
+/// The losses by group and topic id.
+pub(super) type RecentLosses = BTreeMap<(StrBytes, Uuid), TopicLosses>;
+
+impl TopicLosses {
+    /// Returns false if no loss is left.
+    fn forget_old(&mut self, now_ms: i64) -> bool {
+        self.steps.retain(|(time_ms, _)| now_ms - time_ms < MEMORY_MS);
+        !self.steps.is_empty()
+    }
+}
+
+impl SharePartitionService {
+    fn has_dead_letters(&self, group_id: &str) -> bool {
+        self.settings_of(group_id).dead_letter_topic().is_some()
+    }
+
+    pub(super) fn note_given_up(&self, key: &SharePartitionKey, state_epoch: i32, records: &GivenUp) {
+        let is_at_limit = !matches!(records.reason, GiveUpReason::Rejected | GiveUpReason::Deleted);
+        if !is_at_limit || self.has_dead_letters(&key.group_id) {
+            return;
+        }
+        let (name, now_ms) = (
+            (key.group_id.clone(), key.topic_id),
+            self.parts.clock.monotonic_ms(),
+        );
+        let mut recent = self.recent_losses.lock();
+        if !recent.contains_key(&name) {
+            recent.retain(|_, losses| losses.forget_old(now_ms));
+            if recent.len() >= TROUBLES_OF_A_KIND_MAX {
+                return;
+            }
+        }
+        let losses = recent.entry(name).or_default();
+        // The group has been reset since the earlier losses.
+        if losses.latest.0 == key.partition && losses.latest.1 != state_epoch {
+            losses.steps.clear();
+        }
+        losses.latest = (key.partition, state_epoch);
+        losses.forget_old(now_ms);
+        let count = records.offsets.end.abs_diff(records.offsets.start);
+        match losses.steps.back_mut() {
+            Some((time_ms, sum)) if now_ms - *time_ms < STEP_MS => *sum += count,
+            _ => losses.steps.push_back((now_ms, count)),
+        }
+    }
+
+    /// It waits at most for `patience`.
+    pub(crate) async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
+        self.add_waiting_letters(list);
+        self.forget_losses_of_reset_groups(patience).await;
+        let image = self.parts.metadata.image();
+        self.recent_losses.lock().retain(|(group_id, topic_id), losses| {
+            let holds = losses.forget_old(list.monotonic_ms) && !self.has_dead_letters(group_id);
+            let Some(topic) = image.topics.by_id(*topic_id).filter(|_| holds) else {
+                return false;
+            };
+            let kind = TroubleKind::ShareGivesUp {
+                group: group_id.to_string(),
+                topic: topic.name.to_string(),
+                records: losses.steps.iter().map(|(_, count)| count).sum(),
+            };
+            list.add(losses.steps.front().map(|(time_ms, _)| *time_ms), kind);
+            true
+        });
+    }
+
+    /// A reset or a deletion changes only the stored state, so the share coordinators are asked. The losses
+    /// of a group stay if its coordinator does not answer in time.
+    async fn forget_losses_of_reset_groups(&self, patience: Duration) {
+        let deadline = Instant::now() + patience;
+        let latest = |(name, losses): (&(StrBytes, Uuid), &TopicLosses)| (name.clone(), losses.latest);
+        let known = Vec::from_iter(self.recent_losses.lock().iter().map(latest));
+        let mut checks = Vec::new();
+        for (name, (partition, state_epoch)) in known {
+            let key = SharePartitionKey {
+                group_id: name.0.clone(),
+                topic_id: name.1,
+                partition,
+            };
+            checks.push(async move {
+                let read = self
+                    .parts
+                    .persister
+                    .execute(&key, StateOperation::ReadSummary, deadline);
+                if let Ok(Ok(stored)) = timeout_at(deadline, read).await
+                    && (stored.start_offset < 0 || stored.state_epoch != state_epoch)
+                {
+                    self.recent_losses.lock().remove(&name);
+                }
+            });
+        }
+        join_all(checks).await;
+    }
+
+    /// Adds one trouble for each group, which is that of the partition that has waited longest.
+    fn add_waiting_letters(&self, list: &mut TroubleList) {
+        let partitions = Vec::from_iter(self.table.lock().partitions.values().cloned());
+        // The partitions are sorted by group.
+        for of_group in partitions.chunk_by(|one, other| one.key.group_id == other.key.group_id) {
+            let obstacles = of_group.iter().filter_map(|shared| {
+                let state = shared.state.lock();
+                state.letter_obstacle.clone().filter(|_| state.closed.is_none())
+            });
+            let group_id = &of_group[0].key.group_id;
+            if let Some((since_ms, obstacle)) = obstacles.min_by_key(|(since_ms, _)| *since_ms)
+                && list.monotonic_ms - since_ms >= LETTER_PATIENCE_MS
+                && let Some(topic) = self.settings_of(group_id).dead_letter_topic()
+            {
+                let (group, topic) = (group_id.to_string(), topic.to_owned());
+                list.add(
+                    Some(since_ms),
+                    TroubleKind::DeadLettersWait {
+                        group,
+                        topic,
+                        obstacle,
+                    },
+                );
+            }
+        }
+    }
+}
