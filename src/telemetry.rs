@@ -171,6 +171,19 @@ pub fn is_logger(name: &str) -> bool {
     name == ROOT || loggers::all().any(|(logger, _)| logger == name)
 }
 
+/// The logger to offer in place of one that does not exist: the same name in another case, or else the
+/// closest package above it, or else the root.
+pub(crate) fn nearest_logger<'a>(name: &str, known: &[&'a str]) -> &'a str {
+    let mut packages = std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0));
+    let find = |package: &str| {
+        known
+            .iter()
+            .copied()
+            .find(|logger| logger.eq_ignore_ascii_case(package))
+    };
+    packages.find_map(find).unwrap_or(ROOT)
+}
+
 fn verbosity(level: &str) -> Option<LevelFilter> {
     level_of(level)?.parse().ok()
 }

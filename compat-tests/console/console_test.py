@@ -10,6 +10,7 @@ import results
 import rights
 import screens
 import servers
+import statements
 from cluster import KINDS, Cluster, Node
 from web import Visitor, own_console
 
@@ -69,6 +70,7 @@ def main() -> None:
         tests += [
             script_and_style_sheet_pass_eslint,
             *guards.TESTS,
+            *statements.TESTS,
             rights.console_allows_what_the_tools_allow,
         ]
         tests += [guards.changed_password_ends_the_session] if os.environ.get("KAVKA_LONG") else []

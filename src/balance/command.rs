@@ -24,6 +24,8 @@ use crate::tools::shell::{Call, ToolError, ToolResult};
 
 const VOTER_ADVICE: &str =
     "If it is also a voter, first take it out of the quorum with `kavka metadata-quorum remove-controller`";
+const DISK_ADVICE: &str = "Its space is free after file.delete.delay.ms, a minute by default. To remove the disk, \
+                           stop the broker, take the disk out of log.dirs, and start the broker again";
 /// A cluster may change faster than it can be balanced.
 const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
@@ -151,6 +153,7 @@ impl Run<'_> {
                 fail!("Interrupted. Run the same command again to resume.");
             }
             self.conclude(&layout, &plan)?;
+            self.tell_what_comes_next(&layout).await?;
         }
         if executor.tally.refusals.is_empty() {
             Ok(())
@@ -218,7 +221,9 @@ impl Run<'_> {
             if site.stop().is_some() {
                 return Ok((layout, plan));
             }
+            let earlier = layout;
             layout = self.look_again(site, executor, &mut uncordoned).await?;
+            layout.overlook_leftovers(&earlier);
             plan = planner::plan(&layout, &self.wishes);
             let tally = &executor.tally;
             plans += 1;
@@ -345,8 +350,7 @@ impl Run<'_> {
         }
     }
 
-    /// Fails if the last look shows work that is left. Otherwise it says what to do next with what was
-    /// drained.
+    /// Fails if the last look shows work that is left.
     fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
         self.document["unmet"] = report::unmet_json(plan);
         let drain = &self.wishes.drain;
@@ -375,13 +379,24 @@ impl Run<'_> {
                 counted(plan.changes.len(), "partition")
             );
         }
+        Ok(())
+    }
+
+    /// Says how to remove what was drained.
+    async fn tell_what_comes_next(&self, layout: &Layout) -> ToolResult {
+        let drain = &self.wishes.drain;
         for &id in &drain.brokers {
             let unregister = format!("remove it with `kavka cluster unregister --id {id}`");
             let next = match layout.is_live(id) {
-                _ if !drain.paths.is_empty() => {
-                    "To remove the disk, stop the broker, take it out of log.dirs, and start the broker again"
-                        .to_owned()
-                }
+                _ if !drain.paths.is_empty() => match cordon::command_to_drop(self.cluster, id, drain).await?
+                {
+                    // Dropping the cordon before the restart would let new replicas land on the disk.
+                    Some(command) => format!(
+                        "{DISK_ADVICE}. Then run `{command}`, because a cordon of a missing disk blocks all \
+                         changes of the broker's configs"
+                    ),
+                    None => DISK_ADVICE.to_owned(),
+                },
                 true => format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}"),
                 false => {
                     format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")

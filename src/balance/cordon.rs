@@ -127,6 +127,24 @@ pub(super) async fn set(
     Ok(true)
 }
 
+/// The command that takes the drained directories out of the broker's cordons and keeps all others. It is
+/// `None` if they are not cordoned.
+pub(super) async fn command_to_drop(
+    cluster: &Cluster,
+    broker: i32,
+    drain: &Drain,
+) -> ToolResult<Option<String>> {
+    let Some(cordons) = Cordons::of(cluster, broker).await? else {
+        return Ok(None);
+    };
+    let others = &cordons.cordoned - &cordons.drained(drain);
+    let change = match others.is_empty() {
+        true => format!("--delete-config {CORDONED_LOG_DIRS}"),
+        false => format!("--add-config '{CORDONED_LOG_DIRS}=[{}]'", listed(&others)),
+    };
+    Ok((others != cordons.cordoned).then(|| format!("kavka configs --broker {broker} --alter {change}")))
+}
+
 /// Lifts those cordons of the drained directories that are in the journal, and tells the user of any that
 /// stay.
 pub(super) async fn lift(

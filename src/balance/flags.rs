@@ -16,7 +16,7 @@ pub(crate) const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
 pub(super) const BALANCE: Tool = Tool {
     name: "balance",
     classes: &[],
-    summary: "spreads replicas, bytes and leaders evenly over the brokers",
+    summary: "spreads replicas, bytes and leaders evenly over the brokers and their disks",
     syntax: Syntax::Plain,
     old_spellings: &[],
     has_json: true,

@@ -117,6 +117,24 @@ impl Layout {
         self.broker(replica.broker)?.disks.get(replica.disk?)
     }
 
+    /// A replica that has left a disk stays there for `file.delete.delay.ms`, and looks like other files
+    /// meanwhile. This takes those files for no more than they were `earlier`, so that a disk which was just
+    /// relieved does not seem full again.
+    pub(super) fn overlook_leftovers(&mut self, earlier: &Self) {
+        for broker in &mut self.brokers {
+            for old in earlier
+                .broker(broker.id)
+                .into_iter()
+                .flat_map(|broker| &broker.disks)
+            {
+                let same = broker.disks.iter_mut().find(|disk| disk.path == old.path);
+                if let Some(disk) = same.filter(|disk| disk.total_bytes == old.total_bytes) {
+                    disk.other_bytes = disk.other_bytes.min(old.other_bytes);
+                }
+            }
+        }
+    }
+
     /// The partitions whose preferred leader could lead, but does not.
     pub(crate) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
         let is_due = |partition: &&PartitionLayout| {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::layout::{Broker, Drain, Layout};
+use super::layout::{Broker, Disk, Drain, Layout};
 use super::planner::{Change, Goal, Load, Move, Place, Plan};
 use crate::stable_sort::StableSort;
 use crate::tools::shell::table::aligned;
@@ -43,10 +43,7 @@ pub(super) fn text(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
         .map(str::to_owned),
     ];
     for (broker, loads) in layout.brokers.iter().zip(&plan.loads) {
-        let change = |show: fn(Load) -> String| match loads.map(show) {
-            [before, after] if before == after => before,
-            [before, after] => format!("{before} -> {after}"),
-        };
+        let change = |show: fn(Load) -> String| before_and_after(loads.map(show));
         rows.push([
             broker.id.to_string(),
             broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
@@ -54,19 +51,82 @@ pub(super) fn text(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
             change(|load| load.replicas.to_string()),
             change(|load| load.leaders.to_string()),
             change(|load| bytes(load.bytes)),
-            change(|load| {
-                load.fullest_disk_percent
-                    .map_or("-".to_owned(), |it| format!("{it} %"))
-            }),
+            change(|load| percent(load.fullest_disk_percent)),
         ]);
     }
     let paragraphs = [
         table(&rows),
+        disk_table(layout, plan),
         move_table(plan),
         unmet(plan),
         summary(layout, drain, plan),
     ];
     Vec::from_iter(paragraphs.into_iter().filter(|text| !text.is_empty())).join("\n")
+}
+
+fn before_and_after([before, after]: [String; 2]) -> String {
+    if before == after {
+        before
+    } else {
+        format!("{before} -> {after}")
+    }
+}
+
+fn percent(percent: Option<u64>) -> String {
+    percent.map_or("-".to_owned(), |percent| format!("{percent} %"))
+}
+
+/// A log directory before and after a plan.
+pub(crate) struct DiskChange<'a> {
+    pub(crate) broker: i32,
+    pub(crate) path: &'a str,
+    pub(crate) state: &'static str,
+    pub(crate) bytes: [u64; 2],
+    pub(crate) percent: [Option<u64>; 2],
+}
+
+fn disks_of<'a>(broker: &'a Broker, bytes: &[[u64; 2]]) -> Vec<DiskChange<'a>> {
+    let change = |(disk, bytes): (&'a Disk, &[u64; 2])| DiskChange {
+        broker: broker.id,
+        path: &disk.path,
+        state: match (disk.is_offline, disk.is_cordoned) {
+            (true, _) => "offline",
+            (false, true) => "cordoned",
+            (false, false) => "up",
+        },
+        bytes: *bytes,
+        percent: bytes.map(|bytes| disk.percent_with(bytes)),
+    };
+    broker.disks.iter().zip(bytes).map(change).collect()
+}
+
+/// The disks of the brokers that have several, if the plan changes the bytes of one of them.
+pub(crate) fn changed_disks<'a>(layout: &'a Layout, plan: &Plan) -> Vec<DiskChange<'a>> {
+    let mut disks = Vec::new();
+    for (broker, bytes) in layout.brokers.iter().zip(&plan.disk_bytes) {
+        if bytes.len() > 1 && bytes.iter().any(|[before, after]| before != after) {
+            disks.extend(disks_of(broker, bytes));
+        }
+    }
+    disks
+}
+
+fn disk_table(layout: &Layout, plan: &Plan) -> String {
+    let mut rows = vec![["BROKER", "LOG DIR", "STATE", "BYTES", "FULL"].map(str::to_owned)];
+    for disk in changed_disks(layout, plan) {
+        rows.push([
+            disk.broker.to_string(),
+            disk.path.to_owned(),
+            disk.state.to_owned(),
+            before_and_after(disk.bytes.map(bytes)),
+            before_and_after(disk.percent.map(percent)),
+        ]);
+    }
+    if rows.len() > 1 {
+        table(&rows)
+    } else {
+        String::new()
+    }
 }
 
 pub(crate) fn state(broker: &Broker, drain: &Drain) -> &'static str {
@@ -133,6 +193,7 @@ pub(crate) fn reason(goal: Goal) -> &'static str {
         Goal::TopicReplicas => "evens out the topic's replicas",
         Goal::BrokerReplicas => "evens out the brokers' replicas",
         Goal::Bytes => "evens out bytes",
+        Goal::BrokerDisks => "evens out the broker's disks",
         Goal::Leaders => "evens out preferred leaders",
     }
 }
@@ -185,7 +246,21 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
 
 pub(super) fn json(layout: &Layout, drain: &Drain, plan: &Plan) -> Value {
     let load = |it: &Load| json!({"replicas": it.replicas, "leaders": it.leaders, "bytes": it.bytes, "fullest_disk_percent": it.fullest_disk_percent});
-    let broker = |(it, [before, after]): (&Broker, &[Load; 2])| json!({"id": it.id, "rack": it.rack, "state": state(it, drain), "before": load(before), "after": load(after)});
+    let log_dir = |disk: &DiskChange<'_>| {
+        let [before, after] =
+            [0, 1].map(|when| json!({"bytes": disk.bytes[when], "percent": disk.percent[when]}));
+        json!({"path": disk.path, "state": disk.state, "before": before, "after": after})
+    };
+    let broker = |((broker, [before, after]), bytes): ((&Broker, &[Load; 2]), &Vec<[u64; 2]>)| {
+        json!({
+            "id": broker.id,
+            "rack": broker.rack,
+            "state": state(broker, drain),
+            "before": load(before),
+            "after": load(after),
+            "log_dirs": Vec::from_iter(disks_of(broker, bytes).iter().map(log_dir)),
+        })
+    };
     let place = |it: &Place| json!({"broker": it.broker, "log_dir": it.log_dir});
     let a_move =
         |it: &Move| json!({"from": place(&it.from), "to": place(&it.to), "reason": it.reason.name()});
@@ -200,7 +275,7 @@ pub(super) fn json(layout: &Layout, drain: &Drain, plan: &Plan) -> Value {
         })
     };
     json!({
-        "brokers": Vec::from_iter(layout.brokers.iter().zip(&plan.loads).map(broker)),
+        "brokers": Vec::from_iter(layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes).map(broker)),
         "changes": Vec::from_iter(plan.changes.iter().map(change)),
         "bytes_to_copy": bytes_to_copy(plan),
         "elections": layout.due_elections(drain).len(),

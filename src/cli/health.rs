@@ -69,7 +69,7 @@ fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
     if nodes.is_empty() {
         let config = match is_local {
             true => local_node(arguments)?,
-            false => docker::described_node(&super::environment().collect())?.map(|node| node.config),
+            false => node_of_variables(&super::environment().collect())?,
         };
         nodes.push(match config {
             None if is_local && question.must_be_ready => refuse!("no node runs here"),
@@ -89,12 +89,18 @@ fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
     check_any(nodes, &connector, question)
 }
 
+/// Without variables, the image would start a single node. But any other node may listen at that node's port,
+/// so nothing is assumed of its roles.
+fn node_of_variables(variables: &docker::Settings) -> Result<Option<KafkaConfig>, CliError> {
+    let described = docker::described_node(variables)?.filter(|node| !node.is_default);
+    Ok(described.map(|node| node.config))
+}
+
 /// The node among this user's processes, or else the one that the variables say will start.
 fn local_node(arguments: &[OsString]) -> Result<Option<KafkaConfig>, CliError> {
     let own: docker::Settings = super::environment().collect();
     let Some(mut node) = running_nodes::find()?.into_iter().next() else {
-        let described = docker::described_node(&own)?.filter(|node| !node.is_default);
-        return Ok(described.map(|node| node.config));
+        return node_of_variables(&own);
     };
     // A start script may have exported variables, and the node's credentials may depend on them. If the node
     // has any that differ from this process's, the command starts anew with them. `restart_with` replaces the
@@ -353,6 +359,11 @@ mod health_test {
                 .0
                 .contains("does not say whether it is ready")
         );
+    }
+
+    #[test]
+    fn without_variables_only_the_broker_is_asked() {
+        assert!(node_of_variables(&docker::Settings::default()).unwrap().is_none());
     }
 
     #[test]

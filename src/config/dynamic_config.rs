@@ -72,6 +72,21 @@ fn is_per_broker(name: &str) -> bool {
             .is_some_and(|base| !CLUSTER_LEVEL_LISTENER_CONFIGS.contains(&base))
 }
 
+/// True for a key that a running broker changes only if it has a listener's prefix.
+pub(crate) fn needs_listener_prefix(name: &str) -> bool {
+    DYNAMIC_SECURITY_CONFIGS.contains(&name)
+}
+
+/// If `name` has a listener's prefix and a running broker can change it, this is the key without the prefix.
+pub(crate) fn changeable_for_listener(name: &str) -> Option<&str> {
+    support::without_listener_prefix(name).filter(|base| {
+        let is_of_a_listener = base.starts_with("ssl.")
+            || support::is_sasl_key(base)
+            || CLUSTER_LEVEL_LISTENER_CONFIGS.contains(base);
+        is_of_a_listener && dynamic_key(base).is_some()
+    })
+}
+
 /// `proposed` holds all dynamic configs of this broker (`for_one_broker`) or of the cluster's default. The
 /// other level is taken from `current`. The error's text is sent to the client.
 pub fn validate_change(

@@ -425,6 +425,10 @@ impl KafkaConfig {
         self.get("kavka.quorum.auto.found.enable").unwrap_or(false)
     }
 
+    pub(crate) fn offers_client_metrics(&self) -> bool {
+        self.get("kavka.client.metrics.enable").unwrap_or(true)
+    }
+
     pub fn is_controller(&self) -> bool {
         self.process_roles.contains(&ProcessRole::Controller)
     }

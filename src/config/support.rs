@@ -233,6 +233,7 @@ pub const ACTED_ON: &[&str] = &[
     // kavka's own
     "kavka.auto.format.enable",
     "kavka.calm.queue.enable",
+    "kavka.client.metrics.enable",
     "kavka.console.allow.insecure",
     "kavka.console.broker.listener.name",
     "kavka.console.host.names",

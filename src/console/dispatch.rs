@@ -116,6 +116,7 @@ impl Console {
             Some(route) => self.visit(route, visit, browser, request).await,
             None => Err(Problem::not_found("The console has no page at this address.")),
         };
+        let section = route.map_or(Section::None, |route| route.section);
         let page = match outcome {
             Ok(Reply::Page(page)) => page,
             Ok(Reply::Fragment(markup)) => return responses::html(StatusCode::OK, markup),
@@ -128,10 +129,10 @@ impl Console {
                 let problem = Problem::new(problem.kind, "The brokers no longer accept your login.");
                 return self.login_page(&wanted, &Fields::default(), Some(&problem), false);
             }
-            Err(problem) => Page::of_problem(problem, is_post),
+            Err(problem) => Page::of_problem(problem, section, is_post),
         };
         let frame = Frame {
-            section: route.map_or(Section::None, |route| route.section),
+            section,
             user: session.user.as_deref(),
             form_token: self.shared_session.is_none().then_some(&session.form_token),
             is_read_only: self.is_read_only,
@@ -242,7 +243,11 @@ fn log_change(visit: &Visit, browser: Browser, outcome: Option<&ConsoleResult>) 
     let short = |text: &str| String::from_iter(text.chars().take(LOGGED_CHARS_MAX));
     let outcome = short(match outcome {
         Some(Ok(Reply::Done(_, text))) => text,
-        Some(Ok(_)) => "The form was shown again.",
+        // A form that was refused is shown again, below the reason.
+        Some(Ok(Reply::Page(page))) => page
+            .problem()
+            .map_or("A page was shown.", |problem| &problem.message),
+        Some(Ok(Reply::Fragment(_) | Reply::Download(..))) => "A page was shown.",
         Some(Err(problem)) => &problem.message,
         None => "No answer came in time.",
     });

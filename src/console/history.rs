@@ -8,6 +8,8 @@ use crate::common::node_view::ClientTotals;
 pub(super) type Point = (i64, f64);
 
 pub(super) const TRAFFIC_INTERVAL_MS: i64 = 10_000;
+/// An open page samples more often than this, so a longer pause is a time in which it was closed.
+pub(super) const SAMPLE_STEP_MAX_MS: i64 = 60_000;
 const SPAN_MS: i64 = 3_600_000;
 const POINTS_MAX: usize = 360;
 const SERIES_MAX: usize = 16;

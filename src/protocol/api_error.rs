@@ -31,6 +31,13 @@ impl ApiError {
     pub fn message_or_default(&self) -> &str {
         self.message.as_deref().unwrap_or_else(|| self.code.message())
     }
+
+    /// The message for the responses in which Kafka leaves out both the code's default text and the details
+    /// of an internal error (`ApiError.fromThrowable`).
+    pub(crate) fn telling_message(&self) -> Option<&str> {
+        let message = self.message.as_deref()?;
+        (self.code != ErrorCode::UnknownServerError && message != self.code.message()).then_some(message)
+    }
 }
 
 impl From<ErrorCode> for ApiError {

@@ -4,6 +4,7 @@ pub(super) const WHOLE_PROGRAM: &str = "kavka";
 pub(super) const AUTHORIZER: &str = "kavka::api::pipeline::authorization";
 pub(super) const REQUEST_LOG: &str = "kavka::api::pipeline::request_log";
 const CLEANER: &str = "kavka::log::cleaner";
+const QUOTAS: &[&str] = &["kavka::quota", "kavka::server::quota_publisher"];
 
 /// These modules do not take the level of a broader logger of Kafka, such as `kafka`. That is because Kafka's
 /// default `log4j2.yaml` gives their counterparts levels of their own.
@@ -39,7 +40,8 @@ const MODULES: &[&str] = &[
     "kavka::share",
 ];
 
-/// The loggers of Kafka's default `log4j2.yaml` and of its earlier versions, and its main packages.
+/// The loggers of Kafka's default `log4j2.yaml` and of its earlier versions, and its main packages and
+/// classes.
 const OF_KAFKA: &[(&str, &[&str])] = &[
     ("kafka", &[WHOLE_PROGRAM]),
     ("kafka.authorizer.logger", &[AUTHORIZER]),
@@ -55,22 +57,49 @@ const OF_KAFKA: &[(&str, &[&str])] = &[
     ("kafka.log", &["kavka::log"]),
     ("kafka.log.LogCleaner", &[CLEANER]),
     ("kafka.network", &["kavka::network"]),
+    ("kafka.network.Acceptor", &["kavka::network"]),
+    ("kafka.network.ConnectionQuotas", &["kavka::network"]),
     ("kafka.network.Processor", &["kavka::network"]),
     ("kafka.network.RequestChannel$", &[REQUEST_LOG]),
+    ("kafka.network.SocketServer", &["kavka::network"]),
+    ("kafka.raft.KafkaRaftManager", &["kavka::raft"]),
     ("kafka.request.logger", &[REQUEST_LOG]),
     ("kafka.server", &["kavka::server", "kavka::api", "kavka::replica"]),
+    ("kafka.server.BrokerServer", &["kavka::server"]),
+    ("kafka.server.ClientQuotaManager", QUOTAS),
+    ("kafka.server.ControllerApis", &["kavka::api"]),
+    ("kafka.server.ControllerServer", &["kavka::server"]),
     ("kafka.server.KafkaApis", &["kavka::api"]),
+    ("kafka.server.KafkaRequestHandler", &["kavka::api"]),
     ("kafka.server.ReplicaFetcherThread", &["kavka::replica::fetcher"]),
     ("kafka.server.ReplicaManager", &["kavka::replica"]),
     ("org.apache.kafka", &[WHOLE_PROGRAM]),
+    ("org.apache.kafka.common.network", &["kavka::network"]),
+    ("org.apache.kafka.common.network.Selector", &["kavka::network"]),
+    (
+        "org.apache.kafka.common.network.SslTransportLayer",
+        &["kavka::network"],
+    ),
     ("org.apache.kafka.common.security", &["kavka::security"]),
     ("org.apache.kafka.controller", &["kavka::controller"]),
+    (
+        "org.apache.kafka.controller.QuorumController",
+        &["kavka::controller"],
+    ),
+    (
+        "org.apache.kafka.controller.ReplicationControlManager",
+        &["kavka::controller"],
+    ),
     (
         "org.apache.kafka.coordinator.group",
         &["kavka::coordinator::group"],
     ),
     ("org.apache.kafka.image", &["kavka::metadata"]),
     ("org.apache.kafka.raft", &["kavka::raft"]),
+    ("org.apache.kafka.raft.KafkaRaftClient", &["kavka::raft"]),
+    ("org.apache.kafka.raft.QuorumState", &["kavka::raft"]),
+    ("org.apache.kafka.server.quota", QUOTAS),
+    ("org.apache.kafka.server.quota.ClientQuotaManager", QUOTAS),
     ("org.apache.kafka.storage.internals.log", &["kavka::log"]),
     ("org.apache.kafka.storage.internals.log.Cleaner", &[CLEANER]),
     ("org.apache.kafka.storage.internals.log.LogCleaner", &[CLEANER]),

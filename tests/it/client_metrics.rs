@@ -1,9 +1,10 @@
 //! What a client pushes is on the metrics page for as long as the client is there.
 
-use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::{
-    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
+    ApiVersionsRequest, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
+    PushTelemetryRequest,
 };
+use kavka::protocol::{ApiKey, ErrorCode};
 use kavka::record::Compression;
 use kavka::record::compression::compress;
 
@@ -100,4 +101,15 @@ fn pushes_are_on_the_page_until_their_connection_closes() {
         shown("kafka_server_client_metrics_instance_count") == Some(0.0)
     });
     assert!(!page(port.number()).contains("kafka_client_"));
+}
+
+#[test]
+fn setting_stops_the_offer() {
+    let keys = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry].map(ApiKey::code);
+    for (settings, count) in [(&[][..], 2), (&[("kavka.client.metrics.enable", "false")][..], 0)] {
+        let node = Node::start(settings);
+        let versions = Client::connect(node.address()).call(2, &ApiVersionsRequest::default());
+        let offered = versions.api_keys.iter().filter(|api| keys.contains(&api.api_key));
+        assert_eq!(offered.count(), count);
+    }
 }

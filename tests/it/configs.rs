@@ -172,13 +172,32 @@ fn loggers_are_changed_until_the_node_ends() {
     assert_eq!(alter(&mut client, BROKER_LOGGER, "1", &raft), altered());
     assert_eq!(level(&mut client, "kavka.raft"), root("DEBUG"));
     assert_eq!(level(&mut client, "root"), root("INFO"));
-    assert_eq!(
-        alter(&mut client, BROKER_LOGGER, "1", &[("kafka.nope", SET, "INFO")]),
-        (
-            ErrorCode::InvalidConfig,
-            Some("Logger kafka.nope does not exist!".to_owned())
-        )
-    );
+    for class in [
+        "kafka.network.SocketServer",
+        "kafka.server.ControllerServer",
+        "kafka.server.KafkaRequestHandler",
+        "org.apache.kafka.common.network.Selector",
+        "org.apache.kafka.raft.KafkaRaftClient",
+    ] {
+        assert_eq!(
+            alter(&mut client, BROKER_LOGGER, "1", &[(class, SET, "WARN")]),
+            altered()
+        );
+        assert_eq!(level(&mut client, class), root("WARN"));
+    }
+    assert_eq!(level(&mut client, "kavka.network"), root("WARN"));
+    for (name, nearest) in [
+        ("kafka.nope", "kafka"),
+        ("kafka.network.a.Nope", "kafka.network"),
+        ("kafka.network.socketserver", "kafka.network.SocketServer"),
+        ("nope", "root"),
+    ] {
+        let refusal = format!("Logger {name} does not exist! The nearest one is {nearest}.");
+        assert_eq!(
+            alter(&mut client, BROKER_LOGGER, "1", &[(name, SET, "INFO")]),
+            (ErrorCode::InvalidConfig, Some(refusal))
+        );
+    }
     assert_eq!(
         alter(&mut client, BROKER_LOGGER, "2", &raft),
         (

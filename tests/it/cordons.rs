@@ -21,7 +21,7 @@ fn two_dirs(directory: &tempfile::TempDir) -> [String; 2] {
 }
 
 /// Says of each directory whether it is cordoned, and how many logs it has.
-fn described(client: &mut Client) -> Vec<(bool, usize)> {
+pub fn described(client: &mut Client) -> Vec<(bool, usize)> {
     let response = client.call(5, &DescribeLogDirsRequest::default().with_topics(None));
     let dirs = response.results.iter().map(|dir| {
         let logs = dir.topics.iter().map(|topic| topic.partitions.len());
@@ -30,7 +30,7 @@ fn described(client: &mut Client) -> Vec<(bool, usize)> {
     dirs.collect()
 }
 
-fn move_to(client: &mut Client, name: &str, dir: &str) -> ErrorCode {
+pub fn move_to(client: &mut Client, name: &str, dir: &str) -> ErrorCode {
     let moved = AlterReplicaLogDirTopic::default()
         .with_name(topic::name(name))
         .with_partitions(vec![0]);

@@ -299,6 +299,20 @@ fn node_ends_at_once_although_members_wait_to_join() {
     assert!(took.as_millis() < 5000, "{took:?}");
 }
 
+#[test]
+fn heartbeat_that_misses_the_coordinator_gets_no_message() {
+    let node = Node::start(&[]);
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group("early"))
+        .with_member_id(text("member"))
+        .with_rebalance_timeout_ms(30_000)
+        .with_subscribed_topic_names(Some(vec![name("events")]))
+        .with_topic_partitions(Some(Vec::new()));
+    let response = Client::connect(node.address()).call(1, &join);
+    assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
+    assert_eq!(response.error_message, None);
+}
+
 /// A faster response makes librdkafka lose its partitions in a quick series of changes to its subscription.
 #[test]
 fn librdkafka_gets_an_assignment_no_sooner_than_from_apache_kafka() {

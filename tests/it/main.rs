@@ -6,6 +6,7 @@
 mod acls;
 mod addresses;
 mod bad_input;
+mod balance;
 mod check;
 mod client_metrics;
 mod configs;

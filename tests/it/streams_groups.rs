@@ -179,3 +179,11 @@ fn member_needs_permissions_for_its_group_and_its_topics() {
         client.call(1, &describe).groups[0].error_code == ErrorCode::TopicAuthorizationFailed.code()
     });
 }
+
+#[test]
+fn heartbeat_that_misses_the_coordinator_gets_no_message() {
+    let node = Node::start(&[]);
+    let response = Client::connect(node.address()).call(0, &joining(1));
+    assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
+    assert_eq!(response.error_message, None);
+}

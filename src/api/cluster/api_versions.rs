@@ -108,9 +108,14 @@ fn finalized(image: &MetadataImage, kraft_version: i16) -> Vec<FinalizedFeatureK
     features
 }
 
-/// A broker offers an API that it forwards only in the versions that the active controller serves, too.
 fn advertised(context: &RequestContext, row: &ApiRow) -> Option<ApiVersion> {
+    // Like Apache Kafka without a reporter for these metrics, the broker still answers a client that asks.
+    let is_for_metrics = matches!(row.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
+    if is_for_metrics && !context.broker.config.offers_client_metrics() {
+        return None;
+    }
     let mut entry = row.advertised();
+    // A broker offers an API that it forwards only in the versions that the active controller serves, too.
     if context.scope() == ListenerScope::Broker && row.key.is_forwardable() {
         let channel = &context.broker.controller_channel;
         (entry.min_version, entry.max_version) =

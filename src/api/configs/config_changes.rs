@@ -367,7 +367,14 @@ fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
     let name = &*asked.name;
     let exists = || match telemetry::is_logger(name) {
         true => Ok(()),
-        false => Err(invalid_config(format!("Logger {name} does not exist!"))),
+        false => {
+            let loggers = telemetry::levels().all();
+            let known = Vec::from_iter(loggers.iter().map(|(logger, _)| logger.as_str()));
+            let nearest = telemetry::nearest_logger(name, &known);
+            Err(invalid_config(format!(
+                "Logger {name} does not exist! The nearest one is {nearest}."
+            )))
+        }
     };
     match AlterOperation::from_id(asked.config_operation) {
         Some(AlterOperation::Set) => {

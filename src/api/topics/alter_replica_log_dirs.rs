@@ -35,7 +35,10 @@ pub async fn handle(
                 return (topic_partition, ErrorCode::InvalidReplicaAssignment);
             }
             let outcome = replicas.alter_replica_log_dir(&topic_partition, &dir);
-            if let Err(error) = &outcome {
+            // Tools name the directory before they assign the replica, so one that is missing is no fault.
+            if let Err(error) = &outcome
+                && !matches!(error, AlterLogDirError::ReplicaNotAvailable { .. })
+            {
                 tracing::warn!(partition = %topic_partition, dir = %dir.display(), %error, "unable to alter log dirs");
             }
             let code = outcome.map_or_else(|error| code_of(&error), |()| ErrorCode::None);

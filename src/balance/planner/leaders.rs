@@ -1,4 +1,4 @@
-//! The sixth goal: evens out preferred leaders by reordering replicas. Pure.
+//! The last goal: evens out preferred leaders by reordering replicas. Pure.
 //!
 //! A broker may share no partition with one that leads too few, so a leadership is passed along a chain of
 //! brokers, each of which gives one and takes one. When no chain is left, no better order exists.

@@ -5,7 +5,8 @@
 //! placing     goals 1 to 3: drains, racks and full disks
 //! counts      goal 4: the replicas of each topic, then those of each broker
 //! swaps       goal 5: bytes
-//! leaders     goal 6: preferred leaders
+//! disks       goal 6: the disks of each broker
+//! leaders     goal 7: preferred leaders
 //! unmet       explains the goals that the result misses
 //! ```
 //!
@@ -15,11 +16,14 @@
 //! decides which step is cheapest.
 
 mod counts;
+mod disks;
 mod leaders;
 mod placing;
 mod state;
 mod swaps;
 mod unmet;
+
+use std::iter::zip;
 
 use state::State;
 use swaps::Strictness;
@@ -44,6 +48,7 @@ pub(crate) enum Goal {
     TopicReplicas,
     BrokerReplicas,
     Bytes,
+    BrokerDisks,
     Leaders,
 }
 
@@ -53,6 +58,8 @@ pub(crate) struct Plan {
     pub(crate) unmet: Vec<Unmet>,
     /// For each broker of the layout, its load before and after.
     pub(crate) loads: Vec<[Load; 2]>,
+    /// For each broker of the layout and each of its disks, the bytes of replicas before and after.
+    pub(crate) disk_bytes: Vec<Vec<[u64; 2]>>,
     /// Why the drain can never finish with these brokers.
     pub(crate) refusal: Option<String>,
 }
@@ -104,6 +111,7 @@ impl Goal {
             Self::TopicReplicas => "topic_replicas",
             Self::BrokerReplicas => "broker_replicas",
             Self::Bytes => "bytes",
+            Self::BrokerDisks => "broker_disks",
             Self::Leaders => "leaders",
         }
     }
@@ -123,7 +131,7 @@ pub(crate) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
 pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -> bool) -> Option<Plan> {
     let mut state = State::new(layout, wishes);
     state.has_time = has_time;
-    let before = state.loads();
+    let (before, disks_before) = (state.loads(), state.disk_bytes());
     // Bytes alone start a plan only beyond their thresholds (`Loose`). Once anything has moved, they are
     // evened out to half of those (`Tight`), so that the next plan does not find one crossed again.
     let mut strictness = Strictness::Loose;
@@ -135,8 +143,11 @@ pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -
             counts::even_out_topics(&mut state),
             counts::even_out_brokers(&mut state),
         ];
-        // Bytes get a step only in a round in which no earlier goal has had one.
-        if !has_moved.contains(&true) && !swaps::even_out_bytes(&mut state, strictness) {
+        // Bytes and disks get a step only in a round in which no earlier goal has had one.
+        if !has_moved.contains(&true)
+            && !swaps::even_out_bytes(&mut state, strictness)
+            && !disks::even_out(&mut state, strictness)
+        {
             break;
         }
         strictness = Strictness::Tight;
@@ -149,6 +160,9 @@ pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -
             .into_iter()
             .zip(state.loads())
             .map(<[Load; 2]>::from)
+            .collect(),
+        disk_bytes: zip(disks_before, state.disk_bytes())
+            .map(|(before, after)| zip(before, after).map(<[u64; 2]>::from).collect())
             .collect(),
         refusal: unmet::too_few_brokers(&state),
     })

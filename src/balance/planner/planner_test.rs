@@ -413,8 +413,98 @@ fn full_disk_is_relieved_on_its_own_broker() {
         .collect();
     let layout = Layout::new(vec![broker(0, None, &[101 * GIB; 2])], partitions);
     let changes = plan(&layout, &balancing()).changes;
-    assert_eq!((changes.len(), changes[0].moves[0].reason), (1, Goal::DiskSpace));
-    assert_eq!(changes[0].moves[0].to.log_dir.as_deref(), Some("/disk1"));
+    let moves = Vec::from_iter(changes.iter().flat_map(|change| &change.moves));
+    let count = |goal| moves.iter().filter(|step| step.reason == goal).count();
+    assert_eq!(
+        (moves.len(), count(Goal::DiskSpace), count(Goal::BrokerDisks)),
+        (4, 1, 3)
+    );
+    assert!(
+        moves
+            .iter()
+            .all(|step| step.to.log_dir.as_deref() == Some("/disk1"))
+    );
+}
+
+/// One broker, whose replicas are all on its first disk.
+fn on_first_disk(disks: &[u64], sizes: &[u64]) -> Layout {
+    let partitions = (0..)
+        .zip(sizes)
+        .map(|(index, bytes)| partition("t", index, *bytes, &[0]));
+    Layout::new(vec![broker(0, None, disks)], partitions.collect())
+}
+
+fn gib_afterwards(plan: &Plan, broker: usize) -> Vec<u64> {
+    plan.disk_bytes[broker]
+        .iter()
+        .map(|[_, after]| after / GIB)
+        .collect()
+}
+
+#[test]
+fn open_disks_get_shares_by_their_sizes() {
+    let mut layout = on_first_disk(&[1000 * GIB, 3000 * GIB, 4000 * GIB], &[10 * GIB; 8]);
+    assert_eq!(gib_afterwards(&plan(&layout, &balancing()), 0), [10, 30, 40]);
+    layout.brokers[0].disks[2].is_cordoned = true;
+    assert_eq!(gib_afterwards(&plan(&layout, &balancing()), 0), [20, 60, 0]);
+    assert_eq!(plan(&layout, &draining(0, &["/disk2"])).changes, []);
+    layout.brokers[0].disks[0].is_cordoned = true;
+    assert_eq!(plan(&layout, &balancing()).changes, []);
+}
+
+#[test]
+fn disks_stay_uneven_if_moving_gains_nothing() {
+    let little = plan(&on_first_disk(&[GIB; 2], &[4 << 20; 4]), &balancing());
+    assert_eq!((little.changes, little.unmet), (vec![], vec![]));
+    let lump = plan(&on_first_disk(&[100 * GIB; 2], &[10 * GIB, 0]), &balancing());
+    assert_eq!((lump.changes, lump.unmet[0].goal), (vec![], Goal::BrokerDisks));
+}
+
+#[test]
+fn cordon_of_another_broker_keeps_no_disk_uneven() {
+    let mut brokers = vec![broker(0, None, &[100 * GIB; 2]), broker(1, None, &[100 * GIB])];
+    brokers[1].disks[0].is_cordoned = true;
+    let partitions = (0..4).map(|index| partition("t", index, GIB, &[1, 0]));
+    let first = plan(&Layout::new(brokers, partitions.collect()), &balancing());
+    assert_eq!(gib_afterwards(&first, 0), [2, 2]);
+    assert!(first.changes.iter().all(|change| change.before == change.after));
+}
+
+#[test]
+fn no_disk_keeps_a_replica_that_is_within_its_excess() {
+    for_each_seed(|random| {
+        let mut brokers = Vec::new();
+        for id in 0..random.i32(1..5) {
+            let sizes = Vec::from_iter((0..random.usize(2..14)).map(|_| 1_u64 << random.u32(45..48)));
+            brokers.push(broker(id, None, &sizes));
+        }
+        let partitions = random_partitions(random, &brokers);
+        let layout = Layout::new(brokers, partitions);
+        let after = applied(&layout, &plan(&layout, &balancing()).changes);
+        let sums = disk_bytes(&after);
+        for partition in after.partitions.iter().filter(|partition| partition.bytes > 0) {
+            for replica in &partition.replicas {
+                let disks = &after.broker(replica.broker).unwrap().disks;
+                let bytes = |disk| *sums.get(&(replica.broker, disk)).unwrap_or(&0) as f64;
+                let size = |disk: usize| disks[disk].total_bytes.unwrap() as f64;
+                let (own, all) = (replica.disk.unwrap(), || 0..disks.len());
+                let share = all().map(bytes).sum::<f64>() * size(own) / all().map(size).sum::<f64>();
+                let allowed = (share / 10.0).max(partition.bytes.max(8 << 20) as f64);
+                assert!(bytes(own) - share <= allowed, "{partition:?}");
+            }
+        }
+        assert_eq!(plan(&after, &balancing()).changes, []);
+    });
+}
+
+#[test]
+fn replicas_that_await_their_deletion_do_not_make_a_disk_full_again() {
+    let layout = on_first_disk(&[100 * GIB; 2], &[GIB; 90]);
+    let mut after = applied(&layout, &plan(&layout, &balancing()).changes);
+    after.brokers[0].disks[0].other_bytes = 45 * GIB;
+    assert_ne!(plan(&after, &balancing()).changes, []);
+    after.overlook_leftovers(&layout);
+    assert_eq!(plan(&after, &balancing()).changes, []);
 }
 
 #[test]
@@ -429,11 +519,9 @@ fn file_system_that_others_fill_is_named_but_stops_no_move() {
     );
     let first = plan(&layout, &balancing());
     assert_eq!(first.changes.len(), 2);
-    assert!(
-        first.unmet[0]
-            .explanation
-            .ends_with("97 % full: other files than its replicas fill it.")
-    );
+    let explanation = &first.unmet[0].explanation;
+    assert!(explanation.contains("97 % full: unless replicas have left it"));
+    assert!(explanation.ends_with("other files than its replicas fill it."));
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(super) struct BrokerSums {
 
 #[derive(Debug)]
 pub(super) struct DiskSums {
-    is_open: bool,
+    pub(super) is_open: bool,
     pub(super) bytes: u64,
 }
 
@@ -327,6 +327,12 @@ impl<'a> State<'a> {
             }
         };
         self.brokers.iter().enumerate().map(load).collect()
+    }
+
+    /// The bytes of replicas, by broker and disk.
+    pub(super) fn disk_bytes(&self) -> Vec<Vec<u64>> {
+        let of_broker = |broker: &BrokerSums| broker.disks.iter().map(|disk| disk.bytes).collect();
+        self.brokers.iter().map(of_broker).collect()
     }
 
     pub(super) fn changes(&self) -> Vec<Change> {

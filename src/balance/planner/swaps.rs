@@ -11,9 +11,9 @@ use super::Goal;
 use super::state::{Obstacle, State};
 use crate::stable_sort::StableSort;
 
-const TOLERANCE_PERCENT: u64 = 10;
+pub(super) const TOLERANCE_PERCENT: u64 = 10;
 /// To be worth its copying, a swap must gain the larger replica's size divided by this.
-const GAINS_IN_SIZE: u64 = 10;
+pub(super) const GAINS_IN_SIZE: u64 = 10;
 /// It must also gain `min_difference_bytes` divided by this. So close to the mean, a broker is always even.
 const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
 /// The class of the replicas that can be swapped for one of another topic.

@@ -12,16 +12,20 @@ use std::ops::Range;
 
 use super::state::{Obstacle, Slot, State};
 use super::swaps::{Band, Strictness};
-use super::{Goal, Unmet, counts, placing};
+use super::{Goal, Unmet, counts, disks, placing};
 use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
 use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::units::{bytes, counted, listed};
+
+/// A broker reports neither the replicas that wait for their deletion nor their size.
+const OTHER_FILES: &str = "unless replicas have left it within file.delete.delay.ms (a minute by default), \
+                           other files than its replicas fill it";
 
 pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
     let mut found = vec![
         (Goal::Drain, drain(state)),
         (Goal::Racks, racks(state)),
-        (Goal::DiskSpace, disks(state)),
+        (Goal::DiskSpace, full_disks(state)),
     ];
     // A drain does not set out to balance the cluster.
     if !state.wishes.drain.is_active() {
@@ -34,6 +38,7 @@ pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
             (Goal::TopicReplicas, topics.collect()),
             (Goal::BrokerReplicas, Vec::from_iter(brokers)),
             (Goal::Bytes, uneven_bytes(state)),
+            (Goal::BrokerDisks, uneven_disks(state)),
             (Goal::Leaders, Vec::from_iter(uneven_leaders(state))),
         ]);
     }
@@ -105,7 +110,7 @@ fn racks(state: &State<'_>) -> Vec<String> {
     (0..state.slots.len()).filter_map(explain).collect()
 }
 
-fn disks(state: &State<'_>) -> Vec<String> {
+fn full_disks(state: &State<'_>) -> Vec<String> {
     let mut texts = Vec::new();
     for (index, broker) in state.layout.brokers.iter().enumerate() {
         for (position, disk) in broker.disks.iter().enumerate() {
@@ -115,7 +120,7 @@ fn disks(state: &State<'_>) -> Vec<String> {
             // The excess is the number of bytes by which the replicas alone exceed the limit.
             let cause = match placing::excess(state, index, position, FULL_PERCENT) {
                 0 if percent <= FULL_PERCENT => continue,
-                0 => "other files than its replicas fill it".to_owned(),
+                0 => OTHER_FILES.to_owned(),
                 _ if state.wishes.drain.is_active() => cause(Obstacle::NotDrained),
                 _ if !state.brokers[index].is_open => cause(Obstacle::Cordoned),
                 _ => format!("none of its replicas may move to a disk that stays below {FILL_PERCENT} %"),
@@ -163,6 +168,25 @@ fn uneven_bytes(state: &State<'_>) -> Vec<String> {
         .filter(|it| !band.holds(state.brokers[**it].bytes))
         .map(explain)
         .collect()
+}
+
+fn uneven_disks(state: &State<'_>) -> Vec<String> {
+    let explain = |&index: &usize| {
+        let standings = disks::standings(state, index, Strictness::Loose);
+        let (worst, broker) = (
+            standings.iter().find(|disk| !disk.is_even)?,
+            &state.layout.brokers[index],
+        );
+        Some(format!(
+            "{} of broker {} will have {} where its share is {}: the replicas that could even that out are too \
+             large, are left alone, or would fill a disk beyond {FILL_PERCENT} %.",
+            broker.disks[worst.disk].path,
+            broker.id,
+            bytes(worst.bytes),
+            bytes(worst.share)
+        ))
+    };
+    state.open.iter().filter_map(explain).collect()
 }
 
 fn uneven_leaders(state: &State<'_>) -> Option<String> {

@@ -6,6 +6,7 @@ use super::Route;
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::common::{ConfigResource, ConfigResourceType};
 use crate::config::describe::ConfigSource;
+use crate::config::dynamic_config::{changeable_for_listener, needs_listener_prefix};
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
@@ -40,7 +41,8 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
                 td.wide { (value(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
                 td { (source(entry.config_source)) }
                 td.number {
-                    @if visit.may_change() && !entry.read_only {
+                    // Brokers call each key with a listener's prefix read-only, even one that they can change.
+                    @if visit.may_change() && (!entry.read_only || changeable_for_listener(&entry.name).is_some()) {
                         a href=(link("config", resource, &entry.name)) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
                     }
                 }
@@ -54,6 +56,14 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
                 (widgets::empty("No config has this in its name", html! {}))
             } @else {
                 (widgets::table(&["Config", "Value", "Set for", "#"], rows)) (listing.pager(entries.len()))
+            }
+        }
+        @if visit.may_change() && resource.resource_type == ConfigResourceType::Broker {
+            form.toolbar action=(Link::to("config")) {
+                input type="hidden" name="broker" value=(resource.name);
+                input name="key" size="50" placeholder="listener.name.client.ssl.key.password"
+                    aria-label="A key with a listener's prefix" spellcheck="false" required;
+                button { "Set a config of one listener" }
             }
         }
     })
@@ -126,12 +136,33 @@ impl<'a> Subject<'a> {
         )
     }
 
-    async fn entry(&self, visit: &Visit) -> ConsoleResult<ConfigEntry> {
-        let mut entries = visit.cluster.configs_of(&self.resource).await?.into_iter();
-        let missing = || Problem::not_found(format!("There is no config {}.", self.key));
-        entries
-            .find(|entry| entry.name.as_str() == self.key)
-            .ok_or_else(missing)
+    /// A key of one listener is listed only once it is set. Until then, the key without its prefix holds.
+    fn entry_in<'e>(&self, entries: &'e [ConfigEntry]) -> ConsoleResult<&'e ConfigEntry> {
+        let find = |key: &str| entries.iter().find(|entry| entry.name.as_str() == key);
+        let inherited = || find(changeable_for_listener(self.key)?);
+        let missing = || Problem::not_found(format!("There is no config {} that can be set.", self.key));
+        find(self.key).or_else(inherited).ok_or_else(missing)
+    }
+
+    /// Stands in for the form of a key that can be changed only for one listener.
+    fn choice_of_listener(&self, entries: &[ConfigEntry]) -> Page {
+        let listeners = entries.iter().find(|entry| entry.name.as_str() == "listeners");
+        let listeners = listeners
+            .and_then(|entry| entry.value.as_deref())
+            .unwrap_or_default();
+        let names = listeners
+            .split(',')
+            .filter_map(|listener| Some(listener.trim().split_once("://")?.0));
+        self.page(html! {
+            p { "A running broker changes this config for one listener at a time. Choose the listener." }
+            .buttons {
+                @for name in names {
+                    @let key = format!("listener.name.{}.{}", name.to_lowercase(), self.key);
+                    a.button href=(link("config", &self.resource, &key)) { (text::name(name)) }
+                }
+                a.button href=(self.back.0) { "Cancel" }
+            }
+        })
     }
 
     fn link(&self, path: &'static str) -> Link {
@@ -154,10 +185,14 @@ impl<'a> Subject<'a> {
 
 async fn form(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
-    let entry = subject.entry(visit).await?;
+    let entries = visit.cluster.configs_of(&subject.resource).await?;
+    let entry = subject.entry_in(&entries)?;
+    if needs_listener_prefix(subject.key) {
+        return Ok(subject.choice_of_listener(&entries).into());
+    }
     // Only a value that is set here, and under this very name and not a synonym, can be deleted.
     let is_own = entry.config_source == subject.own_source as i8
-        && entry.synonyms.iter().any(|it| it.name == entry.name);
+        && entry.synonyms.iter().any(|it| it.name.as_str() == subject.key);
     let buttons = |label| {
         html! {
             .buttons {
@@ -192,7 +227,8 @@ async fn form(visit: &Visit) -> ConsoleResult {
 /// Without a value, the config returns to its default.
 async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
-    let entry = subject.entry(visit).await?;
+    let entries = visit.cluster.configs_of(&subject.resource).await?;
+    let entry = subject.entry_in(&entries)?;
     let new = visit.query.exact("value").map(str::trim);
     // Synonyms come in the order of their precedence, so the first other one holds after a deletion.
     let inherited = entry

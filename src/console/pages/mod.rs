@@ -7,6 +7,7 @@ mod cluster;
 mod configs;
 mod confirmation;
 mod groups;
+mod lag;
 mod moves;
 mod records;
 mod topics;

@@ -15,6 +15,8 @@ pub(crate) struct Chart<'a> {
     pub(crate) title: &'a str,
     /// One or two, each with its name. The points are in the order of their times.
     pub(crate) lines: Vec<(&'a str, Vec<Point>)>,
+    /// Points that are further apart are not joined, because nothing is known of the time between them.
+    pub(crate) step_max_ms: i64,
     /// Writes a value with its unit.
     pub(crate) unit: fn(f64) -> String,
     /// It is shown until a line has two points.
@@ -47,10 +49,13 @@ impl Chart<'_> {
             (WIDTH * (1.0 - now_ms.saturating_sub(time_ms) as f64 / span_ms as f64)).min(WIDTH)
         };
         let y = |value: f64| HEIGHT * (1.0 - value.max(0.0) / top);
+        let is_joined = |before: &Point, after: &Point| after.0.saturating_sub(before.0) <= self.step_max_ms;
         let path = |points: &[Point]| {
+            // A point that stands alone is repeated, so that it is drawn as a dot.
             Vec::from_iter(
                 points
                     .iter()
+                    .chain(points.first().filter(|_| points.len() == 1))
                     .map(|(time_ms, value)| format!("{:.1},{:.1}", x(*time_ms), y(*value))),
             )
             .join(" ")
@@ -67,7 +72,11 @@ impl Chart<'_> {
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label=(self.title) {
                     @for height in [0.0, HEIGHT / 2.0, HEIGHT] { line x1="0" x2=(WIDTH) y1=(height) y2=(height) {} }
                     @for ((_, points), colour) in self.lines.iter().zip(COLOURS) {
-                        g class=(colour) { polygon points=[area(points)] {} polyline points=(path(points)) {} }
+                        g class=(colour) {
+                            @for run in points.chunk_by(is_joined) {
+                                polygon points=[area(run)] {} polyline points=(path(run)) {}
+                            }
+                        }
                     }
                     @for (before, (time_ms, _)) in ticks.iter().zip(ticks.iter().skip(1)) {
                         rect x=(format!("{:.1}", x(before.0))) width=(format!("{:.1}", (x(*time_ms) - x(before.0)).max(0.0)))
@@ -113,9 +122,10 @@ mod chart_test {
     #[test]
     fn line_spans_the_graph_and_ends_at_its_round_top() {
         let points = vec![(0, 0.0), (60_000, 15.0), (120_000, 40.0)];
-        let chart = Chart {
+        let mut chart = Chart {
             title: "Lag",
             lines: vec![("lag", points)],
+            step_max_ms: 60_000,
             unit: text::amount,
             while_empty: "none",
         };
@@ -125,6 +135,10 @@ mod chart_test {
                 .into_string()
                 .contains(r#"points="0.0,100.0 300.0,62.5 600.0,0.0""#)
         );
+        chart.lines[0].1[1].0 = 30_000;
+        let with_gap = chart.card(120_000).into_string();
+        assert!(with_gap.contains(r#"<polyline points="0.0,100.0 150.0,62.5">"#));
+        assert!(with_gap.contains(r#"<polyline points="600.0,0.0 600.0,0.0">"#));
         assert_eq!([0.0, 0.3, 41.0, 900.0].map(round_up), [2.0, 0.4, 60.0, 1000.0]);
     }
 }

@@ -88,9 +88,14 @@ impl Page {
 
     /// A page that shows only the problem. If the cluster was unavailable, it reloads itself, unless the
     /// request was a change.
-    pub(crate) fn of_problem(problem: Problem, is_of_a_change: bool) -> Self {
+    pub(crate) fn of_problem(problem: Problem, section: Section, is_of_a_change: bool) -> Self {
+        let is_overview = section == Section::Overview;
         let advice = match problem.kind {
-            ProblemKind::Unavailable => "The overview says which brokers are down.",
+            ProblemKind::Unavailable if is_overview => {
+                "If no broker answers, check that the nodes run, and read their logs. This page tries again by \
+                 itself."
+            }
+            ProblemKind::Unavailable => "The overview says what is wrong, as long as one broker answers.",
             ProblemKind::NotFound => "It may have been deleted, or the address may be mistyped.",
             ProblemKind::Invalid | ProblemKind::LoggedOut | ProblemKind::Denied => "",
         };
@@ -98,7 +103,7 @@ impl Page {
             p.muted { (advice) }
             .buttons {
                 button type="button" data-back { "Go back" }
-                a.button href=(Link::to("")) { "Overview" }
+                @if !is_overview { a.button href=(Link::to("")) { "Overview" } }
             }
         };
         let is_passing = problem.kind == ProblemKind::Unavailable && !is_of_a_change;
@@ -106,6 +111,10 @@ impl Page {
             refresh_seconds: is_passing.then_some(5),
             ..Self::new(problem.title(), body).failed(problem)
         }
+    }
+
+    pub(crate) fn problem(&self) -> Option<&Problem> {
+        self.problem.as_ref()
     }
 
     pub(crate) fn status(&self) -> StatusCode {

@@ -47,7 +47,15 @@ pub(super) async fn alter(
         let loggers: BTreeSet<&str> = loggers.iter().map(|it| it.name.as_str()).collect_by_insert();
         let unknown = Vec::from_iter(changes.keys().filter(|key| !loggers.contains(key)));
         if !unknown.is_empty() {
-            fail!("Invalid broker logger(s): {}", unknown.join(","));
+            let known = Vec::from_iter(loggers);
+            let nearest = unknown
+                .iter()
+                .map(|name| crate::telemetry::nearest_logger(name, &known));
+            let nearest = Vec::from_iter(nearest).join(",");
+            fail!(
+                "Invalid broker logger(s): {}\nThe nearest that exist: {nearest}",
+                unknown.join(",")
+            );
         }
     }
     let deleted = changes.deleted.into_iter().map(ConfigChange::Delete);

@@ -7,8 +7,12 @@ use maud::{Markup, html};
 use super::{USERS, form_page, list_page};
 use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
+use crate::common::ConfigResource;
 use crate::console::fields::Fields;
+use crate::console::gate::Entrance;
+use crate::console::gate::entrance::PASSWORD_MECHANISMS;
 use crate::console::link::Link;
+use crate::console::pages::topics::measures::impatient;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
@@ -98,11 +102,40 @@ fn mechanism_of(fields: &Fields) -> ConsoleResult<ScramMechanism> {
     mechanism.ok_or_else(|| Problem::invalid("The mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512."))
 }
 
-pub(super) async fn form(visit: &Visit) -> ConsoleResult {
-    Ok(page(visit).into())
+/// The `sasl.enabled.mechanisms` of one broker, with and without a listener's prefix.
+async fn mechanisms_in_configs(visit: &Visit) -> Option<String> {
+    let cluster = impatient(visit);
+    let broker = ConfigResource::broker(cluster.nodes().await.ok()?.first()?.id);
+    let entries = cluster.configs_of(&broker).await.ok()?;
+    let lists = entries
+        .iter()
+        .filter(|entry| entry.name.ends_with("sasl.enabled.mechanisms"));
+    Some(Vec::from_iter(lists.filter_map(|entry| entry.value.as_deref())).join(","))
 }
 
-fn page(visit: &Visit) -> Page {
+/// The SCRAM mechanisms that a listener is known to offer. Those of the console's own login come first, and
+/// are known even to a user who may not describe configs. `None` if nothing is known.
+async fn offered_mechanisms(visit: &Visit) -> Option<Vec<&'static str>> {
+    let in_configs = mechanisms_in_configs(visit).await;
+    let mut offered = match &visit.console.entrance {
+        Entrance::Password(mechanisms) => mechanisms.clone(),
+        _ => in_configs.as_ref().map(|_| Vec::new())?,
+    };
+    for name in PASSWORD_MECHANISMS {
+        let mut enabled = in_configs.iter().flat_map(|list| list.split(','));
+        if !offered.contains(&name) && enabled.any(|each| each.trim() == name) {
+            offered.push(name);
+        }
+    }
+    offered.retain(|name| ScramMechanism::from_name(name).is_some());
+    Some(offered)
+}
+
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
+    Ok(page(visit, offered_mechanisms(visit).await.as_deref()).into())
+}
+
+fn page(visit: &Visit, offered: Option<&[&str]>) -> Page {
     // After a failed attempt the form keeps what was typed. With a user in the address, it sets that user's
     // password, and otherwise it adds a user.
     let typed = |name| visit.form.exact(name).or(visit.query.exact(name));
@@ -111,6 +144,11 @@ fn page(visit: &Visit) -> Page {
         .iter()
         .fold(Link::to("user-password"), |link, user| link.with("user", user));
     let mechanisms = ScramMechanism::ALL.map(|it| (it.name(), it.name()));
+    let mechanism = typed("mechanism").or(offered.and_then(|names| names.first().copied()));
+    let offer = offered.map(|names| match names {
+        [] => "No listener is known to offer SCRAM.".to_owned(),
+        names => format!("The listeners offer {}.", names.join(" and ")),
+    });
     let hint = "It replaces the user's password for this mechanism. One for the other mechanism stays valid.";
     let form = forms::post(
         visit,
@@ -126,7 +164,7 @@ fn page(visit: &Visit) -> Page {
                 input type="password" name="password" autocomplete="new-password" required;
             }))
             .row {
-                (forms::field("Mechanism", None, forms::select("mechanism", &mechanisms, typed("mechanism"))))
+                (forms::field("Mechanism", offer.as_deref(), forms::select("mechanism", &mechanisms, mechanism)))
                 (forms::field("Iterations", None, html! {
                     input type="number" name="iterations"
                         value=[typed("iterations")] placeholder=(MIN_ITERATIONS)
@@ -148,6 +186,7 @@ fn page(visit: &Visit) -> Page {
 }
 
 pub(super) async fn set(visit: &Visit) -> ConsoleResult {
+    let offered = offered_mechanisms(visit).await;
     let setting = async {
         let user = visit.query.exact("user").or(visit.form.text("user"));
         let user = user.ok_or_else(|| Problem::invalid("Name the user."))?;
@@ -159,14 +198,18 @@ pub(super) async fn set(visit: &Visit) -> ConsoleResult {
         };
         visit.cluster.alter_scram_user(user, &[credential], &[]).await?;
         visit.cluster.settle().await;
-        Ok(Reply::Done(
-            Link::to(USERS.0),
-            format!("The {} password of {user} was set.", mechanism.name()),
-        ))
+        let mut done = format!("The {} password of {user} was set.", mechanism.name());
+        if offered
+            .as_ref()
+            .is_some_and(|names| !names.contains(&mechanism.name()))
+        {
+            done += " But no listener is known to offer this mechanism, and a login with it needs one.";
+        }
+        Ok(Reply::Done(Link::to(USERS.0), done))
     };
     setting
         .await
-        .or_else(|problem| Ok(page(visit).failed(problem).into()))
+        .or_else(|problem| Ok(page(visit, offered.as_deref()).failed(problem).into()))
 }
 
 /// Asks whether a password is really to be deleted, and says what follows from that.

@@ -159,7 +159,9 @@ fn directories(log_dirs: &[LogDir]) -> Markup {
         }
     };
     let columns = ["Path", "Used", "#Replicas", "#Data", "#Free", "#Disk"];
-    widgets::card("Log directories", widgets::table(&columns, rows))
+    let remark =
+        html! { span.muted { "Replicas that have left use their space for another minute by default." } };
+    widgets::card_with("Log directories", remark, widgets::table(&columns, rows))
 }
 
 fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use crate::cluster_client::Metadata;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
-use crate::console::history::{Traffic, rates};
+use crate::console::history::{SAMPLE_STEP_MAX_MS, TRAFFIC_INTERVAL_MS, Traffic, rates};
 use crate::console::view::chart::Chart;
 use crate::console::view::text;
 use crate::console::visit::Visit;
@@ -16,6 +16,8 @@ use crate::protocol::special_timestamps::LATEST;
 
 /// Beyond this, asking for the ends of all partitions every few seconds would be felt by the brokers.
 const PARTITIONS_MAX: usize = 5000;
+/// An interval without a produce has no latency, and leaves a gap in the graph.
+const TRAFFIC_STEP_MAX_MS: i64 = TRAFFIC_INTERVAL_MS * 3 / 2;
 const SAMPLING: &str = "It is sampled while this page is open.";
 
 pub(super) fn of_node(visit: &Visit) -> Markup {
@@ -37,6 +39,7 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
             ("in", line(|it| Some(it.bytes_in))),
             ("out", line(|it| Some(it.bytes_out))),
         ],
+        step_max_ms: TRAFFIC_STEP_MAX_MS,
         unit: |bytes| format!("{}B/s", with_blank(text::amount(bytes))),
         while_empty: "The broker notes it every 10 seconds.",
     };
@@ -46,6 +49,7 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
             ("p99", line(|it| Some(it.produce_ms?.1))),
             ("median", line(|it| Some(it.produce_ms?.0))),
         ],
+        step_max_ms: TRAFFIC_STEP_MAX_MS,
         unit: |ms| match ms {
             1000.0.. => format!("{} s", text::amount(ms / 1000.0)),
             _ => format!("{} ms", text::amount(ms)),
@@ -92,6 +96,7 @@ pub(super) async fn of_records(visit: &Visit, metadata: &Metadata, answers: impl
     let chart = Chart {
         title: "Records produced to all topics",
         lines: vec![("now", rates(&counts.unwrap_or_default()))],
+        step_max_ms: SAMPLE_STEP_MAX_MS,
         unit: |records| format!("{}/s", text::amount(records)),
         while_empty: SAMPLING,
     };
@@ -102,6 +107,7 @@ pub(super) fn of_lag(visit: &Visit, lag: i64) -> Markup {
     let chart = Chart {
         title: "Lag of all groups",
         lines: vec![("records", visit.sample("lag of all groups", lag as f64))],
+        step_max_ms: SAMPLE_STEP_MAX_MS,
         unit: text::amount,
         while_empty: SAMPLING,
     };

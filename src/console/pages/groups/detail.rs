@@ -1,20 +1,24 @@
 //! One group: its figures and its lag, its partitions, and its members.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use maud::{Markup, html};
 
 use super::group::{Group, Lag};
-use super::reading::{self, end_in};
+use super::hindrances::{self, HeldBack};
+use super::reading::{self, span_in};
 use super::{link, state_badge, topic_link};
 use crate::cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
 use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
+use crate::console::history::SAMPLE_STEP_MAX_MS;
 use crate::console::link::Link;
+use crate::console::pages::lag::{self, Outside};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::chart::Chart;
 use crate::console::view::lists::Listing;
-use crate::console::view::{Page, text, widgets};
+use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
 use crate::tools::groups::Kind;
@@ -59,8 +63,9 @@ fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> ConsoleResu
 pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let all = Vec::from_iter(group.partitions());
-    let logs = Logs::read(&visit.cluster, all.iter().copied(), Wanted::ENDS).await;
-    let lag = group.lag(|it| end_in(&logs, it));
+    let logs = Logs::read(&visit.cluster, all.iter().copied(), Wanted::RANGES).await;
+    let lag = group.lag(|partition| span_in(&logs, partition));
+    let held_back = hindrances::held_back(visit, &group, &logs).await;
     let listing = Listing::of(&visit.here, &visit.query);
     let table = match &group.positions {
         // `widgets::unread` stands in for a part of the page that could not be read, and says why.
@@ -72,10 +77,13 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
             },
         ),
         Ok(_) => {
-            html! { (table(visit, &group, &logs, listing.shown(&all)).await) (listing.pager(all.len())) }
+            let table = table(visit, &group, &logs, &held_back, listing.shown(&all)).await;
+            html! { (table) (listing.pager(all.len())) }
         }
     };
     let content = html! {
+        (hindrances::outside_notice(&group, &lag.outside))
+        (hindrances::transaction_notice(&held_back))
         (figures(&group, &lag))
         @if !all.is_empty() { (graph(visit, &group, &lag)) }
         (widgets::card("Partitions", table))
@@ -132,6 +140,7 @@ fn graph(visit: &Visit, group: &Group, lag: &Lag) -> Markup {
             None => "The graph goes on when the lag is known.",
         },
         lines: vec![("records", points.unwrap_or_default())],
+        step_max_ms: SAMPLE_STEP_MAX_MS,
         unit: text::amount,
     };
     chart.card(visit.now_ms)
@@ -141,14 +150,15 @@ async fn table(
     visit: &Visit,
     group: &Group,
     logs: &ClusterResult<Logs>,
+    held_back: &BTreeMap<TopicPartition, HeldBack>,
     shown: &[&TopicPartition],
 ) -> Markup {
-    let lag_of = |it: &TopicPartition| group.lag_of(it, end_in(logs, it));
+    let lag_of = |it: &TopicPartition| group.lag_of(it, span_in(logs, it).as_ref());
     // These are the offsets that the group has yet to consume. The time of the first gives the lag in time.
     let unread = shown
         .iter()
         .filter(|it| lag_of(it) != Some(0))
-        .filter_map(|&it| Some((it.clone(), group.position(it).ok()?.offset?..end_in(logs, it)?)));
+        .filter_map(|&it| Some((it.clone(), lag::unread(group.offset(it)?, &span_in(logs, it)?))));
     let unread = BTreeMap::from_iter(unread);
     let times = match logs {
         Ok(logs) => visit.cluster.first_record_times(&logs.metadata, &unread).await,
@@ -156,19 +166,24 @@ async fn table(
     };
     let rows = html! {
         @for &partition in shown {
+            @let span = span_in(logs, partition);
             tr {
                 td { (topic_link(&partition.topic)) }
                 td.number { (partition.partition) }
-                td.number { (text::or_unknown(lag_of(partition).map(text::number))) }
+                td.number {
+                    @if let Some(held) = held_back.get(partition) { (transaction_badge(held)) }
+                    (text::or_unknown(lag_of(partition).map(text::number)))
+                }
                 td.number { (age(visit.now_ms, lag_of(partition), times.get(partition))) }
                 td.number {
                     @match group.position(partition).map(|it| it.offset) {
-                        Ok(Some(offset)) => (text::number(offset)),
+                        Ok(Some(offset)) => { (outside_badge(offset, span.as_ref())) (text::number(offset)) },
                         Ok(None) => span.muted { "none" },
                         Err(error) => (unknown_because(error)),
                     }
                 }
-                td.number { (text::or_unknown(end_in(logs, partition).map(text::number))) }
+                td.number { (text::or_unknown(span.as_ref().map(|span| text::number(span.start)))) }
+                td.number { (text::or_unknown(span.as_ref().map(|span| text::number(span.end)))) }
                 td.wide { (owners(group, partition)) }
             }
         }
@@ -179,8 +194,18 @@ async fn table(
     } else {
         "#Committed"
     };
+    let columns = [
+        "Topic",
+        "#Partition",
+        "#Lag",
+        "#Lag in time",
+        offset,
+        "#First",
+        "#End",
+        "Member",
+    ];
     html! {
-        (widgets::table(&["Topic", "#Partition", "#Lag", "#Lag in time", offset, "#End", "Member"], rows))
+        (widgets::table(&columns, rows))
         @if times.len() < unread.len() {
             p.unread {
                 "The search for the first unread records stopped at its limit, so "
@@ -188,6 +213,19 @@ async fn table(
             }
         }
     }
+}
+
+fn transaction_badge(held: &HeldBack) -> Markup {
+    let count = text::number(lag::length(&held.offsets));
+    html! { (widgets::badge(Tone::Plain, format!("{count} behind an open transaction"))) " " }
+}
+
+fn outside_badge(offset: i64, span: Option<&Range<i64>>) -> Markup {
+    let mut outside = Outside::default();
+    if let Some(span) = span {
+        outside.add(offset, span);
+    }
+    outside.badge()
 }
 
 fn unknown_because(problem: impl Into<Problem>) -> Markup {

@@ -1,6 +1,7 @@
 //! What is known of one group, whatever its type, and its lag. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use maud::{Markup, html};
 
@@ -8,6 +9,7 @@ use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember}
 use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::pages::confirmation;
+use crate::console::pages::lag::{self, Outside};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
 use crate::stable_sort::CollectByInsert;
@@ -39,6 +41,7 @@ pub(super) struct Lag {
     pub(super) unknown: usize,
     /// The partitions that have records, but no offset yet.
     pub(super) unstarted: usize,
+    pub(super) outside: Outside,
 }
 
 impl Group {
@@ -68,20 +71,34 @@ impl Group {
             .unwrap_or(Ok(Position::default()))
     }
 
-    pub(super) fn lag_of(&self, partition: &TopicPartition, end: Option<i64>) -> Option<i64> {
+    pub(super) fn offset(&self, partition: &TopicPartition) -> Option<i64> {
+        self.position(partition).ok()?.offset
+    }
+
+    /// `span` holds the offsets of the partition's log, if they are known.
+    pub(super) fn lag_of(&self, partition: &TopicPartition, span: Option<&Range<i64>>) -> Option<i64> {
         let position = self.position(partition).ok()?;
-        match position.offset {
-            // Without an offset, the lag is known only if the partition has never had a record.
-            None => end.filter(|end| *end == 0),
-            Some(_) if self.kind == Kind::Share => position.share_lag,
-            Some(offset) => Some(end?.saturating_sub(offset).max(0)),
+        let Some(offset) = position.offset else {
+            // Without an offset, the lag is known only if the log is empty.
+            return span?.is_empty().then_some(0);
+        };
+        let unread = span.map(|span| lag::length(&lag::unread(offset, span)));
+        match (self.kind, position.share_lag) {
+            // The coordinator also counts the records that were deleted.
+            (Kind::Share, Some(lag)) => Some(lag.min(unread.unwrap_or(lag))),
+            (Kind::Share, None) => unread.filter(|unread| *unread == 0),
+            _ => unread,
         }
     }
 
-    pub(super) fn lag(&self, end_of: impl Fn(&TopicPartition) -> Option<i64>) -> Lag {
+    pub(super) fn lag(&self, span_of: impl Fn(&TopicPartition) -> Option<Range<i64>>) -> Lag {
         let mut lag = Lag::default();
         for partition in self.partitions() {
-            match self.lag_of(partition, end_of(partition)) {
+            let span = span_of(partition);
+            if let Some((offset, span)) = self.offset(partition).zip(span.as_ref()) {
+                lag.outside.add(offset, span);
+            }
+            match self.lag_of(partition, span.as_ref()) {
                 Some(records) => lag.records = Some(lag.records.unwrap_or(0).saturating_add(records)),
                 None if self.position(partition).is_ok_and(|it| it.offset.is_none()) => lag.unstarted += 1,
                 None => lag.unknown += 1,
@@ -162,11 +179,27 @@ mod group_test {
     #[test]
     fn a_lag_that_lacks_partitions_says_so() {
         let offsets = [Some(3), Some(12), None, Some(0)];
-        let end_of = |it: &TopicPartition| (it.partition < 3).then_some(10);
-        let lag = group(Kind::Consumer, &offsets).lag(end_of);
+        let span_of = |it: &TopicPartition| (it.partition < 3).then_some(0..10);
+        let lag = group(Kind::Consumer, &offsets).lag(span_of);
         assert_eq!((lag.records, lag.unknown, lag.unstarted), (Some(7), 1, 1));
         assert!(lag.shown().into_string().contains("≥ 7"));
-        assert_eq!(group(Kind::Share, &offsets).lag(end_of).records, Some(3));
+        assert_eq!(group(Kind::Share, &offsets).lag(span_of).records, Some(2));
+    }
+
+    #[test]
+    fn lag_counts_only_what_the_log_still_has() {
+        let offsets = [Some(10), Some(90), Some(100), Some(5000)];
+        let lag = group(Kind::Consumer, &offsets).lag(|_| Some(90..100));
+        let outside = Outside {
+            before_start: 1,
+            deleted_records: 80,
+            beyond_end: 1,
+        };
+        assert_eq!((lag.records, lag.outside), (Some(20), outside));
+        assert_eq!(
+            group(Kind::Share, &[Some(10)]).lag(|_| Some(90..90)).records,
+            Some(0)
+        );
     }
 
     #[test]

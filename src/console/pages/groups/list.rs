@@ -81,14 +81,15 @@ async fn rows(visit: &Visit, shown: &[ListedGroup]) -> Markup {
         .map(|it| (&*it.id, it))
         .collect_by_insert();
     let partitions = groups.values().flat_map(|it| it.partitions());
-    let logs = Logs::read(&visit.cluster, partitions, Wanted::ENDS).await;
+    let logs = Logs::read(&visit.cluster, partitions, Wanted::RANGES).await;
     html! {
         @for (listed, group) in shown.iter().filter_map(|it| Some((it, groups.get(&*it.group_id)?))) {
             @let description = group.description.as_ref().ok();
             @let topics = group.topics();
+            @let lag = group.lag(|partition| reading::span_in(&logs, partition));
             tr {
                 td.wide { a href=(Link::group(&group.id)) { (text::name(&group.id)) } }
-                td.number { (group.lag(|it| reading::end_in(&logs, it)).shown()) }
+                td.number { (lag.outside.badge()) (lag.shown()) }
                 td { (state_badge(description.map_or(&listed.state, |it| &it.state))) }
                 td { (text::name(&type_of(listed))) }
                 td.number { (text::or_unknown(description.map(|it| text::number(it.members.len())))) }

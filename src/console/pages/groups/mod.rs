@@ -5,6 +5,7 @@
 //! group      what is known of one group, and its lag
 //! list       all groups
 //! detail     one group, with its partitions and its members
+//! hindrances what keeps a group from reading on
 //! reset      the form, the preview and the confirmation of a reset
 //! deletion   deletes a group, or its offsets of one topic
 //! ```
@@ -12,6 +13,7 @@
 mod deletion;
 mod detail;
 mod group;
+mod hindrances;
 mod list;
 mod reading;
 mod reset;

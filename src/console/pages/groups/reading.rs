@@ -1,6 +1,7 @@
 //! Reads consumer, share and streams groups from the cluster, each into the same `Group`.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::group::{Group, Position};
 use crate::cluster_client::admin::group_members::GroupDescription;
@@ -101,6 +102,8 @@ fn mapped<T, U>(groups: ByGroup<T>, change: impl Fn(T) -> U) -> ByGroup<U> {
     groups.into_iter().map(|(id, it)| (id, it.map(&change))).collect()
 }
 
-pub(super) fn end_in(logs: &ClusterResult<Logs>, partition: &TopicPartition) -> Option<i64> {
-    logs.as_ref().ok()?.end(partition).ok()?
+/// The offsets from the start to the end of a log.
+pub(super) fn span_in(logs: &ClusterResult<Logs>, partition: &TopicPartition) -> Option<Range<i64>> {
+    let range = logs.as_ref().ok()?.range(partition).ok()?;
+    Some(range.start..range.end.max(range.start))
 }

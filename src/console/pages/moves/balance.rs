@@ -80,6 +80,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             ]))
         }
         (widgets::card("Brokers, now and afterwards", loads(&layout, &plan)))
+        (disks(&layout, &plan))
         @if !plan.unmet.is_empty() {
             (widgets::card("Goals that the plan misses", html! { .padded { ul {
                 @for it in plan.unmet.iter().take(UNMET_SHOWN_MAX) { li { (text::name(&it.explanation)) } }
@@ -123,15 +124,39 @@ fn command(visit: &Visit) -> Markup {
     )
 }
 
-fn loads(layout: &Layout, plan: &Plan) -> Markup {
-    let change = |loads: &[Load; 2], show: fn(Load) -> String| {
-        let [before, after] = loads.map(show);
-        html! {
-            td.number {
-                @if before == after { (before) } @else { span.muted { (before) " → " } strong { (after) } }
+fn before_and_after([before, after]: [String; 2]) -> Markup {
+    html! {
+        td.number {
+            @if before == after { (before) } @else { span.muted { (before) " → " } strong { (after) } }
+        }
+    }
+}
+
+fn percent(percent: Option<u64>) -> String {
+    percent.map_or("–".to_owned(), |percent| format!("{percent} %"))
+}
+
+fn disks(layout: &Layout, plan: &Plan) -> Markup {
+    let disks = report::changed_disks(layout, plan);
+    let rows = html! {
+        @for disk in &disks {
+            tr {
+                td.nowrap { a href=(Link::broker(disk.broker)) { "Broker " (disk.broker) } }
+                td.wide {
+                    (text::name(disk.path))
+                    @if disk.state != "up" { " " (widgets::badge(Tone::Warn, disk.state)) }
+                }
+                (before_and_after(disk.bytes.map(text::bytes)))
+                (before_and_after(disk.percent.map(percent)))
             }
         }
     };
+    let table = widgets::table(&["Broker", "Log directory", "#Data", "#Full"], rows);
+    html! { @if !disks.is_empty() { (widgets::card("Disks, now and afterwards", table)) } }
+}
+
+fn loads(layout: &Layout, plan: &Plan) -> Markup {
+    let change = |loads: &[Load; 2], show: fn(Load) -> String| before_and_after(loads.map(show));
     let rows = html! {
         @for (broker, loads) in layout.brokers.iter().zip(&plan.loads) {
             @let state = report::state(broker, &Drain::default());
@@ -144,7 +169,7 @@ fn loads(layout: &Layout, plan: &Plan) -> Markup {
                 (change(loads, |it| text::number(it.replicas)))
                 (change(loads, |it| text::number(it.leaders)))
                 (change(loads, |it| text::bytes(it.bytes)))
-                (change(loads, |it| it.fullest_disk_percent.map_or("–".to_owned(), |it| format!("{it} %"))))
+                (change(loads, |load| percent(load.fullest_disk_percent)))
             }
         }
     };

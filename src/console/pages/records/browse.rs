@@ -5,6 +5,8 @@
 //! later page. The search has one *lane* for each partition, whose `left` are the offsets that it has not
 //! dealt with.
 
+use std::ops::Range;
+
 use maud::{Markup, html};
 
 use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, PARTITIONS_MAX};
@@ -147,13 +149,14 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
             a href=(first_page) { "Back to the newest" }
         }
     };
+    let elsewhere = other_partitions(subject, choice, &first_page);
     let content = html! {
         .records hidden[rows.is_empty()] {
             (widgets::table(&COLUMNS, html! {
                 @for row in &rows { (row.in_table(subject.name, choice.format)) }
             }))
         }
-        @if rows.is_empty() { (nothing(choice, found, has_passed_some)) }
+        @if rows.is_empty() { (nothing(choice, found, has_passed_some, elsewhere.as_ref())) }
         nav.pager aria-label="Pages" hidden[rows.is_empty() && older.is_none() && newer.is_none()] {
             span.muted {
                 (text::counted(rows.len(), "record"))
@@ -166,7 +169,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     };
     html! {
         @if subject.topic.partitions.len() > PARTITIONS_MAX && choice.partitions.len() > 1 {
-            p.muted { "Partitions " (choice.partitions.start) " to " (choice.partitions.end - 1) "." }
+            p.muted { "This page reads only " (named(&choice.partitions)) ". " (text::or_unknown(elsewhere)) }
         }
         .live #gaps { (found.gaps()) }
         @if let Some(bound) = found.bound {
@@ -180,25 +183,57 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     }
 }
 
-/// What a page without rows says. `has_passed_some` is true if there is a page to go back to.
-fn nothing(choice: &Choice, found: &Found, has_passed_some: bool) -> Markup {
-    let has_read_all = found.search.offsets_left() == 0 && found.starts.iter().all(|it| it.span.is_some());
+fn named(partitions: &Range<usize>) -> String {
+    match partitions.len() {
+        1 => format!("partition {}", partitions.start),
+        _ => format!("partitions {} to {}", partitions.start, partitions.end - 1),
+    }
+}
+
+/// A link to the same search in further partitions, unless this page has all.
+fn other_partitions(subject: &Subject<'_>, choice: &Choice, first_page: &Link) -> Option<Markup> {
+    let next = choice.other_partitions(subject.topic.partitions.len())?;
+    let link = match next.start {
+        0 => first_page.clone().without("partition"),
+        _ => first_page
+            .clone()
+            .with("partition", format!("{}-{}", next.start, next.end - 1)),
+    };
+    Some(html! { a href=(link) { "Look in " (named(&next)) } })
+}
+
+/// What a page without rows says. It denies a record only if the search has read the whole topic.
+/// `has_passed_some` is true if there is a page to go back to, and `elsewhere` leads to other partitions.
+fn nothing(choice: &Choice, found: &Found, has_passed_some: bool, elsewhere: Option<&Markup>) -> Markup {
+    let in_these = format!("No record was found in {}", named(&choice.partitions));
     let (title, advice) = match choice.filter {
-        _ if !has_read_all => ("No record was found so far", "Not all offsets were read."),
-        Some(_) => (
-            "No record holds this text",
-            "The filter looks at keys, values and headers, from the start on.",
+        _ if !found.has_read_all() => ("No record was found so far", "Not all offsets were read."),
+        _ if found.held_back().next().is_some() => (
+            "No committed record was found so far",
+            "The records from an open transaction on were not read.",
+        ),
+        Some(_) if has_passed_some => (
+            "No record was found from here on",
+            "Those on the other side of this page's start were not searched. Go back a page, or choose another start.",
         ),
         None if has_passed_some => (
             "There are no further records",
             "Go back a page, or choose another start.",
+        ),
+        _ if elsewhere.is_some() => (in_these.as_str(), "The topic's other partitions were not read."),
+        Some(_) => (
+            "No record holds this text",
+            "The filter looks at the bytes of keys, values and headers.",
         ),
         None => (
             "There are no records to show",
             "They appear here when a producer sends some.",
         ),
     };
-    widgets::empty(title, html! { p { (advice) } })
+    widgets::empty(
+        title,
+        html! { p { (advice) @if let Some(link) = elsewhere { " " (link) } } },
+    )
 }
 
 /// The newest records since the cursor. What does not fit is skipped, so the page never falls behind.

@@ -107,6 +107,14 @@ impl Choice {
             format: Format::named(query.text("format")),
         })
     }
+
+    /// The partitions to look at next, unless all `count` are chosen: the following block after a block, and
+    /// otherwise the first.
+    pub(super) fn other_partitions(&self, count: usize) -> Option<Range<usize>> {
+        let Range { start, end } = self.partitions;
+        let first = if end - start > 1 && end < count { end } else { 0 };
+        (end - start < count).then(|| first..count.min(first + PARTITIONS_MAX))
+    }
 }
 
 /// Reads `3` or `500-999`.

@@ -10,12 +10,15 @@ use maud::{Markup, html};
 
 use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin};
 use super::search::{Direction, Search};
+use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
+use crate::console::pages::lag;
 use crate::console::pages::topics::measures::{offsets_at, spans};
 use crate::console::pages::topics::subject::Subject;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
+use crate::protocol::special_timestamps::LATEST;
 
 const NAMED_PARTITIONS_MAX: usize = 10;
 
@@ -25,6 +28,8 @@ pub(super) struct Start {
     /// The offsets of the partition's log. It is `None` if the partition cannot be read now.
     pub(super) span: Option<Range<i64>>,
     pub(super) offset: Option<i64>,
+    /// How many offsets lie behind the span, because an open transaction holds them back.
+    pub(super) held_back: i64,
 }
 
 impl Start {
@@ -50,6 +55,13 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
         .get(choice.partitions.clone())
         .unwrap_or_default();
     let chosen = Vec::from_iter(chosen.iter().map(|it| (subject.id_of(it), it)));
+    // The ends are read first, so a record that arrives in between is not taken for one that is held back.
+    let ends = match choice.isolation_level {
+        IsolationLevel::ReadCommitted => {
+            offsets_at(visit, &chosen, LATEST, IsolationLevel::ReadUncommitted).await
+        }
+        IsolationLevel::ReadUncommitted => BTreeMap::new(),
+    };
     let at_time = async {
         match choice.origin {
             Origin::Time(time_ms) => offsets_at(visit, &chosen, time_ms, choice.isolation_level).await,
@@ -73,7 +85,9 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
             .as_ref()
             .and_then(|it| it.offset(position))
             .or(origin);
+        let held_back = span.as_ref().zip(ends.get(&partition));
         Start {
+            held_back: held_back.map_or(0, |(span, end)| lag::length(&(span.end..*end))),
             partition,
             span: span.filter(|_| offset.is_some()),
             offset,
@@ -120,6 +134,39 @@ impl Found {
         has_offsets.then(|| first_page.clone().with(field, self.began()))
     }
 
+    /// True if no offset is left in the direction of the search, and none was passed over unread.
+    pub(super) fn has_read_all(&self) -> bool {
+        let are_readable = self.starts.iter().all(|start| start.span.is_some());
+        are_readable && self.search.offsets_left() == 0 && self.search.unread_batch_count == 0
+    }
+
+    pub(super) fn held_back(&self) -> impl Iterator<Item = &Start> {
+        self.starts.iter().filter(|start| start.held_back > 0)
+    }
+
+    fn open_transactions(&self) -> Markup {
+        let count = self.held_back().count();
+        html! {
+            @if count > 0 {
+                (widgets::notice(Tone::Plain, html! {
+                    strong { "An open transaction holds back records." }
+                    " They are left out until it ends. \"All records\" shows them."
+                    ul {
+                        @for start in self.held_back().take(NAMED_PARTITIONS_MAX) {
+                            li {
+                                "Partition " (start.partition.partition) ": the last "
+                                (text::counted(start.held_back, "offset"))
+                            }
+                        }
+                        @if count > NAMED_PARTITIONS_MAX {
+                            li { "There are " (text::number(count - NAMED_PARTITIONS_MAX)) " more." }
+                        }
+                    }
+                }))
+            }
+        }
+    }
+
     /// Says what could not be read.
     pub(super) fn gaps(&self) -> Markup {
         let failures = Vec::from_iter(self.starts.iter().zip(&self.search.lanes).filter_map(
@@ -132,6 +179,7 @@ impl Found {
         let not_listed = failures.len().saturating_sub(NAMED_PARTITIONS_MAX) + self.search.unread_batch_count
             - batches.len();
         html! {
+            (self.open_transactions())
             @if !failures.is_empty() || !batches.is_empty() {
                 (widgets::notice(Tone::Warn, html! {
                     strong { "Some records could not be read." }

@@ -44,6 +44,7 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
     let chart = Chart {
         title,
         lines: vec![("latest", points)],
+        step_max_ms: span_ms,
         unit: |records| format!("{}/s", text::amount(records)),
         while_empty: "The offsets have changed while they were read.",
     };

@@ -1,21 +1,24 @@
 //! The groups that have committed on a topic. No request names them, so the groups are asked one by one.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use maud::{Markup, html};
 use tokio::time::Instant;
 
-use super::measures::{Total, impatient, offsets_at};
+use super::measures::{Total, impatient, spans};
 use super::subject::Subject;
 use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::common::TopicPartition;
 use crate::console::link::Link;
+use crate::console::pages::lag::{self, Outside};
 use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::protocol::special_timestamps::LATEST;
 use crate::stable_sort::StableSort;
 
 const GROUPS_AT_ONCE: usize = 500;
@@ -27,8 +30,21 @@ const TIME_MAX: Duration = Duration::from_millis(700);
 pub(super) struct Reader {
     pub(super) id: String,
     state: String,
-    partitions: usize,
+    /// An offset is `None` if it could not be read.
+    offsets: Vec<(TopicPartition, Option<i64>)>,
     lag: Total,
+    outside: Outside,
+}
+
+impl Reader {
+    fn measure(&mut self, spans: &BTreeMap<TopicPartition, Range<i64>>) {
+        let lags = self.offsets.iter().map(|(id, offset)| {
+            let (offset, span) = offset.zip(spans.get(id))?;
+            self.outside.add(offset, span);
+            Some(lag::length(&lag::unread(offset, span)))
+        });
+        self.lag = lags.collect();
+    }
 }
 
 #[derive(Default)]
@@ -48,9 +64,8 @@ impl Readers {
         let _turn = visit.turn_at_heavy_work().await?;
         // An `impatient` client has short timeouts, so that a dead broker does not hold up the page.
         let (cluster, partitions) = (impatient(visit), subject.partitions());
-        let (listed, ends, coordinators) = tokio::join!(
+        let (listed, coordinators) = tokio::join!(
             cluster.list_reachable_groups(),
-            offsets_at(visit, &partitions, LATEST, IsolationLevel::ReadUncommitted),
             cluster.metadata(Some(&[GROUP_METADATA_TOPIC])),
         );
         let (mut groups, failures) = listed?;
@@ -87,17 +102,21 @@ impl Readers {
                     }
                 };
                 commits.retain(|(id, _)| *id.topic == *subject.name);
-                let lags = commits
-                    .iter()
-                    .map(|(id, it)| Some(ends.get(id)?.saturating_sub(it.as_ref().ok()?.offset)));
-                readers.found.extend((!commits.is_empty()).then(|| Reader {
+                let offsets = commits
+                    .into_iter()
+                    .map(|(id, commit)| (id, commit.ok().map(|commit| commit.offset)));
+                let offsets = Vec::from_iter(offsets);
+                readers.found.extend((!offsets.is_empty()).then(|| Reader {
                     id: group.group_id.clone(),
                     state: group.state.clone(),
-                    partitions: commits.len(),
-                    lag: lags.collect(),
+                    offsets,
+                    lag: Total::default(),
+                    outside: Outside::default(),
                 }));
             }
         }
+        let spans = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
+        readers.found.iter_mut().for_each(|reader| reader.measure(&spans));
         readers
             .found
             .stable_sort_by_key(|it| std::cmp::Reverse(it.lag.sum));
@@ -129,9 +148,9 @@ fn list(visit: &Visit, subject: &Subject<'_>, readers: &Readers) -> Markup {
                     (widgets::badge(tone, text::name(&reader.state)))
                 }
                 td.number {
-                    (text::number(reader.partitions)) " of " (text::number(subject.topic.partitions.len()))
+                    (text::number(reader.offsets.len())) " of " (text::number(subject.topic.partitions.len()))
                 }
-                td.number { (reader.lag.number()) }
+                td.number { (reader.outside.badge()) (reader.lag.number()) }
             }
         }
     };

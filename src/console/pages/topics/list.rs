@@ -80,7 +80,7 @@ async fn table(visit: &Visit, brokers: &[Node], topics: &[(&String, &ClusterResu
                 }
                 @match topic {
                     Ok(topic) => {
-                        td { (measures::health(&topic.partitions)) }
+                        td { (measures.health(partitions)) }
                         td.number { (text::number(partitions.len())) }
                         td.number { (measures::replication_factor(&topic.partitions)) }
                         td.number { (measures.offsets(partitions).number()) }

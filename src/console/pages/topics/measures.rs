@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::{Cluster, Node, Partition};
+use crate::cluster_client::{Cluster, ClusterError, Node, Partition};
 use crate::common::TopicPartition;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -102,6 +102,8 @@ pub(super) struct Measures {
     pub(super) spans: BTreeMap<TopicPartition, Range<i64>>,
     /// The size of each replica, by its broker.
     sizes: BTreeMap<(i32, TopicPartition), i64>,
+    /// The brokers that have not answered. The metadata shows them as alive until a controller fences them.
+    silent: Vec<i32>,
 }
 
 impl Measures {
@@ -112,25 +114,64 @@ impl Measures {
                 .filter(|(_, it)| it.replicas.contains(&broker.id));
             let held = Vec::from_iter(held.map(|(id, _)| id));
             if held.is_empty() {
-                return Vec::new();
+                return Ok(Vec::new());
             }
             let cluster = impatient(visit).only_at(broker.address.clone());
-            let log_dirs = cluster.describe_log_dirs_with(broker.id, &held).await;
-            let replicas = log_dirs.into_iter().flatten().flat_map(|it| it.replicas);
-            Vec::from_iter(
+            let log_dirs = cluster.describe_log_dirs_with(broker.id, &held).await?;
+            let replicas = log_dirs.into_iter().flat_map(|it| it.replicas);
+            Ok::<_, ClusterError>(Vec::from_iter(
                 replicas
                     .filter(|it| !it.is_future)
                     .map(|it| ((broker.id, it.partition), it.size_bytes)),
-            )
+            ))
         };
         let (spans, sizes) = tokio::join!(
             spans(visit, partitions, IsolationLevel::ReadUncommitted),
             join_all(brokers.iter().map(sizes_on))
         );
+        let silent = brokers.iter().zip(&sizes).filter(|(_, answer)| {
+            matches!(
+                answer,
+                Err(ClusterError::TimedOut(_) | ClusterError::Unanswered(_))
+            )
+        });
         Self {
             spans,
-            sizes: sizes.into_iter().flatten().collect(),
+            silent: silent.map(|(broker, _)| broker.id).collect(),
+            sizes: sizes.into_iter().flatten().flatten().collect(),
         }
+    }
+
+    /// True if this partition has no leader, or one that has answered nothing.
+    pub(super) fn is_offline(&self, id: &TopicPartition, partition: &Partition) -> bool {
+        let is_silent = |leader| self.silent.contains(&leader) && !self.spans.contains_key(id);
+        partition.leader.is_none_or(is_silent)
+    }
+
+    /// The replicas that are in sync and answer.
+    pub(super) fn in_sync(&self, partition: &Partition) -> Vec<i32> {
+        let answering = partition
+            .isr
+            .iter()
+            .filter(|broker| !self.silent.contains(broker));
+        answering.copied().collect()
+    }
+
+    /// A badge for the worst state of these partitions.
+    pub(super) fn health(&self, partitions: &Partitions<'_>) -> Markup {
+        let (mut offline, mut unread, mut behind) = (0, 0, 0);
+        for (id, partition) in partitions {
+            offline += usize::from(self.is_offline(id, partition));
+            unread += usize::from(!self.spans.contains_key(id));
+            behind += usize::from(self.in_sync(partition).len() < partition.replicas.len());
+        }
+        let (tone, count, state) = match (offline, unread, behind) {
+            (0, 0, 0) => return widgets::badge(Tone::Good, "in sync"),
+            (0, 0, _) => (Tone::Warn, behind, "under-replicated"),
+            (0, _, _) => (Tone::Warn, unread, "not answering"),
+            _ => (Tone::Bad, offline, "offline"),
+        };
+        widgets::badge(tone, format!("{} {state}", text::number(count)))
     }
 
     /// The number of offsets. Compaction and transaction markers make it larger than that of the records.
@@ -149,19 +190,6 @@ impl Measures {
         replicas
             .map(|replica| self.sizes.get(&replica).copied())
             .collect()
-    }
-}
-
-pub(super) fn health(partitions: &[Partition]) -> Markup {
-    let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
-    let behind = partitions
-        .iter()
-        .filter(|it| it.isr.len() < it.replicas.len())
-        .count();
-    match (offline, behind) {
-        (0, 0) => widgets::badge(Tone::Good, "in sync"),
-        (0, _) => widgets::badge(Tone::Warn, format!("{} under-replicated", text::number(behind))),
-        _ => widgets::badge(Tone::Bad, format!("{} offline", text::number(offline))),
     }
 }
 

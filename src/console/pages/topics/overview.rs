@@ -24,7 +24,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         (
             "Partitions",
             html! { (text::number(all.len())) },
-            measures::health(states),
+            measures.health(&all),
         ),
         (
             "Replicas",
@@ -65,6 +65,7 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
     let rows = html! {
         @for row @ (id, partition) in listing.shown(&all) {
             @let (span, row) = (measures.spans.get(id), std::slice::from_ref(row));
+            @let in_sync = measures.in_sync(partition);
             tr {
                 td.nowrap {
                     a href=(Link::records(subject.name).with("partition", id.partition)) {
@@ -73,15 +74,15 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
                 }
                 td {
                     @match partition.leader {
-                        Some(leader) => (widgets::brokers(&[leader], |_| false)),
+                        Some(leader) => (widgets::brokers(&[leader], |_| measures.is_offline(id, partition))),
                         None => (widgets::badge(Tone::Bad, "none")),
                     }
                 }
                 td.nowrap {
                     // The closure picks the brokers that are marked as in trouble.
-                    (widgets::brokers(&partition.replicas, |broker| !partition.isr.contains(&broker)))
-                    @if partition.isr.len() < partition.replicas.len() {
-                        span.muted { " (" (partition.isr.len()) " in sync)" }
+                    (widgets::brokers(&partition.replicas, |broker| !in_sync.contains(&broker)))
+                    @if in_sync.len() < partition.replicas.len() {
+                        span.muted { " (" (in_sync.len()) " in sync)" }
                     }
                 }
                 td.number { (text::or_unknown(span.map(|it| text::number(it.start)))) }

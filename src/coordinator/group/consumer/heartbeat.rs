@@ -52,9 +52,9 @@ pub struct SubscriptionChange {
 }
 
 pub fn heartbeat_error(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
-    // As in Kafka, clients get no details of an internal error.
-    let has_message = error.code != ErrorCode::UnknownServerError;
-    let message = has_message.then(|| StrBytes::from_string(error.message_or_default().to_owned()));
+    let message = error
+        .telling_message()
+        .map(|text| StrBytes::from_string(text.to_owned()));
     ConsumerGroupHeartbeatResponse::default()
         .with_error_code(error.code.code())
         .with_error_message(message)

@@ -119,7 +119,7 @@ impl GroupCoordinatorService {
             .unwrap_or_else(|error| match coordinator_error(error.code) {
                 code if code == error.code => heartbeat_error(&error),
                 // The message of a failed append would mislead the client.
-                code => heartbeat_error(&code.into()).with_error_message(None),
+                code => heartbeat_error(&code.into()),
             })
     }
 

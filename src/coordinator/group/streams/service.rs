@@ -156,14 +156,11 @@ fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// As in Kafka, clients get no details of an internal error or of a failed append.
+/// As in Kafka, clients get no details of a failed append.
 fn code_and_message(error: &ApiError) -> (i16, Option<StrBytes>) {
     let code = coordinator_error(error.code);
-    let has_message = code == error.code && code != ErrorCode::UnknownServerError;
-    (
-        code.code(),
-        has_message.then(|| error.message_or_default().to_owned().into()),
-    )
+    let message = error.telling_message().filter(|_| code == error.code);
+    (code.code(), message.map(|text| text.to_owned().into()))
 }
 
 impl GroupCoordinatorService {

@@ -1,0 +1,157 @@
+//! Evens out the disks of each broker, by moving replicas between them. Pure.
+//!
+//! Only *open* disks take part, which are online and not cordoned. A disk's *share* is the part of their
+//! replicas' bytes that is due to it by its size: of 400 GB on disks of 1 TB and 3 TB, it is 100 GB and
+//! 300 GB. Other files do not change the shares, because they include the replicas that have just left, and
+//! those of a log directory on the same file system.
+//!
+//! A move goes from a disk above its share to one below, and is smaller than the gap between the two. So each
+//! move lessens the sum of the squared deviations, and the moves come to an end.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::Goal;
+use super::state::{Obstacle, Spot, State};
+use super::swaps::{GAINS_IN_SIZE, Strictness, TOLERANCE_PERCENT};
+use crate::balance::layout::FILL_PERCENT;
+use crate::stable_sort::StableSort;
+
+/// A disk that is this close to its share is even, however small the share is.
+const TOLERANCE_BYTES_MIN: u64 = 8 << 20;
+
+/// How an open disk stands to its share.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Standing {
+    pub(super) disk: usize,
+    pub(super) bytes: u64,
+    pub(super) share: u64,
+    pub(super) is_even: bool,
+}
+
+/// The sizes and partitions of the replicas that may leave a disk.
+#[derive(Debug, Clone, Default)]
+struct DiskStock {
+    /// The plan copies these anyway, so another disk for them costs nothing.
+    arriving: BTreeSet<(u64, usize)>,
+    resident: BTreeSet<(u64, usize)>,
+}
+
+/// The open disks of a broker, the one that is furthest above its share first.
+pub(super) fn standings(state: &State<'_>, broker: usize, strictness: Strictness) -> Vec<Standing> {
+    let (disks, sums) = (&state.layout.brokers[broker].disks, &state.brokers[broker].disks);
+    let open = || (0..sums.len()).filter(|disk| sums[*disk].is_open);
+    // Unless the sizes of all are known, they count as equal.
+    let has_sizes = open().all(|disk| disks[disk].total_bytes.is_some());
+    let size = |disk: usize| u128::from(disks[disk].total_bytes.filter(|_| has_sizes).unwrap_or(1));
+    let all_sizes: u128 = open().map(size).sum();
+    let all_bytes = open().map(|disk| sums[disk].bytes).fold(0, u64::saturating_add);
+    let standing = |disk: usize| {
+        let share = (u128::from(all_bytes) * size(disk) / all_sizes.max(1)) as u64;
+        let floor = TOLERANCE_BYTES_MIN.min(state.wishes.min_difference_bytes);
+        let tolerance = (share / 100 * TOLERANCE_PERCENT).max(floor) / strictness as u64;
+        let bytes = sums[disk].bytes;
+        Standing {
+            disk,
+            bytes,
+            share,
+            is_even: bytes.abs_diff(share) <= tolerance,
+        }
+    };
+    let mut standings: Vec<Standing> = open().map(standing).collect();
+    standings.stable_sort_by_key(|disk| Reverse(i128::from(disk.bytes) - i128::from(disk.share)));
+    standings
+}
+
+/// Returns true if it has moved a replica.
+pub(super) fn even_out(state: &mut State<'_>, strictness: Strictness) -> bool {
+    let is_uneven = |broker: &usize| {
+        standings(state, *broker, strictness)
+            .iter()
+            .any(|disk| !disk.is_even)
+    };
+    let uneven: Vec<usize> = state.open.iter().copied().filter(is_uneven).collect();
+    if uneven.is_empty() || state.wishes.drain.is_active() {
+        return false;
+    }
+    let (mut stocks, mut has_moved) = (stocks(state, &uneven), false);
+    for broker in uneven {
+        let stocks = &mut stocks[broker];
+        while let Some((partition, from, to)) = next_move(state, broker, stocks, strictness) {
+            if !(state.has_time)() {
+                return false;
+            }
+            let disk = Some(to);
+            state.relocate(partition, broker, Spot { broker, disk }, Goal::BrokerDisks);
+            let entry = (state.size(partition), partition);
+            stocks[from].arriving.remove(&entry);
+            stocks[from].resident.remove(&entry);
+            stocks[to].arriving.insert(entry);
+            has_moved = true;
+        }
+    }
+    has_moved
+}
+
+/// The stocks by broker and disk. Brokers that are not among `brokers` have none.
+fn stocks(state: &State<'_>, brokers: &[usize]) -> Vec<Vec<DiskStock>> {
+    let mut stocks = vec![Vec::new(); state.brokers.len()];
+    for &broker in brokers {
+        stocks[broker] = vec![DiskStock::default(); state.brokers[broker].disks.len()];
+    }
+    for (partition, slots) in state.slots.iter().enumerate() {
+        // A move between disks needs no new assignment, so another broker's cordon is not in its way.
+        let may_move = matches!(state.holds[partition], None | Some(Obstacle::Cordoned));
+        for slot in slots.iter().filter(|_| may_move && state.size(partition) > 0) {
+            let Some(stock) = slot.at.disk.and_then(|disk| stocks[slot.at.broker].get_mut(disk)) else {
+                continue;
+            };
+            let replicas = match slot.at == slot.home {
+                true => &mut stock.resident,
+                false => &mut stock.arriving,
+            };
+            replicas.insert((state.size(partition), partition));
+        }
+    }
+    stocks
+}
+
+/// A partition, the disk that it leaves, and the disk that takes it.
+fn next_move(
+    state: &State<'_>,
+    broker: usize,
+    stocks: &[DiskStock],
+    strictness: Strictness,
+) -> Option<(usize, usize, usize)> {
+    let standings = standings(state, broker, strictness);
+    for giver in standings.iter().filter(|disk| disk.bytes > disk.share) {
+        let takers = standings.iter().rev().filter(|disk| disk.bytes < disk.share);
+        for taker in takers.filter(|taker| !giver.is_even || !taker.is_even) {
+            let (excess, lack) = (giver.bytes - giver.share, taker.share - taker.bytes);
+            // A replica that is larger than the excess must gain enough to be worth its copying.
+            let gap = excess.saturating_add(lack);
+            let worthwhile = gap - 1 - gap / (GAINS_IN_SIZE * strictness as u64 + 1);
+            let room = state.room(broker, taker.disk, FILL_PERCENT).unwrap_or(0);
+            let largest = worthwhile.max(excess).min(room);
+            if let Some(partition) = stocks[giver.disk].choose(excess.min(lack).min(largest), largest) {
+                return Some((partition, giver.disk, taker.disk));
+            }
+        }
+    }
+    None
+}
+
+impl DiskStock {
+    /// The largest replica up to the `ideal` size, or else the smallest one up to the `largest` size.
+    fn choose(&self, ideal: u64, largest: u64) -> Option<usize> {
+        let both = [&self.arriving, &self.resident];
+        let mut fitting = both
+            .iter()
+            .filter_map(|replicas| replicas.range(..=(ideal, usize::MAX)).next_back());
+        let mut smallest = both.iter().filter_map(|replicas| replicas.first());
+        let (_, partition) = fitting
+            .next()
+            .or_else(|| smallest.find(|(size, _)| *size <= largest))?;
+        Some(*partition)
+    }
+}

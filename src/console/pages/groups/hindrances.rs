@@ -1,0 +1,112 @@
+//! Says what keeps a group from reading on: an offset outside its log, or an open transaction.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use maud::{Markup, html};
+
+use super::group::Group;
+use super::reading::span_in;
+use crate::cluster_client::ClusterResult;
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::common::TopicPartition;
+use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::topics::measures::impatient;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+use crate::protocol::special_timestamps::LATEST;
+use crate::tools::groups::Kind;
+use crate::tools::groups::logs::Logs;
+
+/// The offsets of a partition from the start of its oldest open transaction to its end.
+pub(super) struct HeldBack {
+    pub(super) offsets: Range<i64>,
+    /// True if the group has read all that lies before them.
+    is_reached: bool,
+}
+
+/// Leaves out the partitions in which the group has passed that start, since it then reads uncommitted
+/// records. The last stable offsets are read after `logs`, so a record that arrives in between is not taken
+/// for one that is held back.
+pub(super) async fn held_back(
+    visit: &Visit,
+    group: &Group,
+    logs: &ClusterResult<Logs>,
+) -> BTreeMap<TopicPartition, HeldBack> {
+    let unread = |partition: &TopicPartition| {
+        let offsets = lag::unread(group.offset(partition)?, &span_in(logs, partition)?);
+        (!offsets.is_empty()).then_some(offsets)
+    };
+    let lagging = group
+        .partitions()
+        .into_iter()
+        .filter(|partition| unread(partition).is_some());
+    let stable = impatient(visit)
+        .list_offsets(lagging.cloned(), LATEST, IsolationLevel::ReadCommitted)
+        .await;
+    let held = |(partition, stable): (TopicPartition, ClusterResult<i64>)| {
+        let unread = unread(&partition)?;
+        let stable = stable.ok().filter(|stable| unread.contains(stable))?;
+        let held = HeldBack {
+            offsets: stable..unread.end,
+            // Some clients never commit past the marker that ends the previous transaction.
+            is_reached: stable - unread.start <= 1,
+        };
+        Some((partition, held))
+    };
+    stable.into_iter().flatten().filter_map(held).collect()
+}
+
+pub(super) fn transaction_notice(held_back: &BTreeMap<TopicPartition, HeldBack>) -> Markup {
+    let mut reached = held_back.iter().filter(|(_, held)| held.is_reached);
+    let Some((partition, held)) = reached.next() else {
+        return html! {};
+    };
+    let others = reached.count();
+    widgets::notice(
+        Tone::Plain,
+        html! {
+            strong { "An open transaction blocks this group, if it reads only committed records." }
+            p {
+                "It begins at offset " (text::number(held.offsets.start)) " of "
+                (text::name(&partition.to_string())) ". "
+                @if others > 0 { "The same holds for " (text::counted(others, "other partition")) ". " }
+                "If that lasts, this command names its producer: "
+                code {
+                    "kavka transactions describe-producers --topic " (&*partition.topic) " --partition "
+                    (partition.partition)
+                }
+            }
+        },
+    )
+}
+
+pub(super) fn outside_notice(group: &Group, outside: &Outside) -> Markup {
+    let is_share = group.kind == Kind::Share;
+    html! {
+        @if outside.before_start + outside.beyond_end > 0 {
+            (widgets::notice(Tone::Warn, html! {
+                strong { "This group has offsets outside the log." }
+                @if outside.before_start > 0 {
+                    p {
+                        "In " (text::counted(outside.before_start, "partition")) " it stands before the first "
+                        "record, and has missed up to " (text::counted(outside.deleted_records, "deleted record")) ". "
+                        "The lag counts only those that are left."
+                    }
+                }
+                @if outside.beyond_end > 0 {
+                    p {
+                        "In " (text::counted(outside.beyond_end, "partition")) " it stands beyond the end, so it "
+                        "may skip the records that arrive until the log has grown that far."
+                    }
+                }
+                p {
+                    @if !is_share {
+                        "A consumer that starts there jumps as its " code { "auto.offset.reset" } " says, or fails. "
+                    }
+                    "To choose where the group goes on, stop its members and reset its offsets."
+                }
+            }))
+        }
+    }
+}

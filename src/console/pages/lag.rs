@@ -1,0 +1,46 @@
+//! How a group's offset stands to the *span* of a log, which runs from its first record to its end. Pure.
+//!
+//! Read the offset before the span. Otherwise a group that keeps up would seem to be beyond the end.
+
+use std::ops::Range;
+
+use maud::{Markup, html};
+
+use crate::console::view::{Tone, text, widgets};
+
+/// The offsets that are left to read. Those before the log's start are gone, and do not count.
+pub(super) fn unread(offset: i64, span: &Range<i64>) -> Range<i64> {
+    offset.max(span.start).min(span.end)..span.end
+}
+
+pub(super) fn length(offsets: &Range<i64>) -> i64 {
+    offsets.end.saturating_sub(offsets.start).max(0)
+}
+
+/// Counts the offsets of a group that lie outside their logs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Outside {
+    pub(super) before_start: usize,
+    /// The sum of the distances from those offsets to the starts.
+    pub(super) deleted_records: i64,
+    pub(super) beyond_end: usize,
+}
+
+impl Outside {
+    pub(super) fn add(&mut self, offset: i64, span: &Range<i64>) {
+        self.before_start += usize::from(offset < span.start);
+        self.deleted_records = self.deleted_records.saturating_add(length(&(offset..span.start)));
+        self.beyond_end += usize::from(offset > span.end);
+    }
+
+    /// It goes in front of a number, and is empty if all offsets lie within their logs.
+    pub(super) fn badge(&self) -> Markup {
+        let label = match (self.before_start, self.beyond_end) {
+            (0, 0) => return html! {},
+            (_, 0) => "before the log's start".to_owned(),
+            (0, _) => "beyond the log's end".to_owned(),
+            (before, beyond) => format!("{} outside the log", text::counted(before + beyond, "offset")),
+        };
+        html! { (widgets::badge(Tone::Warn, label)) " " }
+    }
+}

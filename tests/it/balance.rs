@@ -1,0 +1,107 @@
+//! `kavka balance` and `kavka drain` on the disks of one node. `compat-tests/balance` has whole clusters.
+
+use kavka::protocol::ErrorCode;
+use serde_json::Value;
+
+use crate::configs::{BROKER, SET, alter, altered};
+use crate::cordons::{described, move_to};
+use crate::support::client::Client;
+use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::topic;
+
+const CORDONS: &str = "cordoned.log.dirs";
+
+fn three_dirs(directory: &tempfile::TempDir) -> [String; 3] {
+    ["a", "b", "c"].map(|name| directory.path().join(name).display().to_string())
+}
+
+/// Runs a tool, whose words are parted by blanks, and returns its stdout.
+fn tool(node: &Node, words: &str) -> String {
+    let output = kavka_command(&[])
+        .args(words.split(' '))
+        .arg(format!("--bootstrap-server={}", node.address()))
+        .env("XDG_STATE_HOME", node.data())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{words}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn balance_evens_the_open_disks_of_a_broker() {
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = three_dirs(&directory);
+    let node = Node::start(&[("log.dirs", &dirs.join(",")), (CORDONS, &dirs[1..].join(","))]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 4, &[]);
+    for partition in 0..4 {
+        topic::produce(&mut client, "t", partition, topic::large_batch(100_000)).unwrap();
+    }
+    assert_eq!(
+        alter(&mut client, BROKER, "1", &[(CORDONS, SET, &dirs[2])]),
+        altered()
+    );
+    wait_until("the second disk is open", || {
+        described(&mut client) == [(false, 4), (false, 0), (true, 0)]
+    });
+    assert!(tool(&node, "balance").contains("No replica has to move."));
+    let text = tool(&node, "balance --min-difference 0");
+    assert!(
+        text.contains("LOG DIR") && text.contains("evens out the broker's disks"),
+        "{text}"
+    );
+
+    let run = tool(&node, "balance --min-difference 0 --execute --output json");
+    let run: Value = serde_json::from_str(&run).unwrap();
+    assert_eq!(run["changes"][0]["moves"][0]["reason"], "broker_disks");
+    let log_dirs = &run["brokers"][0]["log_dirs"];
+    assert_eq!(log_dirs[0]["after"]["bytes"], log_dirs[1]["after"]["bytes"]);
+    assert_eq!(log_dirs[2]["state"], "cordoned");
+    assert_eq!(described(&mut client), [(false, 2), (false, 2), (true, 0)]);
+    for partition in 0..4 {
+        assert_eq!(topic::read_all(node.address(), "t", partition).len(), 1);
+    }
+    assert!(tool(&node, "balance --min-difference 0").contains("No replica has to move."));
+}
+
+#[test]
+fn advice_for_a_drained_disk_leaves_a_broker_whose_configs_can_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = three_dirs(&directory);
+    let mut node = Node::start(&[("log.dirs", &dirs.join(","))]);
+    topic::create(&mut Client::connect(node.address()), "t", 3, &[]);
+    tool(
+        &node,
+        &format!("drain --broker 1 --log-dir {} --execute", dirs[1]),
+    );
+    // The cordon of the second disk must outlast the removal of the third.
+    for (last, left) in [(2, &[(false, 3), (true, 0)][..]), (1, &[(false, 3)][..])] {
+        let said = tool(
+            &node,
+            &format!("drain --broker 1 --log-dir {} --execute", dirs[last]),
+        );
+        let advice = said.lines().last().unwrap().split('`').nth(1).unwrap();
+        node.terminate();
+        node.configure(&[("log.dirs", &dirs[..last].join(","))]);
+        node.start_again();
+        tool(&node, &advice.strip_prefix("kavka ").unwrap().replace('\'', ""));
+        let mut client = Client::connect(node.address());
+        let change = [("log.cleaner.threads", SET, "2")];
+        assert_eq!(alter(&mut client, BROKER, "1", &change), altered());
+        assert_eq!(described(&mut client), left);
+    }
+}
+
+#[test]
+fn directory_for_a_replica_that_is_yet_to_come_is_no_cause_for_a_warning() {
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    let data = node.data().display().to_string();
+    assert_eq!(
+        move_to(&mut client, "coming", &data),
+        ErrorCode::ReplicaNotAvailable
+    );
+    assert_eq!(move_to(&mut client, "astray", "/none"), ErrorCode::LogDirNotFound);
+    wait_until("the fault is logged", || node.output().contains("astray-0"));
+    assert_eq!(node.output().matches("unable to alter log dirs").count(), 1);
+}
