@@ -377,8 +377,8 @@ impl ControllerState {
                 }
                 Some(broker) if !broker.has_uncordoned_directories() => {
                     return invalid(format!(
-                        "The manual partition assignment includes broker {id}, but all its log directories are \
-                         cordoned."
+                        "The manual partition assignment includes broker {id}, but all its log directories \
+                         are cordoned."
                     ));
                 }
                 Some(_) if previous == Some(id) => {
@@ -603,7 +603,12 @@ impl ControllerState {
         let Some(first) = topic.partitions.values().next() else {
             return Err(ErrorCode::UnknownServerError.into());
         };
-        let replication_factor = first.replicas.len();
+        // During a move the list has both the old and the new replicas. The topic will keep the new ones.
+        let staying = first
+            .replicas
+            .iter()
+            .filter(|id| !first.removing_replicas.contains(id));
+        let replication_factor = staying.count();
         let new = match &request.assignments {
             Some(assignments) => {
                 let replicas = assignments
@@ -735,8 +740,8 @@ fn all_fenced_in_assignment(partition: i32) -> ApiError {
     ApiError::new(
         ErrorCode::InvalidReplicaAssignment,
         format!(
-            "All brokers specified in the manual partition assignment for partition {partition} are fenced or in \
-             controlled shutdown."
+            "All brokers specified in the manual partition assignment for partition {partition} are fenced \
+             or in controlled shutdown."
         ),
     )
 }
