@@ -177,6 +177,17 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
     if options.cluster_id.is_empty() {
         refuse!("argument --cluster-id/-t is required");
     }
+    // Kafka takes any text for an id, and a cluster may already have such a one.
+    if options
+        .cluster_id
+        .contains(|letter: char| !letter.is_ascii_graphic() || "\"'".contains(letter))
+    {
+        crate::io::print_error(&format!(
+            "Warning: The cluster id {:?} has a blank, a quote or another unusual character. All nodes need \
+             just the same id.",
+            options.cluster_id
+        ));
+    }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let now_ms = SystemClock::new().now_ms();
     Ok(formatting::format(

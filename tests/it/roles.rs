@@ -181,7 +181,10 @@ fn usual_mistakes_in_a_cluster_are_named_in_the_log() {
     let first = Node::start(&[]);
     for (address, cause) in [
         (first.address(), "the port of a broker"),
-        (first.controller_address(), "another cluster.id"),
+        (
+            first.controller_address(),
+            "another cluster.id. This node was formatted with \"a2F2",
+        ),
     ] {
         let voters = format!("1@{address}");
         let mut other = Cluster::formatted(&[(2, "broker")], &[("controller.quorum.voters", &voters)]);

@@ -34,6 +34,7 @@ pub(in crate::raft) struct RaftTransport {
     connector: Connector,
     runtime: Handle,
     timeout: Duration,
+    cluster_id: String,
     /// The id of this node if it is only a broker, which can never be the leader.
     broker_id: Option<i32>,
     nodes: Mutex<HashMap<Address, RemoteNode>>,
@@ -45,6 +46,7 @@ impl RaftTransport {
             connector: connector.with_client_id(format!("raft-client-{}", config.node_id)),
             runtime: runtime.clone(),
             timeout: Duration::from_millis(config.request_timeout_ms.unsigned_abs()),
+            cluster_id: config.cluster_id.clone(),
             broker_id: (!config.is_controller).then_some(config.node_id),
             nodes: Mutex::default(),
         }
@@ -72,9 +74,13 @@ impl RaftTransport {
         });
         // These are the failures that an operator should see. They also end the connections to that node.
         let failure = match &result {
-            Ok(RaftResponse::Failed(ErrorCode::InconsistentClusterId)) => {
-                Some("it belongs to a cluster with another cluster.id".to_owned())
-            }
+            // The answer does not hold the other id.
+            Ok(RaftResponse::Failed(ErrorCode::InconsistentClusterId)) => Some(format!(
+                "it belongs to a cluster with another cluster.id. This node was formatted with {:?}. `kavka \
+                 cluster cluster-id --bootstrap-controller {}` prints the other id",
+                self.cluster_id,
+                peer.address()
+            )),
             Ok(response) if response.error() == ErrorCode::ClusterAuthorizationFailed => Some(format!(
                 "it answered {}. {MISSING_PERMISSION_ADVICE}",
                 response.error()

@@ -166,12 +166,20 @@ pub(crate) fn format(
     // A directory is not formatted if it only looks empty because its data seems to lie elsewhere.
     misplaced_data::check(&ensemble.unformatted)?;
     ensemble.verify(Some(&options.cluster_id), config.node_id)?;
+    if let Some((_, id)) = options.cluster_id.split_once("Cluster ID:")
+        && ensemble.formatted.is_empty()
+    {
+        refuse!(
+            "The cluster id holds the whole line that `cluster cluster-id` prints. Give only {}",
+            id.trim()
+        );
+    }
     if let Some(formatted) = ensemble.formatted.keys().next()
         && !options.ignore_formatted
     {
         refuse!(
-            "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the \
-             others.",
+            "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and \
+             format the others.",
             formatted.display()
         );
     }
@@ -363,16 +371,16 @@ fn voters(
     match &options.initial_controllers {
         InitialControllers::NotGiven if config.is_controller() && !has_static_voters => {
             Err(FormatError::refused(
-                "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
-             --standalone, --initial-controllers, or --no-initial-controllers.",
+                "Because controller.quorum.voters is not set on this controller, you must specify one of the \
+             following: --standalone, --initial-controllers, or --no-initial-controllers.",
             ))
         }
         InitialControllers::NotGiven => Ok(None),
         InitialControllers::Standalone | InitialControllers::Voters(_) if has_static_voters => {
             Err(FormatError::refused(
-                "You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
-             --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \
-             controller.quorum.bootstrap.servers instead.",
+                "You cannot specify controller.quorum.voters and format the node with --initial-controllers \
+             or --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and \
+             specify controller.quorum.bootstrap.servers instead.",
             ))
         }
         InitialControllers::None => Ok(None),
@@ -405,17 +413,17 @@ fn check_kraft_version(
 ) -> Result<(), FormatError> {
     if level == 0 && !has_static_voters && has_quorum_flag {
         refuse!(
-            "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags --standalone, \
-             --initial-controllers, or --no-initial-controllers is used. For dynamic controllers support, try \
-             removing the --feature flag for kraft.version."
+            "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags \
+             --standalone, --initial-controllers, or --no-initial-controllers is used. For dynamic \
+             controllers support, try removing the --feature flag for kraft.version."
         );
     }
     if level > 0 && has_static_voters {
         refuse!(
-            "Cannot set kraft.version to {level} unless controller.quorum.voters is empty and one of the flags \
-             --standalone, --initial-controllers, or --no-initial-controllers is used. For dynamic controllers \
-             support, try using one of --standalone, --initial-controllers, or --no-initial-controllers and removing \
-             controller.quorum.voters."
+            "Cannot set kraft.version to {level} unless controller.quorum.voters is empty and one of the \
+             flags --standalone, --initial-controllers, or --no-initial-controllers is used. For dynamic \
+             controllers support, try using one of --standalone, --initial-controllers, or \
+             --no-initial-controllers and removing controller.quorum.voters."
         );
     }
     Ok(())
