@@ -1,13 +1,13 @@
 //! The flags of `kavka balance` and `kavka drain`.
 
-use clap::{Command, ValueHint};
+use clap::Command;
 
 use super::command::run;
 use super::executor::Pace;
 use super::layout::Drain;
 use super::planner::Wishes;
 use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult, units};
 
 const MOVES_PER_BROKER: usize = 4;
@@ -67,12 +67,7 @@ fn shared_flags(command: Command) -> Command {
             "N",
             "How many moves a broker takes part in at a time. Default: 4.",
         ),
-        value(
-            "plan-file",
-            "FILE",
-            "Writes the plan as JSON for reassign-partitions.",
-        )
-        .value_hint(ValueHint::FilePath),
+        file("plan-file", "Writes the plan as JSON for reassign-partitions."),
     ];
     command.args(flags).args(broker_flags())
 }

@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 
+use super::delays::SilenceWatch;
 use super::nodes::Nodes;
 use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, text, topic_name};
 use crate::client::{Address, ClientError, Peer, PeerError};
@@ -20,7 +21,7 @@ use crate::protocol::messages::metadata_request::MetadataRequestTopic;
 use crate::protocol::messages::{
     ApiVersionsResponse, DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest,
 };
-use crate::protocol::{ErrorCode, Request};
+use crate::protocol::{ApiKey, ErrorCode, Request};
 
 /// If a node has not accepted a connection after this time, the next address is tried alongside it.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
@@ -112,7 +113,27 @@ impl Cluster {
     }
 
     pub(crate) fn retry(&self) -> Retry {
-        Retry::new(self.settings.call_timeout)
+        Retry::new(self.settings.call_timeout, self.settings.delay_reporter.clone())
+    }
+
+    /// For a loop that retries without a [`Retry`]. Its attempts have been failing for at least `waited`.
+    pub(crate) fn note_delay(&self, waited: Duration, cause: &str) {
+        if let Some(reporter) = &self.settings.delay_reporter {
+            reporter.note(waited, cause);
+        }
+    }
+
+    /// The same client for a tool that says by itself what it could not read.
+    pub(crate) fn without_delay_reports(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).delay_reporter = None;
+        self
+    }
+
+    /// A slow first contact has its own report.
+    fn watch_silence(&self, address: &Address, api: Option<ApiKey>) -> Option<SilenceWatch> {
+        let reporter = self.settings.delay_reporter.as_ref()?;
+        let has_had_contact = self.nodes.lock().has_had_contact;
+        has_had_contact.then(|| reporter.watch(address, api))
     }
 
     /// Sends the request that `build` makes for the highest version that both sides know, and returns what
@@ -250,7 +271,7 @@ impl Cluster {
         if self.nodes.lock().has_had_contact {
             return Ok(());
         }
-        let mut retry = Retry::new(self.settings.first_contact_timeout);
+        let mut retry = Retry::new(self.settings.first_contact_timeout, None);
         let mut on_slow_contact = self.settings.on_slow_contact;
         let mut has_tried_login = false;
         loop {
@@ -390,6 +411,7 @@ impl Cluster {
     }
 
     async fn connect_to(&self, address: Address) -> ClusterResult<Peer> {
+        let _watch = self.watch_silence(&address, None);
         let mut peer = self.peer_at(address);
         match peer.open(self.settings.request_timeout).await {
             Ok(()) => Ok(peer),
@@ -403,6 +425,7 @@ impl Cluster {
         max_version: i16,
         build: impl FnOnce(i16) -> R,
     ) -> ClusterResult<R::Response> {
+        let _watch = self.watch_silence(peer.address(), ApiKey::from_code(R::KEY));
         let response = peer.call(max_version, self.settings.request_timeout, build).await;
         let response = response.map_err(|error| self.failed(peer.address(), error))?;
         self.nodes.lock().keep_idle(peer);

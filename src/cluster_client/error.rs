@@ -86,6 +86,31 @@ impl ClusterError {
         )
     }
 
+    /// What the error means if it does not pass. Kafka's own texts for these codes speak of a brief change of
+    /// leaders, or give no cause.
+    pub(super) fn lasting_cause(&self) -> String {
+        let (text, code) = (self.to_string(), self.code());
+        let cause = match code {
+            // The node has given a cause of its own.
+            _ if text != code.message() => return text,
+            ErrorCode::LeaderNotAvailable => "The partition has no leader.",
+            ErrorCode::OffsetNotAvailable => {
+                "The leader cannot look up the offset, as when it cannot read a remote segment, or has just \
+                 taken over. Its log says more."
+            }
+            ErrorCode::ReplicaNotAvailable => {
+                "The broker cannot serve the partition, as when it cannot read a remote segment. Its log \
+                 says more."
+            }
+            ErrorCode::CoordinatorNotAvailable => {
+                "The coordinator is not available, as when its internal topic cannot be created or has no \
+                 leader. `kavka status` says more."
+            }
+            _ => return text,
+        };
+        cause.to_owned()
+    }
+
     /// What Java's `toString` returns: the class of the exception, and its message.
     pub(crate) fn java_text(&self) -> String {
         format!("{}: {self}", self.java_class())

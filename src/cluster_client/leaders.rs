@@ -49,7 +49,7 @@ impl Cluster {
                 Err(error) => break error,
             };
             let by_leader = by_leader(&metadata, &open, &mut results);
-            let mut failure = ClusterError::from(ErrorCode::LeaderNotAvailable);
+            let (mut failed, mut failure) = (None, ClusterError::from(ErrorCode::LeaderNotAvailable));
             let build = &build;
             // Each gives whether the request was sent, and the response. `i16::MAX` allows any version.
             let requests = by_leader.iter().map(|(leader, led)| async move {
@@ -77,7 +77,7 @@ impl Cluster {
                         Err(error) => Err(error.clone()),
                     };
                     match answer {
-                        Err(error) if repeats(error.code()) => failure = error,
+                        Err(error) if repeats(error.code()) => (failed, failure) = (Some(partition), error),
                         answer => drop(results.insert(partition.clone(), answer)),
                     }
                 }
@@ -86,7 +86,7 @@ impl Cluster {
             if open.is_empty() {
                 return Ok(results);
             }
-            if let Err(timeout) = retry.pause(&failure).await {
+            if let Err(timeout) = retry.pause_for(failed.or(open.first()), &failure).await {
                 break timeout;
             }
         };

@@ -7,6 +7,7 @@
 //! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
 //! coordinators         requests to the coordinators of many groups
 //! cluster, retry       routes a request to its node, and repeats it until a deadline
+//! delays               tells the user why a client has been retrying for a while
 //! nodes                what is known about the nodes, and the idle connections to them
 //! metadata             brokers, topics and partitions as values
 //! settings, error      a client's properties; why a call failed, in the words of Kafka's Java client
@@ -19,6 +20,7 @@ pub(crate) mod admin;
 mod cluster;
 pub(crate) mod consumer;
 mod coordinators;
+mod delays;
 mod error;
 mod leaders;
 mod metadata;
@@ -32,6 +34,7 @@ mod test_support;
 
 pub(crate) use cluster::{Cluster, CoordinatorKind, Route};
 pub(crate) use coordinators::{ByGroup, take_group};
+pub(crate) use delays::{DelayReporter, NO_QUORUM_ADVICE};
 pub(crate) use error::{ClusterError, ClusterResult, check, completed};
 pub(crate) use leaders::{ByPartition, by_topic};
 pub(crate) use metadata::{Metadata, Node, Partition, Topic, broker_ids, text, topic_name};

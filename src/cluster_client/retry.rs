@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::{ClusterError, ClusterResult};
+use super::{ClusterError, ClusterResult, DelayReporter};
 use crate::client::Backoff;
+use crate::common::TopicPartition;
 
 /// The first pauses are short, because a kavka cluster elects a leader in milliseconds.
 const BACKOFF: Backoff = Backoff::new(5, 500);
@@ -16,14 +17,16 @@ pub(crate) struct Retry {
     began: Instant,
     timeout: Duration,
     backoff: Backoff,
+    reporter: Option<DelayReporter>,
 }
 
 impl Retry {
-    pub(crate) fn new(timeout: Duration) -> Self {
+    pub(super) fn new(timeout: Duration, reporter: Option<DelayReporter>) -> Self {
         Self {
             began: Instant::now(),
             timeout,
             backoff: BACKOFF,
+            reporter,
         }
     }
 
@@ -51,12 +54,27 @@ impl Retry {
 
     /// Waits before the next attempt. If there is no time for one, the error names `failure`.
     pub(crate) fn pause<'a>(&'a mut self, failure: &'a ClusterError) -> BoxFuture<'a, ClusterResult<()>> {
+        self.pause_for(None, failure)
+    }
+
+    /// Like [`Self::pause`]. A report of the delay also names the partition that has failed.
+    pub(super) fn pause_for<'a>(
+        &'a mut self,
+        partition: Option<&'a TopicPartition>,
+        failure: &'a ClusterError,
+    ) -> BoxFuture<'a, ClusterResult<()>> {
         Box::pin(async move {
             tokio::time::sleep(self.backoff.next_delay().min(self.time_left())).await;
             match failure {
-                _ if !self.time_left().is_zero() => Ok(()),
+                _ if !self.time_left().is_zero() => {
+                    if let Some(reporter) = &self.reporter {
+                        let subject = partition.map_or_else(String::new, |failed| format!("{failed}: "));
+                        reporter.note(self.elapsed(), &(subject + &failure.lasting_cause()));
+                    }
+                    Ok(())
+                }
                 ClusterError::TimedOut(_) => Err(failure.clone()),
-                _ => Err(ClusterError::TimedOut(failure.to_string())),
+                _ => Err(ClusterError::TimedOut(failure.lasting_cause())),
             }
         })
     }

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::DelayReporter;
 use crate::client::{Address, Connector};
 use crate::config::listeners::parse_host_port;
 use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
@@ -85,6 +86,8 @@ pub(crate) struct ClientSettings {
     pub(crate) first_contact_timeout: Duration,
     /// Is told once why no node answers, when the first contact has taken a while.
     pub(crate) on_slow_contact: Option<fn(&str)>,
+    /// Is told why later attempts keep failing.
+    pub(crate) delay_reporter: Option<DelayReporter>,
     /// A sentence that follows the cause when no node answers at first.
     pub(crate) no_contact_advice: Option<&'static str>,
 }
@@ -108,6 +111,7 @@ impl ClientSettings {
             call_timeout,
             first_contact_timeout: call_timeout,
             on_slow_contact: None,
+            delay_reporter: None,
             no_contact_advice: None,
         })
     }
@@ -122,6 +126,7 @@ impl ClientSettings {
             call_timeout: timeout,
             first_contact_timeout: timeout,
             on_slow_contact: None,
+            delay_reporter: None,
             no_contact_advice: None,
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 
 use super::gate::entrance::PASSWORD_MECHANISMS;
 use super::gate::{Entrance, ListenAddress, Site, SiteSettings, secret};
@@ -18,7 +18,8 @@ use crate::io::signals::StopSignals;
 use crate::metrics;
 use crate::security::tls::HttpsServerTls;
 use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::files::read_text;
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -45,16 +46,12 @@ fn flags(command: Command) -> Command {
                 "Where to serve. The default is localhost:9280, or else a free port.",
             ),
             switch("read-only", "Refuses all changes."),
-            value(
+            file(
                 "tls-certificate",
-                "FILE",
                 "Serves https with this chain of certificates, in PEM.",
             )
-            .value_hint(ValueHint::FilePath)
             .requires("tls-key"),
-            value("tls-key", "FILE", "The private key of that certificate, in PEM.")
-                .value_hint(ValueHint::FilePath)
-                .requires("tls-certificate"),
+            file("tls-key", "The private key of that certificate, in PEM.").requires("tls-certificate"),
             value(
                 "host-name",
                 "NAME",
@@ -143,12 +140,10 @@ fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
     else {
         return Ok(None);
     };
-    let read =
-        |path| std::fs::read_to_string(path).map_err(|error| ToolError::Failed(format!("{path}: {error}")));
     let properties = BTreeMap::from([
         ("ssl.keystore.type".to_owned(), "PEM".to_owned()),
-        ("ssl.keystore.certificate.chain".to_owned(), read(chain)?),
-        ("ssl.keystore.key".to_owned(), read(key)?),
+        ("ssl.keystore.certificate.chain".to_owned(), read_text(chain)?),
+        ("ssl.keystore.key".to_owned(), read_text(key)?),
     ]);
     let tls = HttpsServerTls::new(&properties, None)
         .map_err(|error| ToolError::Failed(format!("Cannot serve https with {chain} and {key}: {error}")))?;

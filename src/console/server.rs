@@ -188,6 +188,7 @@ impl Console {
         let mut client = backend.client;
         (client.call_timeout, client.request_timeout) = (CALL_TIMEOUT, CALL_TIMEOUT);
         (client.first_contact_timeout, client.on_slow_contact) = (CALL_TIMEOUT, None);
+        client.delay_reporter = None;
         let is_open = matches!(backend.entrance, Entrance::Open);
         // It has no user and no browser, and begins at the time 0.
         let shared_session = is_open

@@ -47,4 +47,6 @@ mod takeover;
 mod tidy;
 mod tiered_topics;
 mod tls;
+mod tool_delays;
+mod tool_input;
 mod waiting_requests;

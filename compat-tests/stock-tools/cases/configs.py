@@ -218,6 +218,9 @@ def credentials(it: Comparison) -> None:
     line = "configs @C --alter --user cf-scram --add-config SCRAM-SHA-256=[password=a]"
     java, ours = it.differs(line, "also changes SCRAM credentials with `--bootstrap-controller`")
     assert (java.code, ours.code) == (1, 0)
+    bracketed = it.file("cf-scram.txt", "SCRAM-SHA-256=[password=a]\n")
+    java, ours = it.differs(f"{alter} --add-config-file {bracketed}", "with its brackets")
+    assert (java.code, ours.code) == (1, 0)
     it.prepare(f"{alter} --delete-config SCRAM-SHA-256")
 
 

@@ -138,8 +138,8 @@ def plans(it: Comparison) -> None:
         "--topic cg-a --to-datetime 2999-01-01T00:00:00.000Z",
         "--topic cg-a --by-duration PT2H30M",
         "--group 'cg-new, quoted' --topic cg-a:0 --to-latest --export",
-        "--topic cg-a --to-datetime 2020-01-01T00:00:00",
-        "--topic cg-a --to-datetime 2020-01-01",
+        "--topic cg-a --to-datetime 2020-01-01Tnoon",
+        "--topic cg-a --to-datetime 01/02/2020",
         "--topic cg-a --by-duration 1h",
         "--topic cg-a --to-offset x",
         "--topic cg-none --to-latest",
@@ -157,6 +157,17 @@ def plans(it: Comparison) -> None:
         "--topic cg-a:x --to-latest",
     ):
         it.same(f"{TOOL} --reset-offsets --group cg-idle {flags} --execute", code=1)
+    at = f"{TOOL} --reset-offsets --group cg-idle --topic cg-a --dry-run --to-datetime"
+    for typed, meant in (
+        ("2020-01-01T00:00:00", "2020-01-01T00:00:00.000"),
+        ("2020-01-01", "2020-01-01T00:00:00.000"),
+        (f"{raw.hours_ago(2.5)}+0045", f"{raw.hours_ago(2.5)}+00:45"),
+    ):
+        assert it.differs(f"{at} {typed}", "ISO 8601")[1].stdout == it.java(f"{at} {meant}").stdout
+    assert "Unparseable" in it.differs(f"{at} 2020-01-01T00:00:00.000Zulu", "text behind its zone")[1].text
+    idle = f"{at} 2999-01-01T00:00:00.000 --export"
+    java, ours = it.differs(idle, "writes a line `Warn:` into the file")
+    assert java.text.endswith(ours.text) and b"Warn:" in ours.stderr, (java, ours)
     twice = f"{TOOL} --reset-offsets --group cg-idle --topic cg-a --topic cg-a:0 --to-latest --dry-run"
     assert it.differs(twice, "named twice")[1].text.count("cg-a") == 3
     assert raw.committed(it, "cg-idle") == before
@@ -178,6 +189,8 @@ def files(it: Comparison) -> None:
     for encoding in ("utf-8-sig", "utf-16"):
         saved = "Topic;Partition;Offset\r\ncg-a;0;4\r\n\r\ncg-a;1;2\r\n;;\r\n".encode(encoding)
         assert it.differs(line("sheet.csv", saved), "spreadsheet")[1].stdout == plain.stdout
+    joined = line("joined.csv", "cg-idle,cg-a,0,4\n\ufeffcg-idle,cg-a,1,2\n")
+    assert it.differs(joined, "byte-order marks that were joined")[1].stdout == plain.stdout
     assert "line 2 is not" in it.differs(line("bad.csv", "cg-a,0,4\ncg-a,1,x\n"), "names the line")[1].text
 
 

@@ -125,11 +125,14 @@ def slow_move(it: Comparison) -> None:
         "reassign-partitions --list @C",
         f"{TOOL} --verify {slow}",
         f"{TOOL} --verify {other}",
-        f"{TOOL} --execute {slow} --additional --throttle 2",
         f"{TOOL} --execute {other} --additional --throttle 3",
         f"{TOOL} --cancel {other} --preserve-throttles",
     ]:
         it.same(line, then=then)
+    again = f"{TOOL} --execute {slow} --additional --throttle 2"
+    it.same(again, then=then, mask=r'"replicas":.*')
+    java, ours = it.differs(again, "both the old and the new replicas")
+    assert '"replicas":[2,1]' in java.text and '"replicas":[1]' in ours.text, (java, ours)
     it.same(f"{TOOL} --execute {other}", code=1)
     assert throttles(it)["rp-slow", "follower.replication.throttled.replicas"] == "0:2"
     assert it.json(LIST)["reassignments"] == [

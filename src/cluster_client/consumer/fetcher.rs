@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::progress::{Followed, Next, Progress};
@@ -77,7 +78,14 @@ impl Consumer {
     ) -> (i32, Option<Peer>, ClusterResult<()>) {
         let request = request(&self.settings, &wanted);
         let wait_ms = self.settings.fetch_max_wait_ms;
+        let began = Instant::now();
         let response = send_to_broker(&self.cluster, broker, &mut peer, wait_ms, |_| request).await;
+        if let Some((partition, error)) =
+            first_failure(&wanted, &response).filter(|(_, error)| is_retried(error))
+        {
+            let cause = format!("{partition}: {}", error.lasting_cause());
+            self.cluster.note_delay(began.elapsed(), &cause);
+        }
         let result = self
             .progress
             .update(|progress| receive(progress, wanted, response));
@@ -159,6 +167,33 @@ fn request(settings: &ConsumerSettings, wanted: &[Wanted]) -> FetchRequest {
         .with_isolation_level(settings.isolation_level as i8)
         .with_rack_id(text(settings.rack.as_deref().unwrap_or_default()))
         .with_topics(topics.collect())
+}
+
+/// The first partition for which a fetch has failed, with its error.
+fn first_failure<'a>(
+    wanted: &'a [Wanted],
+    response: &ClusterResult<FetchResponse>,
+) -> Option<(&'a TopicPartition, ClusterError)> {
+    let first = &wanted.first()?.partition;
+    let topics = match response {
+        Err(error) => return Some((first, error.clone())),
+        Ok(response) if response.error_code != 0 => {
+            return Some((first, check(response.error_code, None).err()?));
+        }
+        Ok(response) => &response.responses,
+    };
+    topics.iter().find_map(|topic| {
+        let answer = topic.partitions.iter().find(|answer| answer.error_code != 0)?;
+        let key = (topic.topic_id, answer.partition_index);
+        let failed = wanted
+            .iter()
+            .find(|each| (each.topic_id, each.partition.partition) == key)?;
+        Some((&failed.partition, check(answer.error_code, None).err()?))
+    })
+}
+
+fn is_retried(error: &ClusterError) -> bool {
+    is_transient(error) || error.code() == ErrorCode::UnknownServerError
 }
 
 fn receive(
@@ -317,7 +352,7 @@ fn recover(
                 ));
             }
         }
-        code if is_transient(&error) || code == ErrorCode::UnknownServerError => followed.leader = None,
+        _ if is_retried(&error) => followed.leader = None,
         _ => return Err(about_topic(error, &partition.topic)),
     }
     Ok(())

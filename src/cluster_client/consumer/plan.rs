@@ -6,8 +6,9 @@ use std::sync::Arc;
 use regex::bytes::Regex;
 
 use super::{ConsumerSettings, OffsetReset, about_topic, is_transient};
-use crate::cluster_client::{ClusterResult, Metadata, Topic};
+use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Topic};
 use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
 
 #[derive(Debug, Clone)]
 pub(crate) enum Subscription {
@@ -75,6 +76,31 @@ impl Subscription {
             }
         }
         Ok(topics)
+    }
+
+    /// Names a topic or a partition of ours that cannot be read, according to `metadata`.
+    pub(super) fn obstacle(&self, metadata: &Metadata) -> Option<String> {
+        metadata
+            .topics
+            .iter()
+            .find_map(|(name, topic)| match (self, topic) {
+                (Self::Pattern(pattern), _) if !pattern.is_match(name.as_bytes()) => None,
+                (_, Err(error)) => Some(about_topic(error.clone(), name).lasting_cause()),
+                (_, Ok(topic)) => {
+                    let leaderless = topic
+                        .partitions
+                        .iter()
+                        .filter(|partition| partition.leader.is_none());
+                    let mut partitions =
+                        leaderless.map(|partition| TopicPartition::new(name.as_str(), partition.index));
+                    let ours = partitions.find(|partition| match self {
+                        Self::Partitions(chosen) => chosen.contains(partition),
+                        _ => true,
+                    })?;
+                    let cause = ClusterError::from(ErrorCode::LeaderNotAvailable).lasting_cause();
+                    Some(format!("{ours}: {cause}"))
+                }
+            })
     }
 
     pub(super) fn partitions(&self, topics: &BTreeMap<Arc<str>, Topic>) -> Vec<TopicPartition> {

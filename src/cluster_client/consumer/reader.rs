@@ -275,10 +275,17 @@ pub(super) async fn next_metadata(
 ) -> ClusterResult<Option<Metadata>> {
     let _ = tokio::time::timeout(settings.metadata_max_age, needed).await;
     pace.next_round().await;
-    unless_transient(match subscription.names() {
+    let metadata = unless_transient(match subscription.names() {
         Some(names) if settings.creates_topics => cluster.metadata_creating(&names).await,
         names => cluster.metadata(names.as_deref()).await,
-    })
+    })?;
+    if let Some(cause) = metadata
+        .as_ref()
+        .and_then(|metadata| subscription.obstacle(metadata))
+    {
+        cluster.note_delay(Duration::ZERO, &cause);
+    }
+    Ok(metadata)
 }
 
 impl RecordSource for Consumer {

@@ -383,6 +383,17 @@ impl Queue {
         Ok(())
     }
 
+    /// The reason why a batch that was begun by `time_ms` is still here, if something has failed.
+    pub(super) fn obstacle_since(&self, time_ms: i64) -> Option<ClusterError> {
+        self.entries
+            .front()
+            .filter(|oldest| oldest.created_ms <= time_ms)?;
+        match self.leader {
+            None => Some(ErrorCode::LeaderNotAvailable.into()),
+            Some(_) => self.obstacle.clone(),
+        }
+    }
+
     fn expired(&self, settings: &ProducerSettings) -> ClusterError {
         let cause = match &self.obstacle {
             _ if self.leader.is_none() => "the partition has no leader".to_owned(),

@@ -25,6 +25,7 @@ use super::queue::{Outcome, Queue};
 use super::transactions::Transaction;
 use super::{NewRecord, ProducerSettings};
 use crate::client::{Address, Backoff};
+use crate::cluster_client::delays::SLOW;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use crate::io::clock::{Clock, SystemClock};
 use crate::protocol::ErrorCode;
@@ -309,12 +310,28 @@ impl Producer {
         if let (Some(error), Some(_)) = (failure, &self.transaction) {
             self.fail(error);
         }
+        self.note_delay(now_ms);
+    }
+
+    /// Names the first partition whose records have been failing for a while.
+    fn note_delay(&self, now_ms: i64) {
+        let slow_since_ms = now_ms - SLOW.as_millis() as i64;
+        let mut queues = self.queues.iter().enumerate();
+        let stuck = queues.find_map(|(index, queue)| Some((index, queue.obstacle_since(slow_since_ms)?)));
+        if let Some((index, error)) = stuck {
+            let cause = format!("{}-{index}: {}", self.topic, error.lasting_cause());
+            self.cluster.note_delay(SLOW, &cause);
+        }
     }
 
     fn handle(&mut self, event: Event, now_ms: i64) {
         match event {
             Event::Metadata(result) => {
                 let failure = result.and_then(|metadata| self.learn(&metadata)).err();
+                if let Some(error) = failure.as_ref().filter(|error| error.code().is_retriable()) {
+                    let cause = format!("{}: {}", self.topic, error.lasting_cause());
+                    self.cluster.note_delay(Duration::ZERO, &cause);
+                }
                 let pause_ms = match &failure {
                     Some(error) if !error.code().is_retriable() => REFUSAL_MS,
                     _ => self.refresh.backoff.next_delay_ms(),

@@ -74,27 +74,6 @@ pub(crate) fn time(timestamp_ms: i64) -> String {
     }
 }
 
-/// Reads a time as people write it: a date with or without a time and a zone, or milliseconds since 1970.
-/// Without a zone it is UTC.
-pub(crate) fn parse_time(text: &str) -> Option<i64> {
-    let text = text.trim().trim_end_matches("UTC").trim_end();
-    let in_utc = || {
-        text.parse::<jiff::civil::DateTime>()
-            .ok()?
-            .to_zoned(jiff::tz::TimeZone::UTC)
-            .ok()
-    };
-    let time = || {
-        text.parse::<jiff::Timestamp>()
-            .ok()
-            .or_else(|| Some(in_utc()?.timestamp()))
-    };
-    text.parse()
-        .ok()
-        .or_else(|| Some(time()?.as_millisecond()))
-        .filter(|ms| *ms >= 0)
-}
-
 /// True for what is invisible, or turns the text around it back to front: control characters, the marks and
 /// overrides of direction, blanks without width, and the separators of lines and paragraphs.
 pub(crate) fn is_hidden(letter: char) -> bool {
@@ -138,6 +117,7 @@ mod text_test {
 
     #[test]
     fn times_are_read_as_people_write_them() {
+        let parse_time = crate::tools::shell::time::parse_ms;
         let noon = 1_700_049_600_000;
         for text in [
             &*time(noon),

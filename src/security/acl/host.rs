@@ -21,9 +21,6 @@ impl HostPattern {
         if host.contains('/') {
             return AddressRange::parse(host).map_or(Self::Nobody, Self::Range);
         }
-        // Kafka compares text, and Java prints all eight groups of an IPv6 address, so `::1` matches nobody.
-        let as_java_prints =
-            |address: Ipv6Addr| address.segments().map(|group| format!("{group:x}")).join(":");
         let host = without_zone(host);
         match host.parse() {
             Ok(IpAddr::V6(address)) if as_java_prints(address) != host => Self::Nobody,
@@ -42,6 +39,11 @@ impl HostPattern {
             Self::Nobody => false,
         }
     }
+}
+
+/// Kafka compares text, and Java prints all eight groups of an IPv6 address, so `::1` matches nobody.
+pub(super) fn as_java_prints(address: Ipv6Addr) -> String {
+    address.segments().map(|group| format!("{group:x}")).join(":")
 }
 
 /// Java adds the zone to a link-local address, as in `fe80:0:0:0:0:0:0:1%2`.

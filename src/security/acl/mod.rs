@@ -6,6 +6,7 @@
 //! prefix_tree   the map that the index is made of
 //! relay         whether a client's permissions depend on its address
 //! filter_set    matches many filters in one pass over the ACLs
+//! mistakes      the parts of an ACL that can never match, for warnings
 //! entry, host   one ACL, its parts, and the filters of DescribeAcls and DeleteAcls
 //! ```
 //!
@@ -16,6 +17,7 @@ mod entry;
 mod filter_set;
 mod host;
 mod index;
+mod mistakes;
 mod prefix_tree;
 pub(crate) mod relay;
 

@@ -5,8 +5,10 @@ use serde_json::{Value, json};
 use super::table::table;
 use super::{now_ms, present};
 use crate::client::Address;
+use crate::cluster_client::NO_QUORUM_ADVICE;
 use crate::cluster_client::admin::quorum::Quorum;
 use crate::common::ids::directory_id_text;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_quorum_response::ReplicaState;
 use crate::tools::shell::java_style::list;
 use crate::tools::shell::{Call, ToolResult};
@@ -26,7 +28,13 @@ pub(super) async fn describe(call: &Call) -> ToolResult {
         _ => {}
     }
     let cluster = call.cluster()?;
-    let quorum = cluster.describe_quorum().await?;
+    cluster.make_first_contact().await?;
+    let quorum = match cluster.describe_quorum().await {
+        Err(error) if error.code() == ErrorCode::RequestTimedOut => {
+            fail!("{error}\n{NO_QUORUM_ADVICE}")
+        }
+        described => described?,
+    };
     let leader = quorum.leader()?;
     if !is_status && !call.out.is_json() {
         call.out

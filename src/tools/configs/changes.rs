@@ -53,7 +53,10 @@ pub(super) fn parse_added(text: &str, mut warn: impl FnMut(&str)) -> ToolResult<
                 "Warning: the value of {key} loses its brackets. --add-config-file would keep them."
             ));
         }
-        added.insert(key.to_owned(), trimmed(&value.replace(BRACKETS, "")).to_owned());
+        let value = trimmed(&value.replace(BRACKETS, "")).to_owned();
+        if added.insert(key.to_owned(), value).is_some() {
+            warn(&format!("Warning: only the last value of {key} is used."));
+        }
     }
     Ok(added)
 }

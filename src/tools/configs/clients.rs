@@ -14,6 +14,7 @@ use crate::common::client_quotas::{
 use crate::config::value::java_double;
 use crate::security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 use crate::stable_sort::StableSort;
+use crate::tools::shell::client_keys::CURLY_QUOTES;
 use crate::tools::shell::java_style::{java_hash, joined, sort_by_hash};
 use crate::tools::shell::{Call, ToolError, ToolResult};
 
@@ -27,7 +28,12 @@ const CLIENT_QUOTAS: &[&str] = &[
 /// The types in requests, and their words in the output.
 const TYPE_WORDS: [(&str, &str); 3] = [(USER, "user-principal"), (CLIENT_ID, "client-id"), (IP, "ip")];
 
-pub(super) async fn alter(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes) -> ToolResult {
+pub(super) async fn alter(
+    call: &Call,
+    cluster: &Cluster,
+    entity: &Entity<'_>,
+    changes: &Changes,
+) -> ToolResult {
     let mut valid = match entity.first_type {
         EntityType::IPS => vec![CONNECTION_CREATION_RATE],
         _ => CLIENT_QUOTAS.to_vec(),
@@ -53,6 +59,13 @@ pub(super) async fn alter(cluster: &Cluster, entity: &Entity<'_>, changes: &Chan
     let added = changes.added.iter();
     let added = added.filter_map(|(key, value)| Some(credential(ScramMechanism::from_name(key)?, value)));
     let added = added.collect::<ToolResult<Vec<_>>>()?;
+    for credential in &added {
+        if let Some(oddity) = oddity_of(credential.password) {
+            let name = credential.mechanism.name();
+            call.out
+                .warn(&format!("The password for {name} is set with {oddity}."));
+        }
+    }
     let deleted = Vec::from_iter(
         changes
             .deleted
@@ -62,13 +75,22 @@ pub(super) async fn alter(cluster: &Cluster, entity: &Entity<'_>, changes: &Chan
     Ok(cluster.alter_scram_user(user, &added, &deleted).await?)
 }
 
-/// Reads `iterations=8192,password=secret`, where the iterations may be left out.
+/// Reads `iterations=8192,password=secret`, where the iterations may also come last or be left out. A value
+/// from a file may still have its brackets.
 fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<NewCredential<'_>> {
-    let with_iterations = text
+    let inner = text
+        .trim_end()
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let text = inner.unwrap_or(text);
+    let first = text
         .strip_prefix("iterations=")
         .and_then(|rest| rest.split_once(','));
+    let last = text
+        .rsplit_once(",iterations=")
+        .map(|(rest, count)| (count.trim_end(), rest));
     // As in Kafka, -1 stands for the default number of iterations.
-    let (iterations, rest) = with_iterations.unwrap_or(("-1", text));
+    let (iterations, rest) = first.or(last).unwrap_or(("-1", text));
     let (Ok(iterations), Some(password)) = (iterations.parse(), rest.strip_prefix("password=")) else {
         let name = mechanism.name();
         fail!("Invalid credential property {name}. Write {name}=[iterations=8192,password=...].");
@@ -82,6 +104,21 @@ fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<NewCredential
         },
         password,
     })
+}
+
+/// Names a part of a password that was probably not meant to be one. Nobody can read the password back.
+fn oddity_of(password: &str) -> Option<&'static str> {
+    let is_quote = |letter: char| matches!(letter, '"' | '\'') || CURLY_QUOTES.contains(&letter);
+    let has_setting = password.split(',').skip(1).any(|part| {
+        let key = part.split_once('=').map(|(key, _)| key.trim());
+        matches!(key, Some("iterations" | "name" | "salt"))
+    });
+    match password {
+        _ if password.trim() != password => Some("a blank at its start or end"),
+        _ if password.starts_with(is_quote) && password.ends_with(is_quote) => Some("the quotes around it"),
+        _ if has_setting => Some("all that follows its comma, although that looks like a setting"),
+        _ => None,
+    }
 }
 
 async fn alter_quotas(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes) -> ToolResult {
@@ -226,6 +263,17 @@ mod clients_test {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn near_misses_are_read_rightly_or_named() {
+        for text in ["password=a,iterations=8192", "[iterations=8192,password=a] "] {
+            let read = credential(ScramMechanism::Sha256, text).unwrap();
+            assert_eq!((read.iterations, read.password), (8192, "a"));
+        }
+        let odd = ["a ", "\"a\"", "“a”", "a, iterations=8192", "a,name=ada"];
+        assert!(odd.into_iter().all(|password| oddity_of(password).is_some()));
+        assert_eq!(["a b", "a,b=c", "it's"].map(oddity_of), [None; 3]);
+    }
 
     proptest! {
         #[test]

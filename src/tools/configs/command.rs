@@ -5,14 +5,14 @@
 
 use std::net::IpAddr;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 
 use super::changes::{self, Changes};
 use super::entity::{Entity, EntityType, Kind};
 use super::{clients, resources};
 use crate::tools::shell::connection::{broker_flags, controller_flag};
 use crate::tools::shell::files::read_properties;
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -45,12 +45,10 @@ fn flags(command: Command) -> Command {
             "KEY=VALUE,...",
             "A value with a comma or an equals sign needs brackets: KEY=[a,b].",
         ),
-        value(
+        file(
             "add-config-file",
-            "FILE",
             "Reads the new configs from this file of KEY=VALUE lines.",
-        )
-        .value_hint(ValueHint::FilePath),
+        ),
         value("delete-config", "KEY,...", "The configs to delete."),
     ];
     let entity = [
@@ -115,6 +113,9 @@ async fn run(call: &Call) -> ToolResult {
     }
     if action == "describe" {
         entity.check_for_describe(&call.flags)?;
+        if call.flags.has("add-config-file") {
+            call.out.warn("--add-config-file is ignored without --alter.");
+        }
         return match entity.first_type.kind {
             Kind::Resource(kind) => resources::describe(call, &cluster, kind, &entity).await,
             Kind::Quota(_) => clients::describe(call, &cluster, &entity).await,
@@ -124,7 +125,7 @@ async fn run(call: &Call) -> ToolResult {
     let changes = read_changes(call)?;
     match entity.first_type.kind {
         Kind::Resource(kind) => resources::alter(call, &cluster, kind, &entity, changes).await?,
-        Kind::Quota(_) => clients::alter(&cluster, &entity, &changes).await?,
+        Kind::Quota(_) => clients::alter(call, &cluster, &entity, &changes).await?,
     }
     cluster.settle().await;
     let entity_type = entity.first_type;

@@ -8,7 +8,7 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use clap::{Arg, ValueHint};
+use clap::Arg;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::client::{self, Signals};
@@ -18,7 +18,7 @@ use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
 use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::files::read_properties;
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
 
 /// After a signal, a write that is under way gets this long, so that its records are not printed again.
@@ -42,12 +42,7 @@ pub(super) fn flags() -> [Arg; 8] {
             "One of Kafka's formatters, such as those of the internal topics.",
         ),
         value("formatter-property", "KEY=VALUE", properties),
-        value(
-            "formatter-config",
-            "FILE",
-            "A file with properties of the formatter.",
-        )
-        .value_hint(ValueHint::FilePath),
+        file("formatter-config", "A file with properties of the formatter."),
         value(
             "key-deserializer",
             "CLASS",
@@ -293,6 +288,7 @@ fn formatter_properties(call: &Call) -> ToolResult<Properties> {
     property_keys::warn_of_ignored(
         call,
         "formatter-property",
+        &found,
         &formatter::keys(),
         &formatter::DESERIALIZER_KEYS,
     );

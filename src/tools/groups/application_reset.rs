@@ -3,6 +3,7 @@
 //! It acts unless `--dry-run` is given, and never while the application has members.
 
 use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
 use clap::Command;
 use serde_json::json;
@@ -42,6 +43,8 @@ pub(super) const TOOL: Tool = Tool {
 
 /// Without `--bootstrap-server`, Kafka's tool puts this in place of the address in its file.
 const STOCK_ADDRESS: &str = "localhost:9092";
+/// The other groups are listed only for a warning, so the reset does not wait long for them.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn flags(command: Command) -> Command {
     let flags = [
@@ -356,7 +359,9 @@ impl Reset<'_> {
             // This is called only because it fails for a repeated flag.
             flags.text_if_declared(flag)?;
         }
-        let target = target::target_of(flags, Some(self.application))?.unwrap_or(Target::Earliest);
+        let target = target::target_of(self.call, Some(self.application))?.unwrap_or(Target::Earliest);
+        let advice = "Only the group of --application-id is reset.";
+        target::warn_of_other_groups(self.call, &target, &[self.application.to_owned()], advice);
         if let Target::File(plans) = &target {
             let inputs: HashSet<&TopicPartition> = partitions.iter().collect();
             let mut listed = plans.get(self.application).into_iter().flatten();
@@ -423,6 +428,28 @@ impl Reset<'_> {
             .collect()
     }
 
+    /// The topics of an application named `count-2` look like those of `count`. Its group gives it away.
+    async fn warn_of_other_applications(&self, topics: &[&str]) {
+        if topics.is_empty() {
+            return;
+        }
+        let hasty = self.cluster.with_timeouts(GROUPS_TIMEOUT, GROUPS_TIMEOUT);
+        let (groups, _) = hasty.list_reachable_groups().await.unwrap_or_default();
+        let others = groups.iter().map(|group| &group.group_id);
+        for other in others.filter(|other| other.len() > self.application.len()) {
+            let theirs = topics
+                .iter()
+                .filter(|topic| internal_topics::is_internal(topic, other));
+            let theirs = joined(theirs, ", ");
+            if !theirs.is_empty() {
+                self.call.out.warn(&format!(
+                    "These topics may belong to the application {other}: {theirs}. --internal-topics names \
+                     the ones to delete."
+                ));
+            }
+        }
+    }
+
     /// Returns their names.
     async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult<Vec<String>> {
         let visible = metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
@@ -446,6 +473,7 @@ impl Reset<'_> {
         } else {
             ("specified", specified)
         };
+        self.warn_of_other_applications(&topics).await;
         say!(self.call, "Deleting {how} internal topics {}", list(&topics));
         let topics: Vec<String> = topics.into_iter().map(str::to_owned).collect();
         if !self.is_dry_run {

@@ -21,6 +21,8 @@ pub(super) enum PlanFileError {
     Malformed(usize),
     #[error("line {0} has a negative offset")]
     Negative(usize),
+    #[error("the last column has the title {0:?}, but it must hold offsets and have a title such as OFFSET")]
+    OtherColumn(String),
 }
 
 pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
@@ -40,11 +42,22 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// Lines without a group belong to `only_group`. The last line for a partition counts.
+/// True for a name such as `=1+1`, `007` or `2026-01`. Quotes around it do not keep it text.
+pub(super) fn is_changed_by_spreadsheets(name: &str) -> bool {
+    let is_numeric = |letter: char| letter.is_ascii_digit() || "+-./:eE".contains(letter);
+    name.trim_start().starts_with(['=', '+', '-', '@'])
+        || (name.starts_with(|letter: char| letter.is_ascii_digit()) && name.chars().all(is_numeric))
+}
+
+/// Lines without a group belong to `only_group`. The last line for a partition counts, and `warn` hears if it
+/// replaces another offset.
 pub(super) fn parse(
     text: &str,
     only_group: Option<&str>,
+    warn: &mut dyn FnMut(String),
 ) -> Result<BTreeMap<String, Offsets>, PlanFileError> {
+    // Each of several joined files may have brought its byte-order mark.
+    let text = &text.replace("\n\u{feff}", "\n");
     let mut reader = csv::ReaderBuilder::new();
     reader
         .has_headers(false)
@@ -56,11 +69,13 @@ pub(super) fn parse(
         let mut cells: Vec<&str> = record.iter().collect();
         while cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
         let (group, topic, index, offset) = match (&cells[..], only_group) {
-            // Empty lines are skipped, and before the first offset also a spreadsheet's `sep=;` and its
-            // titles.
+            // Empty lines are skipped, and so are a spreadsheet's `sep=;` and its titles.
             ([], _) => continue,
-            ([first, ..], _) if plans.is_empty() && first.starts_with("sep=") && cells.len() == 1 => continue,
-            ([.., title, _], _) if plans.is_empty() && title.trim().eq_ignore_ascii_case("partition") => {
+            ([first, ..], _) if first.starts_with("sep=") && cells.len() == 1 => continue,
+            ([.., title, last], _) if title.trim().eq_ignore_ascii_case("partition") => {
+                if !last.to_ascii_lowercase().contains("offset") {
+                    return Err(PlanFileError::OtherColumn(last.trim().to_owned()));
+                }
                 continue;
             }
             (&[topic, index, offset], Some(group)) | (&[group, topic, index, offset], _) => {
@@ -82,7 +97,13 @@ pub(super) fn parse(
             .entry((group.to_owned(), partition.clone()))
             .or_insert(plan.len());
         match plan.get_mut(position) {
-            Some(earlier) => earlier.1 = offset,
+            Some((_, earlier)) if *earlier == offset => {}
+            Some((_, earlier)) => {
+                warn(format!(
+                    "the offset {earlier} of {partition} is not used, because a later line has {offset}."
+                ));
+                *earlier = offset;
+            }
             None => plan.push((partition, offset)),
         }
     }
@@ -115,11 +136,25 @@ mod plan_file_test {
 
     use super::*;
 
+    fn parse(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, PlanFileError> {
+        super::parse(text, only_group, &mut |_| {})
+    }
+
+    #[test]
+    fn only_names_that_a_spreadsheet_changes_are_found() {
+        assert_eq!(
+            ["=1+1", "@a", "-a", "007", "1e5"].map(is_changed_by_spreadsheets),
+            [true; 5]
+        );
+        assert_eq!(["a=1", "e", "2nd"].map(is_changed_by_spreadsheets), [false; 3]);
+    }
+
     #[test]
     fn files_are_read_as_spreadsheets_save_them() {
         let offsets = vec![(TopicPartition::new("t", 1), 7), (TopicPartition::new("t", 0), 5)];
         for text in [
             "t,1,7\nt,0,5",
+            "topic,partition,offset\ng,t,1,7\n\u{feff}topic,partition,offset\n\u{feff}\"g\",t,0,5",
             "t,1,2\r\n\r\nt, 0, 5\r\nt,1,7\r\n\r\n",
             "sep=;\nTopic;Partition;Offset\nt;1;7;\n\"t\";\"0\";\"5\";\n;;;\n",
             "GROUP\tTOPIC\tPARTITION\tNEW-OFFSET\rg\tt\t1\t7\rg\tt\t0\t5\r",
@@ -140,6 +175,8 @@ mod plan_file_test {
             Err(PlanFileError::Malformed(3))
         );
         assert_eq!(parse("t,0,1\nt,1,-1", Some("g")), Err(PlanFileError::Negative(2)));
+        let lags = parse("TOPIC,PARTITION,LAG\nt,0,1", Some("g"));
+        assert_eq!(lags, Err(PlanFileError::OtherColumn("LAG".to_owned())));
         assert_eq!(parse("\n", Some("g")), Err(PlanFileError::Empty));
     }
 

@@ -61,6 +61,13 @@ pub(super) async fn reset(session: &Session<'_>) -> Outcome {
         return Err(failure.clone());
     }
     let request = Request::read(session).await;
+    if let Ok(target) = &request.target {
+        let advice = match session.has("all-groups") {
+            true => "--all-groups takes only groups that exist. --group also creates one.",
+            false => "Only a group that --group names is reset.",
+        };
+        target::warn_of_other_groups(session.call, target, &names, advice);
+    }
     let logs = read_logs(session, &request, &groups).await?;
     let mut plans = Vec::new();
     for group in &groups {
@@ -181,7 +188,7 @@ impl Request {
     async fn read(session: &Session<'_>) -> Self {
         let flags = &session.call.flags;
         let missing = || Failure::Usage("A reset needs a target, such as --to-earliest.".to_owned());
-        let target = target::target_of(flags, flags.text("group").ok().flatten());
+        let target = target::target_of(session.call, flags.text("group").ok().flatten());
         Self {
             named_partitions: named_partitions(session).await,
             target: target.and_then(|target| target.ok_or_else(missing)),

@@ -9,7 +9,7 @@ use super::session::{Kind, Session};
 use super::table::{PARTITION, TOPIC, fixed, widest};
 use crate::cluster_client::{ByPartition, ClusterError};
 use crate::common::TopicPartition;
-use crate::tools::shell::java_style::{list, sort_as_java_hash_map, sort_by_partition_hash};
+use crate::tools::shell::java_style::{distinct, list, sort_as_java_hash_map, sort_by_partition_hash};
 
 /// What the planning has found out about a group, apart from its new offsets.
 pub(super) enum Remark {
@@ -55,11 +55,15 @@ pub(super) fn print_remarks(session: &Session<'_>, group: &str, remarks: Vec<Rem
             Remark::WithoutRecord(mut partitions) => {
                 sort_by_partition_hash(&mut partitions, |partition| partition);
                 for TopicPartition { topic, partition } in partitions {
-                    say!(
-                        call,
-                        "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest \
+                    let warning = format!(
+                        "Warn: Partition {partition} from topic {topic} is empty. Falling back to latest \
                          known offset."
                     );
+                    // On stdout it would become a line of the CSV file.
+                    match session.has("export") {
+                        true => call.out.note(&warning),
+                        false => say!(call, "\n{warning}"),
+                    }
                 }
             }
         }
@@ -96,6 +100,20 @@ pub(super) fn print_plans(session: &Session<'_>, mut plans: Vec<(&String, Offset
     if session.has("export") && !call.out.is_json() {
         // The lines of an export name their group, unless exactly one `--group` was given.
         let names_groups = call.flags.texts("group").len() != 1;
+        let names = new_offsets.clone().flat_map(|(group, partition, _)| {
+            [names_groups.then_some(group.as_str()), Some(&*partition.topic)]
+        });
+        for name in distinct(
+            names
+                .flatten()
+                .filter(|name| plan_file::is_changed_by_spreadsheets(name))
+                .collect(),
+        ) {
+            call.out.warn(&format!(
+                "A spreadsheet takes the name {name:?} for a formula or a number, and Kafka's format cannot \
+                 mark it as text. Import its column as text."
+            ));
+        }
         let lines = new_offsets.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
         return call.out.line(&lines.collect::<String>());
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::names::spelled_as;
 use super::table::{Column, coordinator_json, table};
-use super::target;
+use super::{syntax, target};
 use crate::cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
 use crate::cluster_client::admin::groups::{GroupOffsets, ListedGroup};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
@@ -84,6 +84,9 @@ pub(super) async fn run_session(
     kind: Kind,
     work: impl AsyncFnOnce(&Session<'_>) -> Outcome<u8>,
 ) -> ToolResult {
+    for warning in syntax::ignored_flags(&call.flags, kind) {
+        call.out.warn(&warning);
+    }
     // Kafka's tools print a missing `--command-config` file to stdout, like a failure of the action.
     let path = call.flags.texts("command-config").first();
     let outcome = match call.cluster() {

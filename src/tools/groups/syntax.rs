@@ -116,3 +116,26 @@ pub(super) fn check(flags: &Flags, kind: Kind) -> ToolResult {
     }
     Ok(())
 }
+
+/// Names the flags that Kafka's tools accept and then pass over.
+pub(super) fn ignored_flags(flags: &Flags, kind: Kind) -> Vec<String> {
+    let (topic, all_topics) = kind.topic_flags();
+    let is_reset = flags.has("reset-offsets");
+    let mut warnings = Vec::new();
+    for flag in target::FLAGS
+        .into_iter()
+        .chain(["export"])
+        .filter(|flag| flags.has_if_declared(flag))
+    {
+        if !is_reset {
+            warnings.push(format!("--{flag} is ignored without --reset-offsets."));
+        } else if target::ABSOLUTE_FLAGS.contains(&flag) && flags.texts(flag).len() > 1 {
+            warnings.push(format!("Only the first --{flag} is used."));
+        }
+    }
+    if is_reset && flags.has(topic) {
+        let wider = ["from-file", all_topics].into_iter().find(|flag| flags.has(flag));
+        warnings.extend(wider.map(|flag| format!("--{topic} does not narrow the reset of --{flag}.")));
+    }
+    warnings
+}

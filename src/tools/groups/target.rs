@@ -1,18 +1,18 @@
 //! The flags that say where a reset goes.
 
+use std::collections::HashSet;
 use std::path::Path;
 
-use clap::{Arg, ValueHint};
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
+use clap::Arg;
 
 use super::failure::{Failure, Outcome};
 use super::plan::Target;
 use super::plan_file::{self, PlanFileError};
 use crate::config::value::duration_seconds;
-use crate::tools::shell::Flags;
 use crate::tools::shell::files::read_text;
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
+use crate::tools::shell::java_style::joined;
+use crate::tools::shell::{Call, Flags, time};
 
 /// The last two are the relative ones. `syntax.rs` declares `to-current`, and this file all others.
 pub(super) const FLAGS: [&str; 8] = [
@@ -25,6 +25,8 @@ pub(super) const FLAGS: [&str; 8] = [
     "by-duration",
     "shift-by",
 ];
+
+const NAMED_GROUPS_MAX: usize = 10;
 
 /// The targets of a share group, which cannot be moved by a distance.
 pub(super) const ABSOLUTE_FLAGS: &[&str] = FLAGS.split_at(6).0;
@@ -41,14 +43,12 @@ pub(super) fn absolute_flags() -> [Arg; 5] {
         value(
             "to-datetime",
             "TIME",
-            "Resets to a time such as 2026-01-31T08:00:00.000. Without a zone it is UTC.",
+            "Resets to a time such as 2026-01-31T08:00:00+01:00. Without a zone it is UTC.",
         ),
-        value(
+        file(
             "from-file",
-            "FILE",
             "Resets to the offsets in a CSV file: [GROUP,]TOPIC,PARTITION,OFFSET.",
-        )
-        .value_hint(ValueHint::FilePath),
+        ),
     ]
 }
 
@@ -86,13 +86,20 @@ fn numbered_target(flags: &Flags) -> Outcome<Option<Target>> {
 }
 
 /// `only_group` is the group of the lines in a file that name none.
-pub(super) fn target_of(flags: &Flags, only_group: Option<&str>) -> Outcome<Option<Target>> {
+pub(super) fn target_of(call: &Call, only_group: Option<&str>) -> Outcome<Option<Target>> {
+    let flags = &call.flags;
     let target = if let Some(text) = flags.texts("to-datetime").first() {
-        // Negative times have other meanings in a request, and no record is older.
-        Target::Time(parse_time_ms(text)?.max(0))
+        let Some(time_ms) = time::parse_ms(text) else {
+            call.out.note(time::ADVICE);
+            return Err(Failure::BadTime(refusal_of_java(text)));
+        };
+        Target::Time(time_ms)
     } else if let Some(text) = flags.text_if_declared("by-duration").map_err(Failure::of_flag)? {
-        let invalid = || Failure::Thrown("Text cannot be parsed to a Duration".to_owned());
-        let duration_ms = (duration_seconds(text).ok_or_else(invalid)? * 1000.0) as i64;
+        let Some(seconds) = duration_seconds(text) else {
+            call.out.note("Write the duration like PT30M, PT2H or P7D.");
+            return Err(Failure::Thrown("Text cannot be parsed to a Duration".to_owned()));
+        };
+        let duration_ms = (seconds * 1000.0) as i64;
         Target::Time(
             jiff::Timestamp::now()
                 .as_millisecond()
@@ -100,7 +107,7 @@ pub(super) fn target_of(flags: &Flags, only_group: Option<&str>) -> Outcome<Opti
                 .max(0),
         )
     } else if let Some(path) = flags.texts("from-file").first() {
-        read_file(path, only_group)?
+        read_file(call, path, only_group)?
     } else if flags.has("to-earliest") {
         Target::Earliest
     } else if flags.has("to-latest") {
@@ -113,97 +120,53 @@ pub(super) fn target_of(flags: &Flags, only_group: Option<&str>) -> Outcome<Opti
     Ok(Some(target))
 }
 
-fn read_file(path: &str, only_group: Option<&str>) -> Outcome<Target> {
+fn read_file(call: &Call, path: &str, only_group: Option<&str>) -> Outcome<Target> {
     let text = read_text(path).map_err(|error| match Path::new(path).exists() {
         true => Failure::Thrown(error.to_string()),
         false => Failure::NoPlanFile(path.to_owned()),
     })?;
-    plan_file::parse(&text, only_group)
-        .map(Target::File)
-        .map_err(|error| {
-            let message = format!("{path} is no reset plan: {error}.");
-            match error {
-                PlanFileError::Negative(_) => Failure::Usage(message),
-                _ => Failure::Thrown(message),
-            }
-        })
-}
-
-fn parse_time_ms(text: &str) -> Outcome<i64> {
-    let invalid = |reason: &str| Failure::BadTime(reason.to_owned());
-    let Some((_, time)) = text.trim_end_matches('T').split_once('T') else {
-        return Err(invalid(
-            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
-        ));
-    };
-    let zone = if time.contains(['+', '-', 'Z']) { "" } else { "Z" };
-    let text = format!("{text}{zone}");
-    zoned_time_ms(&text).ok_or_else(|| invalid(&format!("Unparseable date: \"{text}\"")))
-}
-
-/// Reads a time such as `2026-01-31T08:00:00.000+01:00`. As in Java, the digits after the point count
-/// milliseconds, so `.5` is 5 ms, and the zone `+0530` is `+05`.
-fn zoned_time_ms(text: &str) -> Option<i64> {
-    // Groups 1 to 7 run from the year to the milliseconds. 8 to 10 are the zone's sign, hours and minutes.
-    let pattern = "^(N+)-(N+)-(N+)T(N+):(N+):(N+)[.](N+)(?:Z|([-+])(NN)(?::([0-5]N))?)".replace('N', "[0-9]");
-    let parts = regex::Regex::new(&pattern).ok()?.captures(text)?;
-    let number = |index| {
-        parts
-            .get(index)
-            .map_or("0", |part| part.as_str())
-            .parse::<i16>()
-            .ok()
-    };
-    let small = |index| i8::try_from(number(index)?).ok();
-    let nanoseconds = i32::from(number(7)?).checked_mul(1_000_000)?;
-    let time = DateTime::new(
-        number(1)?,
-        small(2)?,
-        small(3)?,
-        small(4)?,
-        small(5)?,
-        small(6)?,
-        nanoseconds,
-    );
-    let sign = if parts.get(8).is_some_and(|sign| sign.as_str() == "-") {
-        -1
-    } else {
-        1
-    };
-    let minutes = i32::from(number(9).filter(|hours| *hours < 24)? * 60 + number(10)?);
-    let zone = Offset::from_seconds(sign * minutes * 60).ok()?;
-    Some(zone.to_timestamp(time.ok()?).ok()?.as_millisecond())
-}
-
-#[cfg(test)]
-mod target_test {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[test]
-    fn times_are_read_as_in_java() {
-        for (text, expected) in [
-            ("1970-01-02T00:00:00.001", Some(86_400_001)),
-            ("1970-1-1T0:0:1.5Z", Some(1005)),
-            ("1970-01-01T05:30:00.000+05:30", Some(0)),
-            ("1970-01-01T05:00:00.000+0530", Some(0)),
-            ("1970-01-01T00:00:00.000-01", Some(3_600_000)),
-            ("1970-01-01T00:00:00", None),
-            ("1970-02-30T00:00:00.000", None),
-            ("1970-01-01T00:00:00.1000", None),
-            ("1970-01-01", None),
-        ] {
-            assert_eq!(parse_time_ms(text).ok(), expected, "{text}");
+    plan_file::parse(&text, only_group, &mut |warning| {
+        call.out.warn(&format!("In {path}, {warning}"))
+    })
+    .map(Target::File)
+    .map_err(|error| {
+        let message = format!("{path} is no reset plan: {error}.");
+        match error {
+            PlanFileError::Negative(_) => Failure::Usage(message),
+            _ => Failure::Thrown(message),
         }
+    })
+}
+
+/// Names the groups in a file that are not among those to reset. `advice` says how to reset them too.
+pub(super) fn warn_of_other_groups(call: &Call, target: &Target, chosen: &[String], advice: &str) {
+    let Target::File(plans) = target else { return };
+    let chosen: HashSet<&String> = chosen.iter().collect();
+    let others = Vec::from_iter(plans.keys().filter(|name| !chosen.contains(name)));
+    if others.is_empty() {
+        return;
     }
+    // The quotes show a blank beside a name.
+    let mut names = joined(
+        others
+            .iter()
+            .take(NAMED_GROUPS_MAX)
+            .map(|name| format!("{name:?}")),
+        ", ",
+    );
+    if others.len() > NAMED_GROUPS_MAX {
+        names = format!("{names} and {} more", others.len() - NAMED_GROUPS_MAX);
+    }
+    call.out.warn(&format!(
+        "The file's offsets for these groups are not used: {names}. {advice}"
+    ));
+}
 
-    proptest! {
-        #[test]
-        fn any_time_is_read_or_refused(
-            text in "[0-9]{1,5}-1-1T[0-9]{1,3}:0:0[.][0-9]{1,6}[-+Z0-9:äT]{0,7}|.{0,9}",
-        ) {
-            prop_assert!(parse_time_ms(&text).is_err() || text.contains('.'));
-        }
+/// What Kafka's tools say of a text that is no time.
+fn refusal_of_java(text: &str) -> String {
+    match text.trim_end_matches('T').split_once('T') {
+        None => "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".to_owned(),
+        Some((_, time)) if time.contains(['+', '-', 'Z']) => format!("Unparseable date: \"{text}\""),
+        Some(_) => format!("Unparseable date: \"{text}Z\""),
     }
 }

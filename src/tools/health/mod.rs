@@ -41,7 +41,7 @@ fn timeout_flag() -> Arg {
 fn impatient(call: &Call, cluster: &Cluster) -> ToolResult<Cluster> {
     let seconds = call.flags.number::<std::num::NonZeroU32>("timeout")?;
     let timeout = Duration::from_secs(seconds.map_or(4, |seconds| seconds.get().into()));
-    Ok(cluster.with_timeouts(timeout, timeout))
+    Ok(cluster.with_timeouts(timeout, timeout).without_delay_reports())
 }
 
 fn set_json(set: &ReplicaSet) -> Value {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, duplicates};
 use crate::cluster_client::ClusterError;
 use crate::common::TopicPartition;
 use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::value;
+use crate::tools::shell::flags::file;
 use crate::tools::shell::java_style::joined;
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
@@ -32,9 +32,7 @@ fn flags(command: Command) -> Command {
         "The first offset to keep, or -1 to keep nothing, as in ",
         r#"{"partitions": [{"topic": "a", "partition": 0, "offset": 5}]}."#
     );
-    command
-        .args(broker_flags())
-        .arg(value("offset-json-file", "FILE", help).value_hint(ValueHint::FilePath))
+    command.args(broker_flags()).arg(file("offset-json-file", help))
 }
 
 async fn run(call: &Call) -> ToolResult {

@@ -10,7 +10,7 @@ use crate::common::TopicPartition;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
+use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult, time};
 
 pub(super) const TOOL: Tool = Tool {
     name: "get-offsets",
@@ -53,8 +53,9 @@ fn flags(command: Command) -> Command {
         value(
             "time",
             "TIME",
-            "Milliseconds since 1970, or latest (-1, the default), earliest (-2), max-timestamp (-3), \
-             earliest-local (-4), latest-tiered (-5) or earliest-pending-upload (-6).",
+            "A time such as 2026-01-31T08:00:00Z, milliseconds since 1970, or latest (-1, the default), \
+             earliest (-2), max-timestamp (-3), earliest-local (-4), latest-tiered (-5) or \
+             earliest-pending-upload (-6).",
         ),
         switch("exclude-internal-topics", "Leaves out Kafka's own topics."),
     ])
@@ -62,7 +63,7 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let filter = filter(&call.flags)?;
-    let timestamp = timestamp(call.flags.text("time")?.unwrap_or("latest"))?;
+    let timestamp = timestamp(call, call.flags.text("time")?.unwrap_or("latest"))?;
     let cluster = super::cluster_as(call, "GetOffsetShell")?;
     let metadata = cluster.metadata(None).await?;
     let partitions = selected(&metadata, &filter, call.flags.has("exclude-internal-topics"));
@@ -107,12 +108,24 @@ fn filter(flags: &Flags) -> ToolResult<PartitionFilter> {
     }
 }
 
-fn timestamp(time: &str) -> ToolResult<i64> {
-    let named = NAMED_TIMES.iter().find(|(name, _)| *name == time);
-    match named.map(|(_, number)| *number).or_else(|| time.parse().ok()) {
+/// Any number counts milliseconds, as for Kafka's tool.
+fn timestamp(call: &Call, text: &str) -> ToolResult<i64> {
+    let number = text.parse::<i64>().ok();
+    if number.is_some_and(|number| number > 0 && !time::LIKELY_MILLISECONDS.contains(&number)) {
+        call.out.warn(&format!(
+            "--time {text} is taken for milliseconds since 1970. {}",
+            time::ADVICE
+        ));
+    }
+    let named = NAMED_TIMES.iter().find(|(name, _)| *name == text);
+    match number
+        .or(named.map(|(_, number)| *number))
+        .or_else(|| time::parse_ms(text))
+    {
         Some(timestamp) => Ok(timestamp),
         None => misuse!(
-            "Malformed time argument {time}. Use milliseconds since 1970, or one of {}.",
+            "Malformed time argument {text}. {} It may also be one of {}.",
+            time::ADVICE,
             NAMED_TIMES.map(|(name, _)| name).join(", ")
         ),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, Place, duplicates};
@@ -12,7 +12,7 @@ use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::stable_sort::StableSort;
 use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::java_style::{
     DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash, sort_by_partition_hash,
 };
@@ -45,12 +45,10 @@ fn flags(command: Command) -> Command {
         switch("all-topic-partitions", "Elects wherever that is needed."),
         value("topic", "NAME", "Elects in one partition of this topic."),
         value("partition", "INDEX", "The partition for --topic."),
-        value(
+        file(
             "path-to-json-file",
-            "FILE",
             r#"Elects in the partitions of a file such as {"partitions": [{"topic": "a", "partition": 0}]}."#,
-        )
-        .value_hint(ValueHint::FilePath),
+        ),
     ])
 }
 

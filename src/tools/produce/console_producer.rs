@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 
@@ -16,7 +16,7 @@ use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
 use crate::io::clock::{Clock, SystemClock};
 use crate::tools::shell::files::read_properties;
-use crate::tools::shell::flags::{optional_value, switch, value};
+use crate::tools::shell::flags::{file, optional_value, switch, value};
 use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
 
 pub(super) const TOOL: Tool = Tool {
@@ -119,7 +119,7 @@ fn flags(command: Command) -> Command {
                  (a tab), headers.separator (,), headers.key.separator (:), null.marker and ignore.error. \
                  A full line is h1:v1,h2:v2<tab>key<tab>value.",
             ),
-            value("reader-config", "FILE", "A file with such properties.").value_hint(ValueHint::FilePath),
+            file("reader-config", "A file with such properties."),
             value(
                 "line-reader",
                 "CLASS",
@@ -147,7 +147,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
         properties.0 = read_properties(path)?;
     }
     properties.set("topic", topic);
-    property_keys::warn_of_ignored(call, "reader-property", &line_reader::KEYS, &[]);
+    property_keys::warn_of_ignored(call, "reader-property", &properties, &line_reader::KEYS, &[]);
     for (key, value) in call.flags.key_values("reader-property") {
         properties.set(key, value);
     }
@@ -289,8 +289,12 @@ impl Console<'_> {
                 Some(Err(error)) => fail!("Cannot read stdin: {error}"),
                 None => return Ok(()),
             };
+            for (index, doubt) in &piece.doubts {
+                let number = self.reader.line_count() + index + 1;
+                self.call.out.warn(&format!("Line {number} of stdin {doubt}"));
+            }
             let mut now_ms = clock.now_ms();
-            for line in piece.split_terminator('\n') {
+            for line in piece.text.split_terminator('\n') {
                 let record = self.reader.read(line, now_ms, &mut headers)?;
                 if let Err(error) = self.producer.send(&record).await {
                     self.losses.add_refused(error, &self.producer)?;

@@ -1,25 +1,49 @@
 //! Reads stdin on a thread of its own, and hands it on in pieces of whole lines.
 //!
-//! As for Java, a line ends with LF, CR or both, and bytes that are not UTF-8 become U+FFFD.
+//! As for Java, a line ends with LF, CR or both, and bytes that are not UTF-8 become U+FFFD. Unlike there,
+//! a byte-order mark at the start is dropped, and after that of UTF-16 the text is converted.
 
 use std::io::{self, Read};
 
 use tokio::sync::mpsc;
 
 use crate::protocol::java_text;
+use crate::tools::shell::encoding::Decoder;
 
 const READ_BYTES: usize = 256 << 10;
 const PIECES_AHEAD_MAX: usize = 4;
 
-/// Each line of a piece ends with LF. A line is cut off soon after `line_bytes_max`.
-pub(super) fn read_stdin(line_bytes_max: usize) -> io::Result<mpsc::Receiver<io::Result<String>>> {
+pub(super) struct Piece {
+    /// Each line ends with LF.
+    pub(super) text: String,
+    /// Each comes with the index of its line in `text`. Only the first line of stdin that raises it is named.
+    pub(super) doubts: Vec<(usize, Doubt)>,
+}
+
+/// Why a record may not hold the text that its line was meant to have. Each continues "Line 7 of stdin".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Doubt {
+    #[error(
+        "has bytes that are not UTF-8. Here and in later lines they become U+FFFD. Convert the text first, \
+         as with `iconv -f WINDOWS-1252 -t UTF-8`."
+    )]
+    Replaced,
+    #[error("begins with a byte-order mark, as after files were joined. The mark is part of the record.")]
+    InnerMark,
+    #[error("looks like UTF-16 without a byte-order mark. It is sent as it is, with its zero bytes.")]
+    UnmarkedUtf16,
+}
+
+/// A line is cut off soon after `line_bytes_max`.
+pub(super) fn read_stdin(line_bytes_max: usize) -> io::Result<mpsc::Receiver<io::Result<Piece>>> {
     let (sender, pieces) = mpsc::channel(PIECES_AHEAD_MAX);
     let read = move || {
         let (mut cutter, mut buffer) = (Cutter::new(line_bytes_max), vec![0; READ_BYTES]);
+        let mut decoder = Decoder::default();
         let last = loop {
             let piece = match io::stdin().read(&mut buffer) {
-                Ok(0) => break cutter.finish().map(Ok),
-                Ok(count) => cutter.push(&buffer[..count]),
+                Ok(0) => break cutter.finish(&decoder.push(&[])).map(Ok),
+                Ok(count) => cutter.push(&decoder.push(&buffer[..count])),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => None,
                 Err(error) => break Some(Err(error)),
             };
@@ -39,6 +63,7 @@ struct Cutter {
     unfinished: Vec<u8>,
     line_bytes_max: usize,
     follows_cr: bool,
+    raised: Vec<Doubt>,
 }
 
 impl Cutter {
@@ -47,11 +72,16 @@ impl Cutter {
             unfinished: Vec::new(),
             line_bytes_max,
             follows_cr: false,
+            raised: Vec::new(),
         }
     }
 
     /// Returns the lines that `bytes` completes.
-    fn push(&mut self, mut bytes: &[u8]) -> Option<String> {
+    fn push(&mut self, mut bytes: &[u8]) -> Option<Piece> {
+        // The decoder gives nothing for half a character, and that must not end `follows_cr`.
+        if bytes.is_empty() {
+            return None;
+        }
         // If a read has ended between CR and LF, the CR has already ended the line.
         if std::mem::replace(&mut self.follows_cr, bytes.ends_with(b"\r")) {
             bytes = bytes.strip_prefix(b"\n").unwrap_or(bytes);
@@ -65,19 +95,55 @@ impl Cutter {
         let (lines, rest) = bytes.split_at(last_end + 1);
         let mut piece = std::mem::replace(&mut self.unfinished, rest.to_vec());
         piece.extend_from_slice(lines);
-        let text = String::from_utf8(piece).unwrap_or_else(|error| java_text::decode(error.as_bytes()));
-        match text.contains('\r') {
-            true => Some(text.replace("\r\n", "\n").replace('\r', "\n")),
-            false => Some(text),
-        }
+        let (text, replaced_at) = match String::from_utf8(piece) {
+            Ok(text) => (text, None),
+            Err(error) => (
+                java_text::decode(error.as_bytes()),
+                Some(error.utf8_error().valid_up_to()),
+            ),
+        };
+        let doubts = self.new_doubts(&text, replaced_at);
+        let text = if text.contains('\r') {
+            with_line_feeds(&text)
+        } else {
+            text
+        };
+        Some(Piece { text, doubts })
     }
 
-    fn finish(mut self) -> Option<String> {
-        match self.unfinished.is_empty() {
+    /// `replaced_at` is the position in `text` at which bytes were first replaced.
+    fn new_doubts(&mut self, text: &str, replaced_at: Option<usize>) -> Vec<(usize, Doubt)> {
+        let begins_line = |position: &usize| *position == 0 || text[..*position].ends_with(['\n', '\r']);
+        let mut marks = text.match_indices('\u{feff}').map(|(position, _)| position);
+        let is_utf_16 = matches!(
+            text.as_bytes(),
+            [b' '..=b'~', 0, b' '..=b'~', 0, ..] | [0, b' '..=b'~', 0, b' '..=b'~', ..]
+        );
+        let mut doubts = Vec::new();
+        for (position, doubt) in [
+            (replaced_at, Doubt::Replaced),
+            (marks.find(begins_line), Doubt::InnerMark),
+            (is_utf_16.then_some(0), Doubt::UnmarkedUtf16),
+        ] {
+            if let Some(position) = position.filter(|_| !self.raised.contains(&doubt)) {
+                self.raised.push(doubt);
+                doubts.push((with_line_feeds(&text[..position]).matches('\n').count(), doubt));
+            }
+        }
+        doubts
+    }
+
+    /// `rest` is what the decoder has held back, which is never the end of a line.
+    fn finish(mut self, rest: &[u8]) -> Option<Piece> {
+        match self.unfinished.is_empty() && rest.is_empty() {
             true => None,
-            false => self.push(b"\n"),
+            false => self.push(&[rest, b"\n"].concat()),
         }
     }
+}
+
+fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 #[cfg(test)]
@@ -90,9 +156,9 @@ mod input_test {
         let mut cutter = Cutter::new(line_bytes_max);
         let text: String = bytes
             .chunks(read_bytes)
-            .filter_map(|it| cutter.push(it))
+            .filter_map(|read| Some(cutter.push(read)?.text))
             .collect();
-        text + &cutter.finish().unwrap_or_default()
+        text + &cutter.finish(&[]).map(|piece| piece.text).unwrap_or_default()
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(super) struct LineReader {
     header_syntax: Option<HeaderSyntax>,
     null_marker: Option<String>,
     ignores_errors: bool,
-    line_number: u64,
+    line_number: usize,
 }
 
 #[derive(Debug)]
@@ -86,6 +86,11 @@ impl LineReader {
             ignores_errors: is_on("ignore.error"),
             line_number: 0,
         })
+    }
+
+    /// The number of lines that were read.
+    pub(super) fn line_count(&self) -> usize {
+        self.line_number
     }
 
     /// `headers` is a buffer that the record borrows. Its old content is dropped.

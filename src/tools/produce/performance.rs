@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 
 use super::Losses;
 use super::payloads::{self, Keys, Payloads, Values};
@@ -12,7 +12,7 @@ use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, NewRecord, Producer, ProducerSettings};
 use crate::config::java::java_pattern;
 use crate::io::clock::{Clock, SystemClock};
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, connection, files};
 
 pub(super) const TOOL: Tool = Tool {
@@ -44,12 +44,7 @@ fn flags(command: Command) -> Command {
                 "The most records per second, or -1 for no limit.",
             ),
             value("record-size", "BYTES", "Each value is this many random letters."),
-            value(
-                "payload-file",
-                "FILE",
-                "Each value is a random line of this file.",
-            )
-            .value_hint(ValueHint::FilePath),
+            file("payload-file", "Each value is a random line of this file."),
             value(
                 "payload-delimiter",
                 "PATTERN",

@@ -15,7 +15,7 @@ use crate::security::Principal;
 use crate::security::acl::{AccessControlEntry, AclFilter, codes};
 use crate::tools::shell::connection::{broker_flags, controller_flag};
 use crate::tools::shell::flags::{optional_value, switch, value};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
 use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -153,15 +153,36 @@ fn action(flags: &Flags) -> ToolResult<&'static str> {
 
 async fn act(call: &Call, action: &str) -> ToolResult {
     let cluster = call.cluster()?;
-    if call.flags.has("cluster") && acl_selection::pattern_type(&call.flags)? != codes::LITERAL {
-        call.out
-            .note("Warning: --cluster is ignored unless the pattern type is literal.");
-    }
+    warn_of_ignored_flags(call, action)?;
     match action {
         "add" => add(call, &cluster).await,
         "remove" => remove(call, &cluster).await,
         _ => list(call, &cluster).await,
     }
+}
+
+fn warn_of_ignored_flags(call: &Call, action: &str) -> ToolResult {
+    let has = |flag: &str| call.flags.has(flag);
+    let warn = |flag: &str, reason: &str| {
+        if has(flag) {
+            call.out.warn(&format!("--{flag} is ignored {reason}."));
+        }
+    };
+    if has("cluster") && acl_selection::pattern_type(&call.flags)? != codes::LITERAL {
+        warn("cluster", "unless the pattern type is literal");
+    }
+    if action == "list" {
+        warn("operation", "with --list");
+    }
+    match (has("allow-principal"), has("deny-principal")) {
+        (true, false) => warn("deny-host", "without --deny-principal"),
+        (false, true) => warn("allow-host", "without --allow-principal"),
+        _ => {}
+    }
+    if has("producer") && !has("consumer") {
+        warn("group", "with --producer alone");
+    }
+    Ok(())
 }
 
 async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
@@ -173,6 +194,10 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
     let selected = acl_selection::acls(&call.flags)?;
     if selected.values().any(BTreeSet::is_empty) {
         misuse!("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.");
+    }
+    let mistakes = selected.values().flatten().flat_map(AccessControlEntry::mistakes);
+    for mistake in distinct(mistakes.collect()) {
+        call.out.warn(&mistake);
     }
     let mut added = Vec::new();
     for (pattern, acls) in selected {
@@ -250,7 +275,11 @@ fn is_confirmed(call: &Call, question: &str) -> ToolResult<bool> {
     if std::io::stdin().read_line(&mut answer)? == 0 {
         fail!("stdin has ended without an answer. Add --force to remove without a question.");
     }
-    Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
+    let is_yes = answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y");
+    if !is_yes {
+        call.out.note("These ACLs stay, because the answer is not y.");
+    }
+    Ok(is_yes)
 }
 
 /// Waits until the nodes know of the change. With JSON, it prints the changed ACLs under `key`.

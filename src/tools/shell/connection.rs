@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use clap::{Arg, Command, ValueHint};
+use clap::{Arg, Command};
 
-use super::flags::value;
-use super::{Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, files, output, profiles};
-use crate::cluster_client::{ClientSettings, Cluster, Properties};
+use super::flags::{file, value};
+use super::{
+    Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, client_keys, files, output, profiles,
+};
+use crate::cluster_client::{ClientSettings, Cluster, DelayReporter, Properties};
 use crate::config::java::jvm_options;
 use crate::config::providers::{self, ConfigProviders};
 
@@ -23,12 +25,10 @@ const HEADING: &str = "Connection";
 pub(crate) fn broker_flags() -> [Arg; 4] {
     [
         value("bootstrap-server", "HOST:PORT,...", "Brokers of the cluster."),
-        value(
+        file(
             "command-config",
-            "FILE",
             "A file with the client's properties, such as those of TLS and SASL.",
-        )
-        .value_hint(ValueHint::FilePath),
+        ),
         value(
             "command-property",
             "KEY=VALUE",
@@ -103,13 +103,15 @@ impl Call {
     pub(crate) fn cluster_with(&self, properties: &Properties) -> ToolResult<Cluster> {
         jvm_options::check()?;
         let mut settings = ClientSettings::new(properties)?;
+        let report: fn(&str) = |cause| output::note(&format!("Still trying: {cause}"));
+        settings.delay_reporter = Some(DelayReporter::new(report));
         // `kavka topics` gives up soon. Under a stock name such as `kafka-topics.sh`, or with a timeout of
         // the user's, a tool keeps trying and says so.
         match self.manner {
             Manner::Kavka if properties.text("default.api.timeout.ms").is_none() => {
                 settings.first_contact_timeout = FIRST_CONTACT_TIMEOUT;
             }
-            _ => settings.on_slow_contact = Some(|cause| output::note(&format!("Still trying: {cause}"))),
+            _ => settings.on_slow_contact = Some(report),
         }
         let is_named = self.flags.has("bootstrap-server") || self.flags.has("profile");
         if !is_named && properties.text(BROKERS) == Some(DEFAULT_ADDRESS) {
@@ -121,12 +123,20 @@ impl Call {
     /// Flags override `--command-property`, which overrides `--command-config`, which overrides a profile.
     /// The variables of config providers are replaced.
     pub(crate) fn client_properties(&self) -> ToolResult<Properties> {
-        self.properties_with(self.manner == Manner::Kavka)
+        self.checked_properties(self.manner == Manner::Kavka)
     }
 
     /// For the stock tool that has a default address in Apache Kafka too.
     pub(crate) fn properties_with_default_address(&self) -> ToolResult<Properties> {
-        self.properties_with(true)
+        self.checked_properties(true)
+    }
+
+    fn checked_properties(&self, has_default_address: bool) -> ToolResult<Properties> {
+        let properties = self.properties_with(has_default_address)?;
+        for mistake in client_keys::mistakes(&properties) {
+            self.out.warn(&mistake);
+        }
+        Ok(properties)
     }
 
     fn properties_with(&self, has_default_address: bool) -> ToolResult<Properties> {

@@ -6,14 +6,19 @@
 //! flags         declares flags, and gives their values
 //! connection    the flags and files that lead to a cluster
 //! profiles      stored addresses with their properties
+//! client_keys   finds mistyped and foreign properties of the client
 //! property_keys warns of mistyped properties of a reader or formatter
 //! output        stdout and stderr, as text or JSON
 //! files         reads the files that flags name
+//! encoding      decodes those files and stdin
+//! time          reads a point in time
 //! java_style    orders and formats values as Java does
 //! table, units  columns of text; amounts of bytes, durations and counts
 //! ```
 
+pub(crate) mod client_keys;
 pub(crate) mod connection;
+pub(crate) mod encoding;
 pub(crate) mod files;
 pub(crate) mod flags;
 pub(crate) mod java_style;
@@ -22,6 +27,7 @@ mod profiles;
 pub(crate) mod property_keys;
 mod syntax;
 pub(crate) mod table;
+pub(crate) mod time;
 mod tool;
 pub(crate) mod units;
 

@@ -104,6 +104,11 @@ impl Output {
         note(text);
     }
 
+    /// For input that is not used, or that does something else than it seems to. The exit code stays.
+    pub(crate) fn warn(&self, text: &str) {
+        self.note(&format!("Warning: {text}"));
+    }
+
     /// Prints records that the user has asked for, unchanged. They may wait until [`Self::flush`].
     pub(crate) fn raw(&self, bytes: &[u8]) {
         let mut records = self.records.borrow_mut();

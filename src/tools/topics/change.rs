@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use super::arguments;
 use super::show::existing;
-use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::topics::{ByTopic, NewPartitions, NewTopic};
+use crate::cluster_client::{Cluster, Metadata};
+use crate::common::topic_name;
 use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::joined;
 use crate::tools::shell::{Call, ToolResult};
 
 pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
@@ -53,7 +55,7 @@ pub(super) async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
     let assignment = assignment(call)?;
     let metadata = cluster.metadata(None).await?;
     let mut topics = BTreeMap::new();
-    for name in existing(call, &metadata)? {
+    for name in topics_to_change(call, &metadata)? {
         // The flag lists all partitions, but the request only the new ones.
         let added = assignment.iter().skip(metadata.topic(name)?.partitions.len());
         let assignment = (!assignment.is_empty()).then(|| added.cloned().collect());
@@ -67,11 +69,32 @@ pub(super) async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
 
 pub(super) async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
     let metadata = cluster.metadata(None).await?;
-    let names = existing(call, &metadata)?;
+    let names = topics_to_change(call, &metadata)?;
     if names.is_empty() {
         return Ok(());
     }
     finish(cluster, cluster.delete_topics(&names).await?).await
+}
+
+/// If `--topic` looks like a name or a list of names, this warns where it matches more or less than those.
+fn topics_to_change<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
+    let matched = existing(call, metadata)?;
+    let typed = Vec::from_iter(call.flags.required("topic")?.split([',', '|']).map(str::trim));
+    if typed.iter().any(|name| topic_name::validate(name).is_err()) {
+        return Ok(matched);
+    }
+    let further = joined(matched.iter().filter(|name| !typed.contains(name)), ", ");
+    if !further.is_empty() {
+        call.out.warn(&format!(
+            "--topic is a regular expression, in which a dot matches any character. So the change also \
+             reaches {further}. Write \\. for a dot."
+        ));
+    }
+    let missing = joined(typed.iter().filter(|name| !matched.contains(name)), ", ");
+    if !missing.is_empty() && !call.flags.has("if-exists") {
+        call.out.warn(&format!("There is no topic named {missing}."));
+    }
+    Ok(matched)
 }
 
 fn assignment(call: &Call) -> ToolResult<Vec<Vec<i32>>> {

@@ -5,4 +5,5 @@ pub mod cluster;
 pub mod node;
 pub mod ports;
 pub mod process;
+pub mod tool;
 pub mod topic;

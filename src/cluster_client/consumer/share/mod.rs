@@ -32,6 +32,10 @@ use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic, check, 
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
+/// A share group gives each member some partitions of its topic, but only those whose state is stored.
+const NO_PARTITIONS: &str = "the group has not assigned any partition, as when the topic __share_group_state \
+    cannot be created or has no leader. `kavka status` says more.";
+
 #[derive(Debug)]
 pub(crate) struct ShareConsumer {
     cluster: Cluster,
@@ -127,6 +131,7 @@ impl ShareConsumer {
         self.cluster.make_first_contact().await?;
         self.state.update(|state| state.has_joined = true);
         let (mut epoch, mut pace, mut joined) = (0, Pace::new(), Instant::now());
+        let mut unassigned_since = None;
         loop {
             let response = match self.send_heartbeat(epoch).await {
                 Ok(response) => response,
@@ -151,6 +156,13 @@ impl ShareConsumer {
                 }
                 state.assigned.is_empty()
             });
+            match has_no_partitions && self.state.get(|state| state.topic.is_some()) {
+                true => {
+                    let waited = unassigned_since.get_or_insert_with(Instant::now).elapsed();
+                    self.cluster.note_delay(waited, NO_PARTITIONS);
+                }
+                false => unassigned_since = None,
+            }
             let interval = milliseconds(response.heartbeat_interval_ms);
             // A member that has just joined asks more often until it has partitions.
             let eager = eager_interval(joined, interval).filter(|_| has_no_partitions);

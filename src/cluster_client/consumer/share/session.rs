@@ -7,6 +7,7 @@
 //! leader releases whatever is not acknowledged when the session closes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use uuid::Uuid;
 
@@ -116,6 +117,13 @@ impl<'a> Session<'a> {
         if !is_transient(&error) && !is_brokers_fault {
             return self.consumer.fail(about_topic(error, &self.consumer.topic));
         }
+        let cause = format!(
+            "{} at broker {}: {}",
+            self.consumer.topic,
+            self.leader,
+            error.lasting_cause()
+        );
+        self.consumer.cluster.note_delay(Duration::ZERO, &cause);
         self.consumer.state.update(|state| state.needs_metadata = true);
         self.pace.next_round().await;
     }

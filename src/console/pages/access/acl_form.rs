@@ -126,16 +126,23 @@ fn acls_of(form: &Fields) -> ConsoleResult<Vec<AccessControlEntry>> {
     chosen.into_iter().map(acl).collect()
 }
 
+/// The ACLs of one form differ only in their operations, so they share their mistakes.
+fn notice(acls: &[AccessControlEntry]) -> String {
+    let mut notice = format!("Added {}.", text::counted(acls.len(), "ACL"));
+    for mistake in acls.iter().take(1).flat_map(AccessControlEntry::mistakes) {
+        notice.push_str(" Warning: ");
+        notice.push_str(&mistake);
+    }
+    notice
+}
+
 pub(super) async fn add(visit: &Visit) -> ConsoleResult {
     let adding = async {
         let acls = acls_of(&visit.form)?;
         visit.cluster.create_acls(&acls).await?;
         // This waits briefly for all nodes to apply the change, so that the next page shows it.
         visit.cluster.settle().await;
-        Ok(Reply::Done(
-            Link::to(ACLS.0),
-            format!("Added {}.", text::counted(acls.len(), "ACL")),
-        ))
+        Ok(Reply::Done(Link::to(ACLS.0), notice(&acls)))
     };
     adding
         .await
@@ -162,6 +169,9 @@ mod acl_form_test {
             &*read("type=CLUSTER&operation=ALL").unwrap()[0].resource_name,
             CLUSTER_NAME
         );
+        assert_eq!(notice(&acls), "Added 2 ACLs.");
+        let starred = notice(&read("type=TOPIC&name=t*&operation=READ&operation=WRITE").unwrap());
+        assert_eq!(starred.matches("Warning").count(), 1, "{starred}");
         for form in [
             "type=TOPIC&name=t",
             "type=TOPIC&operation=READ",

@@ -20,6 +20,7 @@ use crate::console::visit::Visit;
 use crate::tools::groups::Kind;
 use crate::tools::groups::logs::{Logs, Wanted, partitions_of};
 use crate::tools::groups::plan::{LogRange, Step, Target};
+use crate::tools::shell::time;
 
 const TARGETS: [(&str, &str); 5] = [
     ("earliest", "The earliest offset"),
@@ -111,8 +112,8 @@ fn target_of(query: &Fields, kind: Kind) -> ConsoleResult<Target> {
         "offset" => number().map(Target::Offset),
         "shift" if kind != Kind::Share => number().map(Target::Shift),
         "time" => {
-            let time = query.text("value").and_then(text::parse_time).map(Target::Time);
-            time.ok_or_else(|| Problem::invalid("Write the time like 2026-01-31 08:00."))
+            let target = query.text("value").and_then(time::parse_ms).map(Target::Time);
+            target.ok_or_else(|| Problem::invalid(time::ADVICE))
         }
         other => Err(Problem::invalid(format!(
             "A {} group has no target \"{other}\".",
@@ -304,7 +305,13 @@ mod reset_test {
             target("to=time&value=1970-01-02", Kind::Share),
             Some(Target::Time(86_400_000))
         );
-        for query in ["to=shift&value=1", "to=offset", "to=time&value=-2", ""] {
+        for query in [
+            "to=shift&value=1",
+            "to=offset",
+            "to=time&value=-2",
+            "to=time&value=1767225600",
+            "",
+        ] {
             assert_eq!(target(query, Kind::Share), None, "{query}");
         }
     }

@@ -9,7 +9,7 @@ use super::search::Direction;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::console::fields::Fields;
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::text;
+use crate::tools::shell::time;
 
 /// An address holds an offset for each partition, and must pass through proxies.
 pub(super) const PARTITIONS_MAX: usize = 500;
@@ -77,7 +77,7 @@ impl Choice {
                 .flatten()
                 .filter(|it: &i64| *it >= 0)
                 .map(Origin::Offset),
-            "time" => query.text("at").and_then(text::parse_time).map(Origin::Time),
+            "time" => query.text("at").and_then(time::parse_ms).map(Origin::Time),
             _ => None,
         };
         let advice = "Say where to start: at an offset such as 1200, or at a time such as 2026-01-31 14:30.";

@@ -40,7 +40,11 @@ pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> Tool
     }
     let proposed = plan.assignment();
     let (current, log_dirs) = present_places(call, cluster, plan, &proposed).await?;
-    print_rollback_plan(call, &current, &log_dirs);
+    print_rollback_plan(
+        call,
+        &placement::before_moves(call, &current, &under_way),
+        &log_dirs,
+    );
     if broker_rate.is_some() || log_dir_rate.is_some() {
         say!(call, "{THROTTLE_WARNING}");
     }
@@ -254,6 +258,10 @@ async fn move_between_log_dirs(
                 format!("Timed out before log directory move{ending} could be started for: {names}");
             return Err(refusal(call, &message));
         }
+        cluster.note_delay(
+            began.elapsed(),
+            "a broker does not yet have a replica that it is to move to another disk.",
+        );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -9,6 +9,7 @@ use super::plan::{self, Assignment, LogDirs};
 use crate::cluster_client::{Cluster, Node};
 use crate::common::TopicPartition;
 use crate::common::placement::{UsableBroker, place};
+use crate::protocol::ErrorCode;
 use crate::tools::partitions::broker_list;
 use crate::tools::partitions::json_file::{JsonFile, duplicates};
 use crate::tools::shell::java_style::{list, sort_by_partition_hash};
@@ -22,7 +23,14 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
         fail!("Broker list contains duplicate entries: {}", list(repeated));
     }
     let file = JsonFile::read(path, &call.out)?;
-    let current = placement::assignment_of(cluster, topics(call, &file)?).await?;
+    let topics = topics(call, &file)?;
+    let under_way = match cluster.list_reassignments().await {
+        // Kafka's tool does not ask for the moves, so a user needs no right to see them.
+        Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => BTreeMap::new(),
+        listed => listed?,
+    };
+    let listed = placement::assignment_of(cluster, topics).await?;
+    let current = placement::before_moves(call, &listed, &under_way);
     let running = cluster.nodes().await?;
     let log_dirs = placement::log_dirs_of(call, cluster, &current, &running).await?;
     for id in ids.iter().filter(|id| running.iter().all(|node| node.id != **id)) {
@@ -31,7 +39,8 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
         ));
     }
     let brokers = usable_brokers(&running, &ids, !call.flags.has("disable-rack-aware"))?;
-    let proposed = propose(&current, &brokers, &mut fastrand::Rng::new())?;
+    let settled = placement::after_moves(&listed, &under_way);
+    let proposed = propose(&settled, &brokers, &mut fastrand::Rng::new())?;
     if call.out.is_json() {
         call.out.json(&json!({
             "current": plan::to_json(&current, &log_dirs),

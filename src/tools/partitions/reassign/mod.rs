@@ -16,10 +16,10 @@ mod plan;
 mod progress;
 mod throttles;
 
-use clap::{Command, ValueHint};
+use clap::Command;
 
 use crate::tools::shell::connection::{broker_flags, controller_flag};
-use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -71,21 +71,17 @@ fn flags(command: Command) -> Command {
         switch("list", "Lists the moves between brokers that are under way."),
     ];
     let options = [
-        value(
+        file(
             PLAN_FLAG,
-            "FILE",
             concat!(
                 r#"The plan, as in {"partitions": [{"topic": "a", "partition": 0, "replicas": [1, 2]}]}. "#,
                 r#"An entry may also have "log_dirs", with a path or "any" for each replica."#
             ),
-        )
-        .value_hint(ValueHint::FilePath),
-        value(
+        ),
+        file(
             "topics-to-move-json-file",
-            "FILE",
             r#"The topics for --generate, as in {"topics": [{"topic": "a"}]}."#,
-        )
-        .value_hint(ValueHint::FilePath),
+        ),
         value("broker-list", "ID,...", "The brokers for --generate."),
         switch("disable-rack-aware", "Makes --generate ignore racks."),
         switch(

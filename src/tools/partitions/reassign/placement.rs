@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 
 use super::plan::{Assignment, LogDirs, Replica};
 use crate::cluster_client::admin::log_dirs::ReplicaLocation;
+use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -22,6 +23,53 @@ pub(super) async fn assignment_of(cluster: &Cluster, topics: BTreeSet<&str>) -> 
         assignment.extend(partitions.map(|it| (TopicPartition::new(name, it.index), it.replicas.clone())));
     }
     Ok(assignment)
+}
+
+/// The replica list of a moving partition holds both its old and its new brokers. This returns `current` as
+/// it was before the moves that are `under_way`, and says so, because a rollback plan is made of it.
+pub(super) fn before_moves(
+    call: &Call,
+    current: &Assignment,
+    under_way: &BTreeMap<TopicPartition, Reassignment>,
+) -> Assignment {
+    let mut moving = under_way
+        .keys()
+        .filter(|partition| current.contains_key(partition));
+    if let Some(first) = moving.next() {
+        let others = match moving.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        call.out.warn(&format!(
+            "A move is under way for {first}{others}. The current assignment leaves out the replicas that \
+             are being added."
+        ));
+    }
+    without(current, under_way, |moving| &moving.adding)
+}
+
+/// Returns `current` as it will be after the moves that are `under_way`.
+pub(super) fn after_moves(
+    current: &Assignment,
+    under_way: &BTreeMap<TopicPartition, Reassignment>,
+) -> Assignment {
+    without(current, under_way, |moving| &moving.removing)
+}
+
+fn without(
+    current: &Assignment,
+    under_way: &BTreeMap<TopicPartition, Reassignment>,
+    left_out: fn(&Reassignment) -> &[i32],
+) -> Assignment {
+    let mut assignment = current.clone();
+    for (partition, moving) in under_way {
+        if let Some(brokers) = assignment.get_mut(partition) {
+            // The move may have ended since it was listed, so its own list is taken.
+            brokers.clone_from(&moving.replicas);
+            brokers.retain(|id| !left_out(moving).contains(id));
+        }
+    }
+    assignment
 }
 
 /// A broker's refusal does not say which of a file's topics it means.
