@@ -32,7 +32,7 @@ const SUBJECTS: [(&str, &str); 7] = [
     ),
     (
         "The cluster",
-        "console status balance drain restart-check reassign-partitions leader-election log-dirs metadata-quorum \
+        "console status balance drain add-replicas restart-check reassign-partitions leader-election log-dirs metadata-quorum \
          cluster features broker-api-versions",
     ),
     ("A node", "server-start server-stop docker-run health check"),

@@ -1,12 +1,14 @@
-//! The stock tools for partitions and their replicas.
+//! The tools for partitions and their replicas.
 //!
 //! ```text
 //! get_offsets, partition_filter    the tool, and which partitions it asks about
 //! delete_records, leader_election, log_dirs
+//! add_replicas                     kavka's own tool that raises a topic's replication factor
 //! reassign/                        the tool reassign-partitions
 //! json_file                        reads the JSON files of these tools, and says where one is wrong
 //! ```
 
+mod add_replicas;
 mod delete_records;
 mod get_offsets;
 mod json_file;
@@ -25,6 +27,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     leader_election::TOOL,
     log_dirs::TOOL,
     reassign::TOOL,
+    add_replicas::TOOL,
 ];
 
 /// Kafka's tools have client ids of their own, and quotas may name them.

@@ -1,0 +1,167 @@
+//! `kavka add-replicas` raises the replication factor of a topic. Each old replica stays where it is.
+
+use std::collections::BTreeMap;
+
+use clap::Command;
+use futures_util::future::{try_join, try_join_all};
+use serde_json::{Value, json};
+
+use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node, Partition};
+use crate::common::TopicPartition;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::units::{counted, listed};
+use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "add-replicas",
+    classes: &[],
+    summary: "raises the replication factor of a topic",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    command
+        .args([
+            value("topic", "NAME", "The topic.").required(true),
+            value(
+                "replication-factor",
+                "N",
+                "How many replicas each partition is to have.",
+            )
+            .required(true),
+            switch(
+                "execute",
+                "Starts the copies. Without this, the plan is only printed.",
+            ),
+        ])
+        .args(broker_flags())
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let topic = call.flags.required("topic")?;
+    let factor: usize = call.flags.number("replication-factor")?.unwrap_or(0);
+    let cluster = call.cluster()?;
+    let (metadata, moves) = try_join(cluster.metadata(None), cluster.list_reassignments()).await?;
+    let found = metadata
+        .topic(topic)
+        .map_err(|error| ToolError::Failed(format!("Cannot describe {topic}: {error}")))?;
+    if moves.keys().any(|partition| &*partition.topic == topic) {
+        fail!("{topic} is being moved. Wait until that has ended.");
+    }
+    if found
+        .partitions
+        .iter()
+        .any(|partition| partition.replicas.len() > factor)
+    {
+        fail!(
+            "A partition of {topic} has more than {}. reassign-partitions can remove some.",
+            counted(factor, "replica")
+        );
+    }
+    let brokers = uncordoned(&cluster, &metadata.brokers).await?;
+    let Some(plan) = plan(&metadata, &found.partitions, &brokers, factor) else {
+        fail!(
+            "{factor} replicas need more brokers than the {} that run and are not cordoned.",
+            brokers.len()
+        );
+    };
+    let entries = plan
+        .iter()
+        .map(|(index, replicas)| json!({ "topic": topic, "partition": index, "replicas": replicas }));
+    match call.out.is_json() {
+        true => call.out.json(&json!({ "partitions": Value::from_iter(entries) })),
+        false => call
+            .out
+            .print(&String::from_iter(plan.iter().map(|(index, replicas)| {
+                format!("{topic}-{index}: {}\n", listed(replicas))
+            }))),
+    }
+    if plan.is_empty() {
+        say!(
+            call,
+            "Each partition of {topic} has {} already.",
+            counted(factor, "replica")
+        );
+    } else if call.flags.has("execute") {
+        execute(&cluster, topic, plan).await?;
+        say!(
+            call,
+            "The new replicas are being filled. `kavka status` shows when they are in sync."
+        );
+    } else {
+        say!(call, "Nothing was changed. --execute starts the copies.");
+    }
+    Ok(())
+}
+
+async fn uncordoned<'a>(cluster: &Cluster, brokers: &'a [Node]) -> ClusterResult<Vec<&'a Node>> {
+    let disks = try_join_all(
+        brokers
+            .iter()
+            .map(|broker| cluster.describe_log_dirs_with(broker.id, &[])),
+    )
+    .await?;
+    let open = brokers
+        .iter()
+        .zip(disks)
+        .filter(|(_, disks)| disks.iter().any(|disk| !disk.is_cordoned));
+    Ok(open.map(|(broker, _)| broker).collect())
+}
+
+/// The index and the new replicas of each partition that needs more. A new replica goes to the rack that has
+/// the fewest of its partition, and there to the broker with the fewest replicas.
+fn plan(
+    metadata: &Metadata,
+    partitions: &[Partition],
+    brokers: &[&Node],
+    factor: usize,
+) -> Option<Vec<(i32, Vec<i32>)>> {
+    let mut counts = BTreeMap::<i32, usize>::new();
+    let all = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
+    for id in all.flat_map(|partition| &partition.replicas) {
+        *counts.entry(*id).or_default() += 1;
+    }
+    let mut plan = Vec::new();
+    for partition in partitions
+        .iter()
+        .filter(|partition| partition.replicas.len() < factor)
+    {
+        let mut replicas = partition.replicas.clone();
+        while replicas.len() < factor {
+            let holders = Vec::from_iter(
+                metadata
+                    .brokers
+                    .iter()
+                    .filter(|broker| replicas.contains(&broker.id)),
+            );
+            let candidates = brokers.iter().filter(|broker| !replicas.contains(&broker.id));
+            let best = candidates.min_by_key(|broker| {
+                let in_rack = holders.iter().filter(|holder| holder.rack == broker.rack).count();
+                (in_rack, counts.get(&broker.id).copied(), broker.id)
+            })?;
+            *counts.entry(best.id).or_default() += 1;
+            replicas.push(best.id);
+        }
+        plan.push((partition.index, replicas));
+    }
+    Some(plan)
+}
+
+async fn execute(cluster: &Cluster, topic: &str, plan: Vec<(i32, Vec<i32>)>) -> ToolResult {
+    let mut targets = BTreeMap::new();
+    targets.extend(
+        plan.into_iter()
+            .map(|(index, replicas)| (TopicPartition::new(topic, index), Some(replicas))),
+    );
+    for (partition, result) in cluster.reassign(&targets, true).await? {
+        if let Err(error) = result {
+            fail!("The controller refuses the new replicas of {partition}: {error}");
+        }
+    }
+    Ok(())
+}
