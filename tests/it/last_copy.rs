@@ -11,7 +11,7 @@ use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 
-const SHORT_SESSIONS: [(&str, &str); 2] = [
+pub const SHORT_SESSIONS: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "3000"),
     ("broker.heartbeat.interval.ms", "200"),
 ];
@@ -27,13 +27,13 @@ fn cluster(brokers: i32) -> Cluster {
 }
 
 /// Leaves the directory of a killed node as a power loss would.
-fn lose_page_cache(node: &Node) {
+pub fn lose_page_cache(node: &Node) {
     fs::write(node.data().join("t-0/00000000000000000000.log"), "").unwrap();
     let _ = fs::remove_file(node.data().join(".kavka_boot"));
 }
 
 /// Kills the followers and then the leader, each once the one before has left the ISR.
-fn kill_all(cluster: &mut Cluster) {
+pub fn kill_all(cluster: &mut Cluster) {
     let mut isr = cluster.running_brokers();
     while let Some(last) = isr.pop() {
         cluster.node(last).kill();

@@ -12,6 +12,7 @@ mod client_metrics;
 mod configs;
 mod coordinators;
 mod cordons;
+mod diagnosis;
 mod docker_run;
 mod embedded;
 mod failover;

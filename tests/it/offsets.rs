@@ -39,7 +39,7 @@ fn find_coordinator(client: &mut Client) {
     });
 }
 
-fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[(i32, i64)]) {
+pub fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[(i32, i64)]) {
     let partitions = offsets.iter().map(|(partition, offset)| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(*partition)

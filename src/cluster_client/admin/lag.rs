@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 
 use super::offsets::IsolationLevel;
 use crate::cluster_client::{
@@ -13,7 +13,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
-use crate::protocol::special_timestamps::LATEST;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::stable_sort::{CollectByInsert, StableSort};
 
 const GROUPS_PER_REQUEST: usize = 100;
@@ -31,6 +31,7 @@ pub(crate) struct Commits {
 #[derive(Debug)]
 struct GroupCommits {
     state: String,
+    is_streams_group: bool,
     offsets: Vec<(TopicPartition, i64)>,
 }
 
@@ -38,10 +39,21 @@ struct GroupCommits {
 pub(crate) struct GroupLag {
     pub(crate) group_id: String,
     pub(crate) state: String,
-    /// The sum over the partitions whose end is known.
+    pub(crate) is_streams_group: bool,
+    /// The records that are left to read, in the partitions whose end is known.
     pub(crate) lag: i64,
     pub(crate) partitions: usize,
     pub(crate) partitions_without_end: usize,
+    /// Where the group stands in the partitions whose end is known.
+    pub(crate) positions: Vec<Position>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) partition: TopicPartition,
+    pub(crate) committed: i64,
+    pub(crate) log_start: i64,
+    pub(crate) log_end: i64,
 }
 
 impl Cluster {
@@ -72,10 +84,7 @@ impl Cluster {
         listed.retain(|group| !group.group_type.eq_ignore_ascii_case("share"));
         let mut result = Ok(());
         for some in listed.chunks(GROUPS_PER_REQUEST) {
-            let states: BTreeMap<_, _> = some
-                .iter()
-                .map(|it| (&it.group_id, &it.group_state))
-                .collect_by_insert();
+            let listings: BTreeMap<_, _> = some.iter().map(|it| (&it.group_id, it)).collect_by_insert();
             let request = |_| {
                 let all_offsets = OffsetFetchRequestGroup::default().with_topics(None);
                 let wanted = some
@@ -90,11 +99,13 @@ impl Cluster {
             {
                 match check(group.error_code, None) {
                     Ok(()) => {
+                        let listing = listings.get(&group.group_id);
                         let commits = GroupCommits {
-                            state: states
-                                .get(&group.group_id)
-                                .map(ToString::to_string)
+                            state: listing
+                                .map(|listing| listing.group_state.to_string())
                                 .unwrap_or_default(),
+                            is_streams_group: listing
+                                .is_some_and(|listing| listing.group_type.eq_ignore_ascii_case("streams")),
                             offsets: commits_in(&group),
                         };
                         groups.insert(group.group_id.to_string(), commits);
@@ -124,13 +135,12 @@ impl Cluster {
                 .partition(it)
                 .is_ok_and(|it| it.leader.is_some_and(&is_reachable))
         });
-        let ends = self
-            .list_offsets(partitions, LATEST, IsolationLevel::ReadUncommitted)
-            .await?;
+        let offsets_at = |time| self.list_offsets(partitions.clone(), time, IsolationLevel::ReadUncommitted);
+        let (starts, ends) = try_join(offsets_at(EARLIEST), offsets_at(LATEST)).await?;
         let mut lags: Vec<_> = commits
             .groups
             .iter()
-            .map(|(id, group)| group.lag(id, &ends))
+            .map(|(id, group)| group.lag(id, &starts, &ends))
             .collect();
         lags.stable_sort_by_key(|group| std::cmp::Reverse(group.lag));
         Ok(lags)
@@ -153,18 +163,27 @@ fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<(TopicPartition, i64)> {
 }
 
 impl GroupCommits {
-    fn lag(&self, group_id: &str, ends: &ByPartition<i64>) -> GroupLag {
+    fn lag(&self, group_id: &str, starts: &ByPartition<i64>, ends: &ByPartition<i64>) -> GroupLag {
         let mut group = GroupLag {
             group_id: group_id.to_owned(),
             state: self.state.clone(),
+            is_streams_group: self.is_streams_group,
             partitions: self.offsets.len(),
             ..GroupLag::default()
         };
         for (partition, committed) in &self.offsets {
-            match ends.get(partition) {
-                Some(Ok(end)) => group.lag = group.lag.saturating_add(end.saturating_sub(*committed).max(0)),
-                _ => group.partitions_without_end += 1,
-            }
+            let (Some(Ok(start)), Some(Ok(end))) = (starts.get(partition), ends.get(partition)) else {
+                group.partitions_without_end += 1;
+                continue;
+            };
+            let unread = end.saturating_sub(*committed.max(start)).max(0);
+            group.lag = group.lag.saturating_add(unread);
+            group.positions.push(Position {
+                partition: partition.clone(),
+                committed: *committed,
+                log_start: *start,
+                log_end: *end,
+            });
         }
         group
     }

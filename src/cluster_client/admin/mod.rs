@@ -12,6 +12,7 @@ pub(crate) mod group_members;
 pub(crate) mod groups;
 pub(crate) mod lag;
 pub(crate) mod log_dirs;
+pub(crate) mod node_reports;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
 pub(crate) mod quotas;

@@ -1,9 +1,14 @@
 //! Describes the quorum of controllers, and changes its voters.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use uuid::Uuid;
 
+use super::node_reports::report_in;
 use crate::client::Address;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text, topic_name};
+use crate::common::node_report::NodeReport;
 use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 use crate::protocol::messages::add_raft_voter_request::Listener;
 use crate::protocol::messages::describe_quorum_request::TopicData;
@@ -43,10 +48,23 @@ impl Quorum {
 
 impl Cluster {
     pub(crate) async fn describe_quorum(&self) -> ClusterResult<Quorum> {
+        Ok(self.ask_for_quorum(BTreeMap::new()).await?.0)
+    }
+
+    /// Like [`Self::describe_quorum`], with the report of the active controller if it gives one.
+    pub(crate) async fn describe_quorum_with_report(&self) -> ClusterResult<(Quorum, Option<NodeReport>)> {
+        self.ask_for_quorum(NodeReport::question()).await
+    }
+
+    async fn ask_for_quorum(
+        &self,
+        tagged_fields: BTreeMap<i32, Bytes>,
+    ) -> ClusterResult<(Quorum, Option<NodeReport>)> {
         let topic = TopicData::default()
             .with_topic_name(topic_name(CLUSTER_METADATA_TOPIC))
             .with_partitions(vec![Default::default()]);
-        let request = |_| DescribeQuorumRequest::default().with_topics(vec![topic.clone()]);
+        let mut request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+        request.unknown_tagged_fields = tagged_fields;
         let read = |response: DescribeQuorumResponse| {
             check(response.error_code, response.error_message.as_ref())?;
             let mut partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
@@ -54,9 +72,12 @@ impl Cluster {
             let partition = partitions.next().ok_or_else(missing)?;
             check_at_leader(partition.error_code, partition.error_message.as_ref())?;
             let nodes = response.nodes;
-            Ok(Quorum { partition, nodes })
+            Ok((
+                Quorum { partition, nodes },
+                report_in(&response.unknown_tagged_fields)?,
+            ))
         };
-        self.call(Route::Any, request, read).await
+        self.call(Route::Any, |_| request.clone(), read).await
     }
 
     /// Like [`Self::describe_quorum`], but waits for a high watermark. A new leader has none at first.

@@ -13,6 +13,7 @@ use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_producers_request::TopicRequest;
 pub(crate) use crate::protocol::messages::describe_producers_response::ProducerState;
+use crate::protocol::messages::describe_transactions_response::TransactionState;
 use crate::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use crate::protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
@@ -21,6 +22,7 @@ use crate::protocol::messages::{
 };
 
 const FIRST_VERSION_WITH_PATTERN: i16 = 2;
+const UNFINISHED_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
 /// The default lets every transaction pass.
 #[derive(Debug, Clone, Default)]
@@ -40,12 +42,31 @@ pub(crate) struct ListedTransaction {
 
 #[derive(Debug, Clone)]
 pub(crate) struct DescribedTransaction {
+    pub(crate) transactional_id: String,
     pub(crate) producer_id: i64,
     pub(crate) producer_epoch: i16,
     pub(crate) state: String,
     pub(crate) timeout_ms: i32,
     pub(crate) start_time_ms: Option<i64>,
     pub(crate) partitions: Vec<TopicPartition>,
+}
+
+impl DescribedTransaction {
+    fn of(found: &TransactionState) -> Self {
+        let partitions = found.topics.iter().flat_map(|topic| {
+            let indexes = topic.partitions.iter();
+            indexes.map(|index| TopicPartition::new(topic.topic.as_str(), *index))
+        });
+        Self {
+            transactional_id: found.transactional_id.to_string(),
+            producer_id: found.producer_id.0,
+            producer_epoch: found.producer_epoch,
+            state: found.transaction_state.to_string(),
+            timeout_ms: found.transaction_timeout_ms,
+            start_time_ms: Some(found.transaction_start_time_ms).filter(|time| *time >= 0),
+            partitions: partitions.collect(),
+        }
+    }
 }
 
 /// What a partition's leader needs to end a transaction without its coordinator.
@@ -99,18 +120,7 @@ impl Cluster {
             let missing = || ClusterError::left_out(id);
             let found = response.transaction_states.first().ok_or_else(missing)?;
             check(found.error_code, None)?;
-            let partitions = found.topics.iter().flat_map(|topic| {
-                let indexes = topic.partitions.iter();
-                indexes.map(|index| TopicPartition::new(topic.topic.as_str(), *index))
-            });
-            Ok(DescribedTransaction {
-                producer_id: found.producer_id.0,
-                producer_epoch: found.producer_epoch,
-                state: found.transaction_state.to_string(),
-                timeout_ms: found.transaction_timeout_ms,
-                start_time_ms: Some(found.transaction_start_time_ms).filter(|time| *time >= 0),
-                partitions: partitions.collect(),
-            })
+            Ok(DescribedTransaction::of(found))
         };
         self.call(
             Route::Coordinator(CoordinatorKind::Transaction, id),
@@ -118,6 +128,31 @@ impl Cluster {
             read,
         )
         .await
+    }
+
+    /// The transactions that one coordinator has yet to finish. `self` must be bound to it by `only_at`.
+    pub(crate) async fn unfinished_transactions(&self) -> ClusterResult<Vec<DescribedTransaction>> {
+        let request =
+            |_| ListTransactionsRequest::default().with_state_filters(UNFINISHED_STATES.map(text).into());
+        let read = |response: ListTransactionsResponse| {
+            check(response.error_code, None)?;
+            let listed = response.transaction_states.into_iter();
+            Ok(Vec::from_iter(
+                listed.map(|transaction| transaction.transactional_id),
+            ))
+        };
+        let ids = self.call(Route::Any, request, read).await?;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = |_| DescribeTransactionsRequest::default().with_transactional_ids(ids.clone());
+        let read = |response: DescribeTransactionsResponse| {
+            let described = response.transaction_states.iter();
+            described
+                .map(|found| check(found.error_code, None).map(|()| DescribedTransaction::of(found)))
+                .collect()
+        };
+        self.call(Route::Any, request, read).await
     }
 
     /// Asks the replicas on `broker`, or else the leaders. Each of `partitions` has an entry in the result.

@@ -1,17 +1,24 @@
 //! kavka's own tools that say how a cluster is doing.
 //!
 //! ```text
-//! status           asks all parts of the cluster side by side
-//! overview         makes one value of their answers, and judges it
-//! screen           shows that value as text
-//! restart_check    asks whether a node can stop, also until it can
-//! verdict          judges the answers, and names what is in the way
+//! status              the tool
+//! survey              asks all parts of the cluster side by side
+//! open_transactions   asks the coordinators about the transactions that are open in partitions
+//! overview            makes one value of the answers
+//! diagnosis/          says what is wrong, and what helps
+//! screen, json        show both
+//! restart_check       asks whether a node can stop, also until it can
+//! verdict             judges the answers, and names what is in the way
 //! ```
 
+pub(crate) mod diagnosis;
+mod json;
+mod open_transactions;
 pub(crate) mod overview;
 pub(crate) mod restart_check;
 mod screen;
-pub(crate) mod status;
+mod status;
+pub(crate) mod survey;
 pub(crate) mod verdict;
 
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! Makes one value of what the parts of a cluster have answered, and judges it. Pure.
+//! Makes one value of what the parts of a cluster have answered. Pure.
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use uuid::Uuid;
 
-use super::set_json;
+use crate::client::Address;
 use crate::cluster_client::admin::lag::GroupLag;
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::quorum::Quorum;
@@ -13,14 +13,18 @@ use crate::cluster_client::admin::registrations::Registrations;
 use crate::cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Node};
 use crate::common::TopicPartition;
+use crate::common::node_report::NodeReport;
+use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::stable_sort::StableSort;
 
 pub(crate) struct Answers {
-    pub(crate) brokers: Vec<Node>,
+    /// Those that are not fenced.
+    pub(crate) brokers: BTreeMap<i32, BrokerAnswers>,
     pub(crate) registrations: ClusterResult<Registrations>,
-    pub(crate) log_dirs: BTreeMap<i32, ClusterResult<Vec<LogDir>>>,
-    pub(crate) quorum: ClusterResult<Quorum>,
+    pub(crate) reports_of_fenced: Vec<NodeReport>,
+    /// With the report of the active controller.
+    pub(crate) quorum: ClusterResult<(Quorum, Option<NodeReport>)>,
     pub(crate) metadata: ClusterResult<Metadata>,
     pub(crate) reassignments: ClusterResult<BTreeMap<TopicPartition, Reassignment>>,
     pub(crate) min_isrs: ClusterResult<BTreeMap<String, usize>>,
@@ -28,6 +32,52 @@ pub(crate) struct Answers {
     pub(crate) hidden_topics: ClusterResult<Vec<String>>,
     pub(crate) lags: ClusterResult<Vec<GroupLag>>,
     pub(crate) coordinator_failures: BTreeMap<i32, ClusterError>,
+    pub(crate) transactions: Vec<OpenTransaction>,
+}
+
+pub(crate) struct BrokerAnswers {
+    pub(crate) node: Node,
+    pub(crate) log_dirs: ClusterResult<Vec<LogDir>>,
+    pub(crate) report: ClusterResult<Option<NodeReport>>,
+}
+
+impl BrokerAnswers {
+    /// A refusal counts too, because it shows that the broker serves requests.
+    pub(crate) fn has_described_disks(&self) -> bool {
+        !matches!(self.log_dirs, Err(ClusterError::Unanswered(_)))
+    }
+}
+
+/// The oldest transaction that is open in a partition.
+#[derive(Debug)]
+pub(crate) struct OpenTransaction {
+    pub(crate) partition: TopicPartition,
+    pub(crate) producer_id: i64,
+    pub(crate) first_offset: i64,
+    /// The producer chooses this timestamp, so a new batch may look old.
+    pub(crate) last_batch_ms: Option<i64>,
+    /// The clock of the partition's leader.
+    pub(crate) now_ms: i64,
+    pub(crate) owner: TransactionOwner,
+}
+
+/// Who will end an open transaction.
+#[derive(Debug)]
+pub(crate) enum TransactionOwner {
+    Coordinator {
+        transactional_id: String,
+        started_ms: Option<i64>,
+        timeout_ms: i32,
+    },
+    Nobody,
+    /// It holds the reason why that cannot be told.
+    Unknown(String),
+}
+
+impl OpenTransaction {
+    pub(super) fn has_no_owner(&self) -> bool {
+        matches!(self.owner, TransactionOwner::Nobody)
+    }
 }
 
 /// A part that is `None` could not be read.
@@ -36,8 +86,16 @@ pub(crate) struct Overview {
     pub(crate) cluster_id: Option<String>,
     pub(crate) brokers: BTreeMap<i32, Broker>,
     pub(crate) voters: Option<Vec<Voter>>,
+    /// True if brokers answer, but no active controller does.
+    pub(crate) is_quorum_lost: bool,
+    pub(crate) controller_report: Option<NodeReport>,
+    /// How long ago each node has last fetched the metadata log, as far as the quorum's leader knows.
+    pub(crate) last_fetches_ms_ago: BTreeMap<i32, i64>,
+    pub(crate) metadata: Metadata,
     pub(crate) partitions: Option<Partitions>,
+    pub(crate) moves: Option<BTreeMap<TopicPartition, Reassignment>>,
     pub(crate) groups: Option<Vec<GroupLag>>,
+    pub(crate) transactions: Vec<OpenTransaction>,
     /// What could not be read, and why.
     pub(crate) unread: Vec<(Part, String)>,
 }
@@ -57,6 +115,9 @@ pub(crate) struct Broker {
     pub(crate) replicas: usize,
     pub(crate) leaders: usize,
     pub(crate) log_dirs: Option<Vec<LogDir>>,
+    /// True if it answers other requests, but not the one that touches its disks.
+    pub(crate) are_disks_silent: bool,
+    pub(crate) report: Option<NodeReport>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -70,9 +131,14 @@ pub(crate) enum BrokerState {
     Missing,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Voter {
     pub(crate) id: i32,
+    /// It is nil in a static quorum.
+    pub(crate) directory_id: Uuid,
+    pub(crate) address: Option<String>,
+    /// True if a node with this id but another directory follows the quorum without a vote.
+    pub(crate) has_new_disk: bool,
     pub(crate) is_leader: bool,
     pub(crate) lag: Option<i64>,
     /// By the leader's clock. It is `None` if the voter has never fetched from this leader.
@@ -99,13 +165,9 @@ pub(crate) enum Trouble {
 impl Overview {
     pub(crate) fn of(answers: Answers) -> Self {
         let mut it = Self::default();
-        it.add_brokers(answers.brokers, answers.registrations, answers.log_dirs);
-        let voters = answers.quorum.and_then(|quorum| voters_of(&quorum));
-        let what = match &voters {
-            Err(ClusterError::TimedOut(_)) => "the quorum, which may have no leader",
-            _ => "the quorum",
-        };
-        it.voters = it.ok_or_note(Part::Quorum, what, voters);
+        it.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
+        it.add_quorum(answers.quorum);
+        it.transactions = answers.transactions;
         let moves = it.ok_or_note(Part::Partitions, "the reassignments", answers.reassignments);
         let min_isrs = it
             .ok_or_note(Part::Partitions, "the min ISR", answers.min_isrs)
@@ -124,9 +186,11 @@ impl Overview {
             let min_isr = |topic: &str| min_isrs.get(topic).copied().unwrap_or(0);
             it.add_partitions(
                 &metadata,
-                ReplicaSet::of_partitions(&metadata, &moves.unwrap_or_default(), min_isr),
+                ReplicaSet::of_partitions(&metadata, moves.as_ref().unwrap_or(&BTreeMap::new()), min_isr),
             );
+            it.metadata = metadata;
         }
+        it.moves = moves;
         it.groups = it.ok_or_note(Part::Groups, "the ends of partitions", answers.lags);
         let without_end = it
             .groups
@@ -152,37 +216,84 @@ impl Overview {
 
     fn add_brokers(
         &mut self,
-        unfenced: Vec<Node>,
+        unfenced: BTreeMap<i32, BrokerAnswers>,
         registrations: ClusterResult<Registrations>,
-        mut log_dirs: BTreeMap<i32, ClusterResult<Vec<LogDir>>>,
+        reports_of_fenced: Vec<NodeReport>,
     ) {
         let registrations = self.ok_or_note(Part::Brokers, "the fenced brokers", registrations);
         self.cluster_id = registrations.as_ref().map(|it| it.cluster_id.clone());
-        let registered = registrations
-            .into_iter()
-            .flat_map(|it| it.nodes)
-            .map(|it| (it.node, it.is_fenced));
-        let nodes = unfenced.into_iter().map(|node| (node, false)).chain(registered);
-        // A registration comes later, so it replaces the entry of the same broker and says if it is fenced.
-        for (id, (node, is_fenced)) in BTreeMap::from_iter(nodes.map(|it| (it.0.id, it))) {
-            let answer = log_dirs.remove(&id);
-            let state = match answer {
-                _ if is_fenced => BrokerState::Fenced,
-                Some(Err(ClusterError::Unanswered(_))) => BrokerState::Silent,
-                _ => BrokerState::Running,
-            };
-            let log_dirs = answer
-                .and_then(|it| self.ok_or_note(Part::Brokers, &format!("the disks of broker {id}"), it));
-            self.brokers.insert(
-                id,
-                Broker {
-                    node: Some(node),
-                    state,
-                    log_dirs,
-                    ..Broker::default()
-                },
-            );
+        for (id, answers) in unfenced {
+            let broker = self.broker_of(id, answers);
+            self.brokers.insert(id, broker);
         }
+        // A broker may have been fenced or unfenced since it was listed. Its registration is the later word.
+        for registration in registrations.into_iter().flat_map(|it| it.nodes) {
+            let broker = self.brokers.entry(registration.node.id).or_default();
+            broker.state = match broker.state {
+                _ if registration.is_fenced => BrokerState::Fenced,
+                BrokerState::Missing => BrokerState::Running,
+                state => state,
+            };
+            broker.node = Some(registration.node);
+        }
+        for report in reports_of_fenced {
+            let broker = self.brokers.entry(report.node_id).or_default();
+            broker.report = Some(report);
+        }
+    }
+
+    fn broker_of(&mut self, id: i32, answers: BrokerAnswers) -> Broker {
+        let are_disks_silent = !answers.has_described_disks();
+        let is_silent = are_disks_silent && answers.report.is_err();
+        let log_dirs = self.ok_or_note(
+            Part::Brokers,
+            &format!("the disks of broker {id}"),
+            answers.log_dirs,
+        );
+        let report = match log_dirs {
+            Some(_) => self.ok_or_note(
+                Part::Brokers,
+                &format!("the report of broker {id}"),
+                answers.report,
+            ),
+            // One line for this broker is enough.
+            None => answers.report.ok(),
+        };
+        Broker {
+            node: Some(answers.node),
+            state: if is_silent {
+                BrokerState::Silent
+            } else {
+                BrokerState::Running
+            },
+            log_dirs,
+            are_disks_silent: are_disks_silent && !is_silent,
+            report: report.flatten(),
+            ..Broker::default()
+        }
+    }
+
+    fn add_quorum(&mut self, answer: ClusterResult<(Quorum, Option<NodeReport>)>) {
+        // A broker forwards the request, and holds it while it finds no active controller.
+        self.is_quorum_lost = answer
+            .as_ref()
+            .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut);
+        let voters = answer.and_then(|(quorum, report)| {
+            self.controller_report = report;
+            let now_ms = quorum.leader()?.last_fetch_timestamp;
+            for replica in quorum
+                .partition
+                .observers
+                .iter()
+                .chain(&quorum.partition.current_voters)
+            {
+                let age_ms = behind(now_ms, replica.last_fetch_timestamp);
+                self.last_fetches_ms_ago
+                    .extend(age_ms.map(|age_ms| (replica.replica_id.0, age_ms)));
+            }
+            voters_of(&quorum)
+        });
+        self.voters = self.ok_or_note(Part::Quorum, "the quorum", voters);
     }
 
     fn add_partitions(&mut self, metadata: &Metadata, sets: Vec<ReplicaSet>) {
@@ -229,64 +340,14 @@ impl Overview {
         });
     }
 
-    /// Reassignments, cordons and lag are part of normal work.
-    pub(crate) fn has_trouble(&self) -> bool {
-        let mut partitions = self.partitions.iter().flat_map(|it| &it.in_trouble);
-        let mut log_dirs = self
-            .brokers
-            .values()
-            .flat_map(|broker| broker.log_dirs.iter().flatten());
+    pub(crate) fn is_running(&self, broker: i32) -> bool {
         self.brokers
-            .values()
-            .any(|broker| broker.state != BrokerState::Running)
-            || log_dirs.any(|directory| directory.error.is_some())
-            || self.voters.iter().flatten().any(Voter::is_silent)
-            || partitions.any(|(trouble, _)| *trouble != Trouble::Reassigning)
+            .get(&broker)
+            .is_some_and(|broker| broker.state == BrokerState::Running)
     }
 
-    pub(crate) fn json(&self) -> Value {
-        let brokers = self
-            .brokers
-            .iter()
-            .map(|(id, broker)| broker.json(*id, self.partitions.is_some()));
-        let quorum = self.voters.as_ref().map(|voters| {
-            let leader = voters.iter().find(|voter| voter.is_leader).map(|voter| voter.id);
-            let voters = voters.iter().map(|it| {
-                json!({
-                    "id": it.id, "lag": it.lag, "last_fetch_ms_ago": it.last_fetch_ms_ago,
-                    "is_silent": it.is_silent(),
-                })
-            });
-            json!({ "leader_id": leader, "voters": Value::from_iter(voters) })
-        });
-        let partitions = self.partitions.as_ref().map(|it| {
-            let in_trouble = it.in_trouble.iter().map(|(trouble, set)| {
-                let mut document = set_json(set);
-                // A min ISR of 0 was not read, and becomes null.
-                document["required"] = json!(Some(set.required).filter(|required| *required > 0));
-                document["trouble"] = json!(trouble.name().to_lowercase().replace([' ', '-'], "_"));
-                document["is_reassigning"] = json!(set.is_reassigning);
-                document
-            });
-            json!({ "topics": it.topics, "total": it.total, "in_trouble": Value::from_iter(in_trouble) })
-        });
-        let groups = self.groups.as_ref().map(|groups| {
-            Value::from_iter(groups.iter().map(|it| {
-                json!({
-                    "group_id": it.group_id, "state": it.state, "lag": it.lag, "partitions": it.partitions,
-                    "partitions_without_end": it.partitions_without_end,
-                })
-            }))
-        });
-        let unread = self
-            .unread
-            .iter()
-            .map(|(part, text)| json!({ "part": format!("{part:?}").to_lowercase(), "message": text }));
-        json!({
-            "cluster_id": self.cluster_id, "has_trouble": self.has_trouble(),
-            "brokers": Value::from_iter(brokers),
-            "quorum": quorum, "partitions": partitions, "groups": groups, "unread": Value::from_iter(unread),
-        })
+    pub(crate) fn has_read(&self, part: Part) -> bool {
+        self.unread.iter().all(|(unread, _)| *unread != part)
     }
 }
 
@@ -303,25 +364,6 @@ impl Broker {
                 .map(stored_bytes)
                 .fold(0, u64::saturating_add),
         )
-    }
-
-    fn json(&self, id: i32, has_counts: bool) -> Value {
-        let log_dirs = self.log_dirs.as_ref().map(|log_dirs| {
-            Value::from_iter(log_dirs.iter().map(|it| {
-                json!({
-                    "path": it.path, "bytes": stored_bytes(it), "total_bytes": it.total_bytes,
-                    "usable_bytes": it.usable_bytes, "is_cordoned": it.is_cordoned,
-                    "is_offline": it.error.is_some(),
-                })
-            }))
-        });
-        let node = self.node.as_ref();
-        json!({
-            "id": id, "address": node.map(|it| it.address.to_string()),
-            "rack": node.and_then(|it| it.rack.as_ref()),
-            "state": self.state_name(), "replicas": has_counts.then_some(self.replicas),
-            "leaders": has_counts.then_some(self.leaders), "bytes": self.bytes(), "log_dirs": log_dirs,
-        })
     }
 }
 
@@ -340,14 +382,29 @@ impl Voter {
     }
 }
 
+/// How far an offset or a time of a replica is behind the leader's. A negative one is unknown.
+fn behind(of_leader: i64, own: i64) -> Option<i64> {
+    (own >= 0).then(|| of_leader.saturating_sub(own).max(0))
+}
+
 fn voters_of(quorum: &Quorum) -> ClusterResult<Vec<Voter>> {
     let leader = quorum.leader()?;
-    let behind = |of_leader: i64, own: i64| (own >= 0).then(|| of_leader.saturating_sub(own).max(0));
-    let voters = quorum.partition.current_voters.iter().map(|it| Voter {
-        id: it.replica_id.0,
-        is_leader: it.replica_id == leader.replica_id,
-        lag: behind(leader.log_end_offset, it.log_end_offset),
-        last_fetch_ms_ago: behind(leader.last_fetch_timestamp, it.last_fetch_timestamp),
+    let voters = quorum.partition.current_voters.iter().map(|voter| {
+        let node = quorum.nodes.iter().find(|node| node.node_id == voter.replica_id);
+        let listener = node.and_then(|node| node.listeners.first());
+        let mut observers = quorum.partition.observers.iter();
+        Voter {
+            id: voter.replica_id.0,
+            directory_id: voter.replica_directory_id,
+            address: listener.map(|listener| Address::new(listener.host.as_str(), listener.port).to_string()),
+            has_new_disk: observers.any(|observer| {
+                observer.replica_id == voter.replica_id
+                    && observer.last_fetch_timestamp > voter.last_fetch_timestamp
+            }),
+            is_leader: voter.replica_id == leader.replica_id,
+            lag: behind(leader.log_end_offset, voter.log_end_offset),
+            last_fetch_ms_ago: behind(leader.last_fetch_timestamp, voter.last_fetch_timestamp),
+        }
     });
     let mut voters: Vec<_> = voters.collect();
     voters.stable_sort_by_key(|voter| voter.id);

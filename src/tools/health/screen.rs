@@ -1,6 +1,7 @@
-//! Shows the overview of a cluster as one screen of text. Pure.
+//! Shows the findings and the overview of a cluster as text. Pure.
 
 use super::ROWS_MAX;
+use super::diagnosis::{self, Finding, Level};
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::stable_sort::StableSort;
@@ -13,17 +14,23 @@ const UNKNOWN: &str = "-";
 /// A heading, and a table whose first row names its columns.
 type Section = (String, Vec<Vec<String>>);
 
-pub(super) fn text(overview: &Overview, shows_all: bool) -> String {
+pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -> String {
     let rows_max = if shows_all { usize::MAX } else { ROWS_MAX };
-    let verdict = match (overview.has_trouble(), overview.unread.is_empty()) {
-        (true, _) => "there is trouble",
-        (false, false) => "no trouble was seen, but not everything could be read",
-        (false, true) => "all is well",
+    let verdict = match diagnosis::worst_level(findings) {
+        Some(Level::Trouble) => "there is trouble",
+        Some(Level::Unread) => "no trouble was seen, but not everything could be read",
+        Some(Level::Advice) => "no trouble was seen, but there is advice",
+        Some(Level::Unseen) => "no trouble was seen",
+        Some(Level::Note) | None => "all is well",
     };
     let mut text = format!(
         "Cluster {}: {verdict}.\n",
         overview.cluster_id.as_deref().unwrap_or(UNKNOWN)
     );
+    for (shown, left_out) in diagnosis::by_kind(findings, shows_all) {
+        text.extend(shown.iter().map(finding));
+        text.extend(more(shown.len() + left_out, shown.len()).map(|line| format!("\n{line}\n")));
+    }
     for (part, section) in [
         (Part::Brokers, Some(brokers(overview))),
         (Part::Quorum, quorum(overview)),
@@ -42,6 +49,16 @@ pub(super) fn text(overview: &Overview, shows_all: bool) -> String {
         lines.extend(unread.iter().take(rows_max).map(ToString::to_string));
         lines.extend(more(unread.len(), rows_max));
         text.extend(lines.iter().map(|line| format!("  {line}\n")));
+    }
+    text
+}
+
+fn finding(finding: &Finding) -> String {
+    let label = finding.level.label().to_uppercase();
+    let mut text = format!("\n{label}: {}\n  {}\n", finding.title, finding.explanation());
+    for step in &finding.advice {
+        text.push_str(&format!("  - {}\n", step.text));
+        text.extend(step.commands.iter().map(|command| format!("      {command}\n")));
     }
     text
 }

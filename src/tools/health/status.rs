@@ -1,21 +1,31 @@
-//! `kavka status`: asks all parts of a cluster side by side, so that one that is silent hides no other.
-
-use std::collections::BTreeMap;
+//! `kavka status`: says what is wrong with a cluster, and shows its parts.
 
 use clap::Command;
-use futures_util::future::{join, join_all, join5};
 
-use super::overview::{Answers, Overview};
-use super::{impatient, screen, timeout_flag};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Topic};
+use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS, flag};
+use super::overview::Overview;
+use super::survey::{self, Depth};
+use super::{impatient, json, screen, timeout_flag};
 use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::switch;
+use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+/// The properties of a client whose values are no secrets.
+const PLAIN_PROPERTIES: [&str; 8] = [
+    "bootstrap.servers",
+    "client.id",
+    "sasl.mechanism",
+    "security.protocol",
+    "ssl.keystore.location",
+    "ssl.keystore.type",
+    "ssl.truststore.location",
+    "ssl.truststore.type",
+];
 
 pub(super) const TOOL: Tool = Tool {
     name: "status",
     classes: &[],
-    summary: "shows the brokers, the quorum, partitions in trouble and lagging groups",
+    summary: "says what is wrong with a cluster, and what helps",
     syntax: Syntax::Plain,
     old_spellings: &[],
     has_json: true,
@@ -24,104 +34,62 @@ pub(super) const TOOL: Tool = Tool {
 };
 
 fn flags(command: Command) -> Command {
+    let patience = value(
+        "patience",
+        "SECONDS",
+        "How long a transaction, a move or a copy to the store may take before it is named. The default is 300.",
+    );
     command
-        .args([switch("all", "Does not cut long lists."), timeout_flag()])
+        .args([
+            switch("all", "Does not cut long lists."),
+            timeout_flag(),
+            patience,
+        ])
         .args(broker_flags())
         .after_help("The exit code is 2 if there is trouble, else 1 if a part could not be read, else 0.")
 }
 
 async fn run(call: &Call) -> ToolResult {
+    let patience = call.flags.number::<u32>("patience")?;
+    let circumstances = Circumstances {
+        connection: connection_flags(call),
+        patience_ms: patience.map_or(PATIENCE_MS, |seconds| i64::from(seconds) * 1000),
+    };
     // This client has short timeouts, because the tool is run when nodes are gone.
     let cluster = impatient(call, &call.cluster()?)?;
-    let overview = Overview::of(
-        ask(
-            &cluster,
-            Depth {
-                replicas: true,
-                lags: true,
-            },
-        )
-        .await?,
-    );
+    let depth = Depth {
+        lags: true,
+        transactions: true,
+    };
+    let overview = Overview::of(survey::ask(&cluster, depth).await?);
+    let findings = diagnosis::of(&overview, &circumstances);
     match call.out.is_json() {
-        true => call.out.json(&overview.json()),
-        false => call.out.print(&screen::text(&overview, call.flags.has("all"))),
+        true => call.out.json(&json::document(&overview, &findings)),
+        false => call
+            .out
+            .print(&screen::text(&overview, &findings, call.flags.has("all"))),
     }
-    // `unread` lists the parts that could not be read.
-    match (overview.has_trouble(), overview.unread.is_empty()) {
-        (true, _) => Err(ToolError::Exit(2)),
-        (false, false) => Err(ToolError::Exit(1)),
-        (false, true) => Ok(()),
+    match diagnosis::worst_level(&findings) {
+        Some(Level::Trouble) => Err(ToolError::Exit(2)),
+        Some(Level::Unread) => Err(ToolError::Exit(1)),
+        _ => Ok(()),
     }
 }
 
-/// Whether to ask for the answers that grow with the number of replicas or of groups. Those that are not
-/// asked for are empty.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Depth {
-    pub(crate) replicas: bool,
-    pub(crate) lags: bool,
-}
-
-pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
-    let brokers = cluster.nodes().await?;
-    let log_dirs_of = async |broker: &Node| {
-        let only_broker = cluster.only_at(broker.address.clone());
-        match depth.replicas {
-            true => (broker.id, only_broker.describe_log_dirs(broker.id).await),
-            false => (
-                broker.id,
-                only_broker.describe_log_dirs_with(broker.id, &[]).await,
-            ),
-        }
-    };
-    // The first round needs only the brokers. The registrations include those of fenced brokers.
-    let of_controller = join(cluster.describe_quorum(), cluster.list_reassignments());
-    let (registrations, (quorum, reassignments), metadata, log_dirs, commits) = join5(
-        cluster.registrations(true),
-        of_controller,
-        cluster.metadata(None),
-        join_all(brokers.iter().map(log_dirs_of)),
-        cluster.commits_of_all_groups(if depth.lags { &brokers } else { &[] }),
-    )
-    .await;
-    let log_dirs = BTreeMap::from_iter(log_dirs);
-    // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
-    let has_answered = |id| {
-        log_dirs
-            .get(&id)
-            .is_some_and(|it| !matches!(it, Err(ClusterError::Unanswered(_))))
-    };
-    let (min_isrs, hidden_topics, lags) = match &metadata {
-        Ok(metadata) => {
-            let all_log_dirs = log_dirs.values().flatten().flatten();
-            tokio::join!(
-                cluster.min_isrs(topics_with_replicas_behind(metadata)),
-                cluster.hidden_topics(metadata, all_log_dirs),
-                cluster.lags(&commits, metadata, has_answered),
-            )
-        }
-        Err(error) => (Ok(BTreeMap::new()), Ok(Vec::new()), Err(error.clone())),
-    };
-    Ok(Answers {
-        brokers,
-        registrations,
-        log_dirs,
-        quorum,
-        metadata,
-        reassignments,
-        min_isrs,
-        hidden_topics,
-        lags,
-        coordinator_failures: commits.failures,
-    })
-}
-
-/// Only these can be under their min ISR, so a healthy cluster is asked for no configs.
-fn topics_with_replicas_behind(metadata: &Metadata) -> impl Iterator<Item = &str> {
-    let is_behind = |topic: &Topic| topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len());
-    metadata
-        .known_topics()
-        .filter(move |(_, topic)| is_behind(topic))
-        .map(|(name, _)| name)
+/// The flags with which this call has reached the cluster, for the commands of the advice.
+fn connection_flags(call: &Call) -> Vec<String> {
+    let mut flags = Vec::new();
+    for name in ["bootstrap-server", "profile", "command-config"] {
+        flags.extend(call.flags.texts(name).iter().map(|value| flag(name, value)));
+    }
+    for (key, value) in call.flags.key_values("command-property") {
+        // People paste this output into chats and tickets, so only values that are known to be harmless show.
+        let value = if PLAIN_PROPERTIES.contains(&key) {
+            value
+        } else {
+            "..."
+        };
+        flags.push(flag("command-property", &format!("{key}={value}")));
+    }
+    flags
 }

@@ -2,7 +2,6 @@
 
 use maud::{Markup, html};
 
-use super::findings::DISK_SHARE_MAX;
 use super::overview::as_far_as_allowed;
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::common::ConfigResource;
@@ -13,16 +12,17 @@ use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
+use crate::tools::health::diagnosis::DISK_SHARE_MAX;
 use crate::tools::health::overview::{Broker, BrokerState, stored_bytes};
 use crate::tools::health::restart_check;
-use crate::tools::health::status::{self, Depth};
+use crate::tools::health::survey::{self, Depth};
 use crate::tools::health::verdict::Verdict;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
-    let answers = status::ask(
+    let answers = survey::ask(
         &visit.cluster,
         Depth {
-            replicas: true,
+            transactions: false,
             lags: false,
         },
     )

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! overview   the first page
-//! findings   says in words what is wrong, and what to do about it
+//! findings   shows what is wrong, and what to do about it
 //! graphs     throughput, latency and lag
 //! brokers    the list, and one broker with its disks, its configs and its restart check
 //! ```

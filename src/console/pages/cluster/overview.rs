@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::{findings, graphs};
+use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::lag::GroupLag;
-use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
-use crate::tools::health::overview::{Answers, BrokerState, Overview, Part, Trouble, Voter};
-use crate::tools::health::status::{self, Depth};
+use crate::tools::health::diagnosis::{self, Circumstances, PATIENCE_MS, flag};
+use crate::tools::health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
+use crate::tools::health::survey::{self, Depth};
 
 /// With more groups, the lag of all of them is too much to ask for every few seconds.
 const GROUPS_MAX: usize = 500;
@@ -25,16 +26,17 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     // Brokers that fail to list their groups are left out of this count.
     let groups = visit.cluster.list_reachable_groups().await?.0.len();
     let depth = Depth {
-        replicas: false,
+        transactions: true,
         lags: groups <= GROUPS_MAX,
     };
-    let answers = status::ask(&visit.cluster, depth).await?;
-    let may_describe_cluster = answers.quorum.is_ok() || answers.log_dirs.values().any(Result::is_ok);
+    let answers = survey::ask(&visit.cluster, depth).await?;
+    let may_describe_cluster =
+        answers.quorum.is_ok() || answers.brokers.values().any(|broker| broker.log_dirs.is_ok());
     let has_answered = |id| {
         answers
-            .log_dirs
+            .brokers
             .get(&id)
-            .is_some_and(|it| !matches!(it, Err(ClusterError::Unanswered(_))))
+            .is_some_and(BrokerAnswers::has_described_disks)
     };
     // `records` are the graphs of the topics. Without metadata, the cluster is not taken for a new one.
     let (records, has_topics) = match &answers.metadata {
@@ -43,11 +45,25 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         Err(_) => (html! {}, true),
     };
     let (overview, is_limited) = as_far_as_allowed(answers);
+    let circumstances = Circumstances {
+        connection: Vec::from_iter(
+            running_broker(&overview).map(|address| flag("bootstrap-server", &address)),
+        ),
+        patience_ms: PATIENCE_MS,
+    };
+    let findings = diagnosis::of(&overview, &circumstances);
+    let has_login = visit.session.user.is_some();
     let lags = overview.groups.as_deref().filter(|lags| !lags.is_empty());
     let lag = lags.map(|lags| lags.iter().fold(0, |sum: i64, it| sum.saturating_add(it.lag)));
     let body = html! {
         (widgets::live("findings", html! {
-            (verdict(&overview, visit.session.user.is_some() || is_limited))
+            (findings::of(&findings, depth.lags && !is_limited))
+            @if has_login && !findings.is_empty() {
+                p.muted { "The commands also need your login, as " code { "--command-config FILE" } "." }
+            }
+            @if !depth.lags {
+                p.muted { "With so many groups, their offsets are checked only by " code { "kavka status" } "." }
+            }
             @if is_limited {
                 p.muted { "Your user may not describe the cluster, so its disks, its quorum and its moves are not checked." }
             }
@@ -86,7 +102,8 @@ pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
             .is_err_and(|error| Problem::from(error).kind == ProblemKind::Denied)
     }
     let is_limited = is_denied(&answers.quorum);
-    answers.log_dirs.retain(|_, answer| !is_denied(answer));
+    // Such a broker is still listed, by its registration.
+    answers.brokers.retain(|_, broker| !is_denied(&broker.log_dirs));
     answers
         .coordinator_failures
         .retain(|_, error| Problem::from(&*error).kind != ProblemKind::Denied);
@@ -101,26 +118,6 @@ pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
         .unread
         .retain(|(part, _)| !(is_limited && *part == Part::Quorum));
     (overview, is_limited)
-}
-
-fn verdict(overview: &Overview, may_hide_topics: bool) -> Markup {
-    let findings = findings::of(overview);
-    html! {
-        @if findings.iter().all(|finding| finding.tone == Tone::Plain) {
-            (widgets::notice(Tone::Good, html! {
-                strong { "All is well. " } "Each broker runs, and each partition "
-                @if may_hide_topics { "that you may see " }
-                "has a leader and all its replicas in sync."
-            }))
-        }
-        @if !findings.is_empty() {
-            section.card.findings aria-label="Findings" {
-                @for finding in findings {
-                    div class=(finding.tone.class()) { h2 { (finding.title) } (finding.advice) }
-                }
-            }
-        }
-    }
 }
 
 fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
@@ -164,15 +161,17 @@ fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
     ])
 }
 
-fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
-    let running = overview
+/// The address of a broker that runs.
+fn running_broker(overview: &Overview) -> Option<String> {
+    let mut running = overview
         .brokers
         .values()
-        .filter(|it| it.state == BrokerState::Running);
-    let address = running
-        .filter_map(|it| it.node.as_ref())
-        .map(|node| node.address.to_string())
-        .next();
+        .filter(|broker| broker.state == BrokerState::Running);
+    Some(running.next()?.node.as_ref()?.address.to_string())
+}
+
+fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
+    let address = running_broker(overview);
     let advice = html! {
         p { "Clients reach this cluster at " code { (text::or_unknown(address)) } ". Topics appear here when they are created." }
         @if visit.may_change() { a.button.primary href=(Link::to("topic-create")) { "Create a topic" } }

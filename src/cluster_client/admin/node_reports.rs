@@ -1,0 +1,33 @@
+//! Asks a broker for what only it knows of its troubles.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check};
+use crate::common::node_report::NodeReport;
+use crate::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+
+impl Cluster {
+    /// `self` must be bound to one broker by `only_at`. There is no report from Apache Kafka, from an older
+    /// kavka, or for a user who may not describe the cluster.
+    pub(crate) async fn node_report(&self) -> ClusterResult<Option<NodeReport>> {
+        let request = |_| {
+            let mut request = DescribeClusterRequest::default();
+            request.unknown_tagged_fields = NodeReport::question();
+            request
+        };
+        let read = |response: DescribeClusterResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            report_in(&response.unknown_tagged_fields)
+        };
+        self.call(Route::Any, request, read).await
+    }
+}
+
+pub(super) fn report_in(tagged_fields: &BTreeMap<i32, Bytes>) -> ClusterResult<Option<NodeReport>> {
+    let invalid = |error| ClusterError::Invalid(format!("The node's report makes no sense: {error}"));
+    NodeReport::in_response(tagged_fields)
+        .transpose()
+        .map_err(invalid)
+}

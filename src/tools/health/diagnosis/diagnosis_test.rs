@@ -1,0 +1,190 @@
+//! Tests the rules of the diagnosis that are hard to stage. `tests/it/diagnosis` follows its advice on real
+//! nodes.
+
+use std::process::Command;
+
+use super::finding::Kind;
+use super::*;
+use crate::client::Address;
+use crate::cluster_client::Node;
+use crate::cluster_client::admin::log_dirs::LogDir;
+use crate::cluster_client::admin::replica_sets::ReplicaSet;
+use crate::common::TopicPartition;
+use crate::common::node_report::{NodeReport, NodeTrouble, StoreRequest};
+use crate::tools::health::overview::{
+    Broker, BrokerState, OpenTransaction, Partitions, TransactionOwner, Trouble, Voter,
+};
+
+fn diagnosis_of(overview: &Overview) -> Vec<Finding> {
+    of(
+        overview,
+        &Circumstances {
+            connection: Vec::new(),
+            patience_ms: PATIENCE_MS,
+        },
+    )
+}
+
+fn kinds_of(overview: &Overview) -> Vec<Kind> {
+    diagnosis_of(overview)
+        .iter()
+        .map(|finding| finding.kind)
+        .collect()
+}
+
+fn broker(troubles: Vec<TroubleKind>) -> Broker {
+    let disk = LogDir {
+        path: "/data".to_owned(),
+        error: None,
+        total_bytes: Some(100),
+        usable_bytes: Some(50),
+        is_cordoned: false,
+        replicas: Vec::new(),
+    };
+    let troubles = troubles
+        .into_iter()
+        .map(|kind| NodeTrouble { since_ms: None, kind })
+        .collect();
+    Broker {
+        state: BrokerState::Running,
+        log_dirs: Some(vec![disk]),
+        report: Some(NodeReport {
+            troubles,
+            ..NodeReport::default()
+        }),
+        ..Broker::default()
+    }
+}
+
+fn cluster_of(brokers: impl IntoIterator<Item = Broker>) -> Overview {
+    Overview {
+        brokers: (1..).zip(brokers).collect(),
+        partitions: Some(Partitions::default()),
+        ..Overview::default()
+    }
+}
+
+#[test]
+fn cause_comes_before_what_follows_from_it() {
+    let full = TroubleKind::DiskFull {
+        path: "/data".to_owned(),
+    };
+    let store = TroubleKind::StoreFails {
+        request: StoreRequest::Copy,
+        cause: "503".to_owned(),
+    };
+    let mut overview = cluster_of([broker(vec![full, store]), Broker::default()]);
+    overview.voters = Some(vec![Voter::default()]);
+    let in_trouble =
+        [Trouble::UnderReplicated, Trouble::Offline].map(|trouble| (trouble, ReplicaSet::default()));
+    overview.partitions = Some(Partitions {
+        in_trouble: in_trouble.into(),
+        ..Partitions::default()
+    });
+    assert_eq!(
+        kinds_of(&overview),
+        [
+            Kind::BrokerDown,
+            Kind::VoterSilent,
+            Kind::StoreFails,
+            Kind::DiskFull,
+            Kind::Offline,
+            Kind::UnderReplicated
+        ]
+    );
+}
+
+#[test]
+fn broker_without_a_report_is_not_taken_for_well() {
+    assert_eq!(
+        worst_level(&diagnosis_of(&cluster_of([broker(Vec::new())]))),
+        None
+    );
+    let apache = Broker {
+        report: None,
+        ..broker(Vec::new())
+    };
+    assert_eq!(
+        worst_level(&diagnosis_of(&cluster_of([apache]))),
+        Some(Level::Unseen)
+    );
+}
+
+#[test]
+fn trouble_of_a_newer_node_is_shown() {
+    let report = r#"{"node_id": 1, "news": 1, "troubles": [{"kind": {"on_fire": {"path": "/data"}}}]}"#;
+    let newer = Broker {
+        report: Some(serde_json::from_str(report).unwrap()),
+        ..broker(Vec::new())
+    };
+    assert!(diagnosis_of(&cluster_of([newer]))[0].effect.contains("on_fire"));
+}
+
+#[test]
+fn transaction_is_not_aborted_while_its_coordinator_is_unknown() {
+    let mut overview = cluster_of([broker(Vec::new())]);
+    overview.transactions.push(OpenTransaction {
+        partition: TopicPartition::new("pay", 0),
+        producer_id: 7,
+        first_offset: 0,
+        last_batch_ms: Some(0),
+        now_ms: PATIENCE_MS,
+        owner: TransactionOwner::Unknown("it is down".to_owned()),
+    });
+    let findings = diagnosis_of(&overview);
+    assert_eq!(
+        (findings[0].kind, findings[0].level),
+        (Kind::OldTransaction, Level::Advice)
+    );
+    assert!(findings[0].advice.iter().all(|step| step.commands.is_empty()));
+}
+
+#[test]
+fn broker_of_a_small_rack_may_have_more_replicas() {
+    let in_rack = |(rack, replicas): (&str, usize)| {
+        let node = Node {
+            id: 0,
+            address: Address::new("host", 1),
+            rack: Some(rack.to_owned()),
+        };
+        Broker {
+            node: Some(node),
+            replicas,
+            ..broker(Vec::new())
+        }
+    };
+    assert_eq!(
+        kinds_of(&cluster_of([("a", 50), ("a", 50), ("b", 100)].map(in_rack))),
+        []
+    );
+    assert_eq!(
+        kinds_of(&cluster_of([("a", 50), ("b", 50), ("c", 100)].map(in_rack))),
+        [Kind::LopsidedReplicas]
+    );
+}
+
+#[test]
+fn any_name_reaches_a_command_unchanged_and_on_one_line() {
+    let names = [
+        "a b",
+        "it's",
+        "$(echo x)",
+        "`echo x`;*",
+        "two\nlines\\",
+        "\u{202e}ä\u{1b}[2J",
+        "\"!~#",
+    ];
+    for name in names {
+        let word = wording::shell_word(name);
+        assert!(!word.contains(['\n', '\u{202e}', '\u{1b}']), "{word}");
+        let output = Command::new("bash")
+            .args(["-c", &format!("printf %s {word}")])
+            .output()
+            .unwrap();
+        assert_eq!(output.stdout, name.as_bytes());
+    }
+    assert_eq!(
+        [flag("group", "--all"), flag("group", "")],
+        ["--group=--all", "--group=''"]
+    );
+}

@@ -1,0 +1,140 @@
+//! One thing that is wrong with a cluster: what it is, since when, what it does to clients, and what helps.
+//! Pure.
+
+use serde::Serialize;
+
+use super::wording::{one_line, span};
+
+/// The fields are keys of the JSON of `kavka status`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    pub(super) kind: Kind,
+    pub(crate) level: Level,
+    pub(crate) title: String,
+    pub(super) since_ms_ago: Option<i64>,
+    /// What it does to clients.
+    pub(super) effect: String,
+    /// Each step is one way out, and the best comes first.
+    pub(crate) advice: Vec<Step>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Step {
+    pub(crate) text: String,
+    pub(crate) commands: Vec<String>,
+}
+
+/// The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Level {
+    /// A node or a replica is missing, or clients fail or are blocked now.
+    Trouble,
+    /// A request has failed, so there may be trouble.
+    Unread,
+    Advice,
+    /// This cluster cannot tell some of its troubles.
+    Unseen,
+    /// Normal work that explains what the tables show.
+    Note,
+}
+
+/// Findings are shown in this order, in which a cause stands before what may follow from it. For example, a
+/// store that fails lets a disk fill up, and a full disk takes replicas out of the ISR.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    CertificateExpired,
+    NoQuorum,
+    BrokerDown,
+    BrokerFenced,
+    BrokerSilent,
+    VoterSilent,
+    StoreFails,
+    LostObject,
+    StoreLags,
+    DiskFailed,
+    DiskFull,
+    DiskStalled,
+    DamagedRange,
+    AwaitsReplicas,
+    Offline,
+    UnderMinIsr,
+    UnderReplicated,
+    InternalTopicMissing,
+    HangingTransaction,
+    OldTransaction,
+    DeadLettersWait,
+    UnknownTrouble,
+    Unread,
+    DiskNearlyFull,
+    CertificateExpires,
+    InternalTopicUnderprotected,
+    GroupRebalances,
+    ShareGivesUp,
+    OffsetOutsideLog,
+    StuckMove,
+    Throttle,
+    StaleCordon,
+    Cordon,
+    LopsidedReplicas,
+    LopsidedDisks,
+    LopsidedLeaders,
+    Moving,
+    Unseen,
+}
+
+impl Level {
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Trouble => "Trouble",
+            Self::Unread => "Unread",
+            Self::Advice => "Advice",
+            Self::Unseen => "Unseen",
+            Self::Note => "Note",
+        }
+    }
+}
+
+impl Finding {
+    /// All texts may quote a node, so each is kept to one line. A line of its own could pass for a command.
+    pub(super) fn new(kind: Kind, level: Level, title: impl AsRef<str>, effect: impl AsRef<str>) -> Self {
+        Self {
+            kind,
+            level,
+            title: one_line(title.as_ref()),
+            since_ms_ago: None,
+            effect: one_line(effect.as_ref()),
+            advice: Vec::new(),
+        }
+    }
+
+    pub(super) fn since(mut self, age_ms: Option<i64>) -> Self {
+        self.since_ms_ago = age_ms.filter(|age_ms| *age_ms >= 0);
+        self
+    }
+
+    pub(super) fn step(mut self, text: impl AsRef<str>) -> Self {
+        self.advice.push(Step {
+            text: one_line(text.as_ref()),
+            commands: Vec::new(),
+        });
+        self
+    }
+
+    /// Adds a command to the last step.
+    pub(super) fn run(mut self, command: String) -> Self {
+        if let Some(step) = self.advice.last_mut() {
+            step.commands.push(command);
+        }
+        self
+    }
+
+    /// Since when it is so, and what it does to clients.
+    pub(crate) fn explanation(&self) -> String {
+        match self.since_ms_ago {
+            Some(age_ms) => format!("It began {} ago. {}", span(age_ms), self.effect),
+            None => self.effect.clone(),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Findings about what could not be read or cannot be seen, so that it is not taken for well. Pure.
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::named;
+use crate::common::node_report::TroubleKind;
+
+const REASONS_MAX: usize = 5;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let unknown = case.reported().filter_map(|reported| {
+        let TroubleKind::Unknown(trouble) = reported.kind else {
+            return None;
+        };
+        let title = format!(
+            "Node {} reports a trouble that this version of kavka does not know.",
+            reported.node
+        );
+        let finding = Finding::new(
+            Kind::UnknownTrouble,
+            Level::Advice,
+            title,
+            format!("It says: {trouble}"),
+        );
+        Some(
+            finding
+                .since(reported.age_ms)
+                .step("Ask with the version of kavka that the node runs."),
+        )
+    });
+    unknown.chain(unread(case)).chain(unseen(case)).collect()
+}
+
+fn unread(case: &Case<'_>) -> Option<Finding> {
+    let unread = &case.overview.unread;
+    let effect = "There may be trouble in these parts.";
+    let mut finding = Finding::new(
+        Kind::Unread,
+        Level::Unread,
+        "Not everything could be read.",
+        effect,
+    );
+    for (_, reason) in unread.iter().take(REASONS_MAX) {
+        finding = finding.step(reason);
+    }
+    if unread.len() > REASONS_MAX {
+        finding = finding
+            .step("List the rest:")
+            .run(case.command("status", "--all"));
+    }
+    (!unread.is_empty()).then_some(finding)
+}
+
+fn unseen(case: &Case<'_>) -> Option<Finding> {
+    // A broker that describes its disks to this user would report too, if it knew how.
+    let brokers = case.overview.brokers.iter();
+    let mute = Vec::from_iter(
+        brokers
+            .filter(|(_, broker)| broker.log_dirs.is_some() && broker.report.is_none())
+            .map(|(id, _)| id),
+    );
+    let first = mute.first()?;
+    let title = format!("Some troubles cannot be seen on {}.", named("broker", &mute));
+    let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, their \
+                  store, open transactions, groups that rebalance or give up records, internal topics that \
+                  cannot be created, slow moves, throttles or certificates.";
+    let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect)
+        .step("Watch their logs and metrics for these. Hanging transactions can be sought on each broker:")
+        .run(case.command("transactions", &format!("find-hanging --broker-id {first}")));
+    Some(finding)
+}

@@ -1,0 +1,115 @@
+//! Findings about groups whose offsets lie outside the log, or that keep rebalancing. Pure.
+
+use std::collections::BTreeMap;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed, name};
+use crate::cluster_client::admin::lag::{GroupLag, Position};
+use crate::common::node_report::TroubleKind;
+use crate::tools::shell::units::{self, counted};
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for reported in case.reported() {
+        if let TroubleKind::GroupRebalances { group, rebalances } = reported.kind {
+            findings.push(keeps_rebalancing(reported.node, group, *rebalances).since(reported.age_ms));
+        }
+    }
+    for group in case.overview.groups.iter().flatten() {
+        findings.extend(before_start(case, group));
+        findings.extend(beyond_end(case, group));
+    }
+    findings
+}
+
+fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding {
+    let title = format!(
+        "The group {} keeps rebalancing, {rebalances} times in five minutes.",
+        name(group)
+    );
+    let effect = "Each time its members pause, and they may process records twice.";
+    Finding::new(Kind::GroupRebalances, Level::Advice, title, effect).step(format!(
+        "Stop or mend the member that keeps leaving; the log of broker {coordinator} names it. It may crash \
+         again and again, or need longer than max.poll.interval.ms for the records of one poll."
+    ))
+}
+
+fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
+    let outside = Vec::from_iter(
+        group
+            .positions
+            .iter()
+            .filter(|position| position.committed < position.log_start),
+    );
+    let missed = outside
+        .iter()
+        .map(|position| position.log_start.saturating_sub(position.committed));
+    let missed = usize::try_from(missed.reduce(i64::saturating_add)?).unwrap_or(usize::MAX);
+    let title = format!(
+        "The group {} stands before the start of {}.",
+        name(&group.group_id),
+        partitions(&outside)
+    );
+    let effect = format!(
+        "It has missed up to {}, which were deleted. Its consumers jump by auto.offset.reset, which by default \
+         also skips all that is left.",
+        counted(missed, "record")
+    );
+    let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
+        .step(
+            "Stop its consumers, and let it go on with the oldest record. A longer retention prevents this:",
+        )
+        .run(reset(case, group, &outside, "--to-earliest"));
+    Some(finding)
+}
+
+fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
+    let outside = Vec::from_iter(
+        group
+            .positions
+            .iter()
+            .filter(|position| position.committed > position.log_end),
+    );
+    if outside.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "The group {} stands beyond the end of {}.",
+        name(&group.group_id),
+        partitions(&outside)
+    );
+    let effect = "The log has lost records, or the offset is from another cluster. Its consumers jump by \
+                  auto.offset.reset, or skip new records if the log reaches that offset first.";
+    let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
+        .step("Stop its consumers, and let it read those partitions again. With --to-latest it skips them instead:")
+        .run(reset(case, group, &outside, "--to-earliest"));
+    Some(finding)
+}
+
+fn partitions(positions: &[&Position]) -> String {
+    listed(positions.iter().map(|position| &position.partition))
+}
+
+/// It names each partition, so that the group keeps its place in all others.
+fn reset(case: &Case<'_>, group: &GroupLag, positions: &[&Position], target: &str) -> String {
+    let (tool, topic_flag) = match group.is_streams_group {
+        true => ("streams-groups", "input-topic"),
+        false => ("consumer-groups", "topic"),
+    };
+    let mut by_topic = BTreeMap::<&str, Vec<i32>>::new();
+    for Position { partition, .. } in positions {
+        by_topic
+            .entry(&partition.topic)
+            .or_default()
+            .push(partition.partition);
+    }
+    let topics = by_topic
+        .iter()
+        .map(|(topic, indexes)| flag(topic_flag, &format!("{topic}:{}", units::listed(indexes))));
+    let (group, topics) = (flag("group", &group.group_id), Vec::from_iter(topics).join(" "));
+    case.command(
+        tool,
+        &format!("--reset-offsets {group} {topics} {target} --execute"),
+    )
+}

@@ -1,0 +1,92 @@
+//! Findings about the cluster's own topics: one cannot be created, or has too few replicas. Pure.
+
+use std::collections::BTreeSet;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed};
+use crate::common::node_report::TroubleKind;
+use crate::protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
+use crate::tools::shell::units::counted;
+
+/// Kafka's default for these topics. A cluster with fewer brokers is taken to have chosen its risk.
+const SAFE_REPLICAS: usize = 3;
+
+/// Each topic, and what depends on it.
+const TOPICS: [(&str, &str); 4] = [
+    (GROUP_METADATA_TOPIC, "groups"),
+    (TRANSACTION_STATE_TOPIC, "transactions"),
+    (SHARE_GROUP_STATE_TOPIC, "share groups"),
+    (REMOTE_LOG_METADATA_TOPIC, "tiered topics"),
+];
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let running = case
+        .overview
+        .brokers
+        .keys()
+        .filter(|id| case.overview.is_running(**id))
+        .count();
+    let findings =
+        TOPICS
+            .into_iter()
+            .filter_map(|(topic, dependants)| match case.overview.metadata.topic(topic) {
+                Ok(found) => {
+                    let replicas = found
+                        .partitions
+                        .iter()
+                        .map(|partition| partition.replicas.len())
+                        .min()?;
+                    (replicas < SAFE_REPLICAS && running >= SAFE_REPLICAS)
+                        .then(|| underprotected(case, topic, dependants, replicas))
+                }
+                Err(_) => missing(case, topic, dependants, running),
+            });
+    findings.collect()
+}
+
+fn missing(case: &Case<'_>, wanted: &str, dependants: &str, running: usize) -> Option<Finding> {
+    let (settings, cause, age_ms) = case.reported().find_map(|reported| match reported.kind {
+        TroubleKind::InternalTopicMissing {
+            topic,
+            settings,
+            cause,
+        } if topic == wanted => Some((settings, cause, reported.age_ms)),
+        _ => None,
+    })?;
+    let title = format!("The topic {wanted} cannot be created.");
+    let effect = format!("Without it, {dependants} do not work, and their clients wait.");
+    let finding = Finding::new(Kind::InternalTopicMissing, Level::Trouble, title, effect).since(age_ms);
+    let Some(needed) = settings.iter().map(|(_, value)| *value).max() else {
+        return Some(finding.step(format!("Remove the cause: {cause}.")));
+    };
+    let mut lowered = BTreeSet::new();
+    lowered.extend(settings.iter().map(|(key, _)| format!("{key}={running}")));
+    Some(
+        finding
+            .step(format!(
+                "It needs {needed} brokers, but the cluster has {running} running. Start more brokers."
+            ))
+            .step(format!(
+                "Or set {} in the properties file of each broker, and restart them.",
+                listed(lowered)
+            )),
+    )
+}
+
+fn underprotected(case: &Case<'_>, topic: &str, dependants: &str, replicas: usize) -> Finding {
+    let title = format!("The topic {topic} has only {}.", counted(replicas, "replica"));
+    let effect = format!(
+        "The loss of {} stops {dependants}, however many replicas their own topics have.",
+        counted(replicas, "broker")
+    );
+    let arguments = format!(
+        "{} --replication-factor {SAFE_REPLICAS} --execute",
+        flag("topic", topic)
+    );
+    Finding::new(Kind::InternalTopicUnderprotected, Level::Advice, title, effect)
+        .step("Give it more replicas:")
+        .run(case.command("add-replicas", &arguments))
+}

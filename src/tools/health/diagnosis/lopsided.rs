@@ -1,0 +1,183 @@
+//! Findings about replicas, leaders and disks that are spread unevenly. Pure.
+//!
+//! The margins are far wider than those of `kavka balance`, so that a balance ends a finding.
+
+use std::collections::BTreeMap;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{name, partitions_are};
+use crate::cluster_client::Partition;
+use crate::cluster_client::admin::log_dirs::LogDir;
+use crate::tools::health::overview::{Broker, BrokerState, Part, stored_bytes};
+use crate::tools::shell::units::bytes;
+
+/// A difference of this many partitions is not worth a word, however small the cluster.
+const COUNT_MARGIN: usize = 4;
+/// Nor are the disks of a broker that holds less than this.
+const BYTES_MIN: u64 = 64 << 20;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let overview = case.overview;
+    // While brokers are away or partitions are catching up or moving, nothing should be even.
+    let is_settled = overview.has_read(Part::Partitions)
+        && overview
+            .brokers
+            .values()
+            .all(|broker| broker.state == BrokerState::Running && broker.log_dirs.is_some())
+        && overview
+            .partitions
+            .as_ref()
+            .is_some_and(|partitions| partitions.in_trouble.is_empty());
+    if !is_settled {
+        return Vec::new();
+    }
+    let partitions = Vec::from_iter(
+        overview
+            .metadata
+            .known_topics()
+            .flat_map(|(_, topic)| &topic.partitions),
+    );
+    let mut preferred = BTreeMap::<i32, usize>::new();
+    for id in partitions
+        .iter()
+        .filter_map(|partition| partition.replicas.first())
+    {
+        *preferred.entry(*id).or_default() += 1;
+    }
+    let of_brokers = uneven(case, Kind::LopsidedReplicas, "replicas", &|_, broker| {
+        broker.replicas
+    })
+    .or_else(|| {
+        uneven(case, Kind::LopsidedLeaders, "preferred leaders", &|id, _| {
+            preferred.get(&id).copied().unwrap_or(0)
+        })
+    })
+    .or_else(|| displaced_leaders(case, &partitions));
+    let of_disks = overview
+        .brokers
+        .iter()
+        .filter_map(|(id, broker)| uneven_disks(case, *id, broker));
+    of_brokers.into_iter().chain(of_disks).collect()
+}
+
+fn with_balance(case: &Case<'_>, finding: Finding) -> Finding {
+    finding
+        .step(
+            "Even them out. Without --execute this only prints the plan, and --throttle limits its traffic:",
+        )
+        .run(case.command("balance", "--execute"))
+}
+
+/// Compares only brokers whose racks are equally large. With the racks {1, 2} and {3}, for example, broker 3
+/// rightly has twice the replicas of broker 1.
+fn uneven(
+    case: &Case<'_>,
+    kind: Kind,
+    what: &str,
+    count_of: &dyn Fn(i32, &Broker) -> usize,
+) -> Option<Finding> {
+    let is_open = |broker: &Broker| {
+        broker
+            .log_dirs
+            .iter()
+            .flatten()
+            .any(|directory| !directory.is_cordoned)
+    };
+    let open = Vec::from_iter(case.overview.brokers.iter().filter(|(_, broker)| is_open(broker)));
+    let mut by_rack_size = BTreeMap::<usize, Vec<(usize, i32)>>::new();
+    for (id, broker) in &open {
+        let rack_size = open
+            .iter()
+            .filter(|(_, other)| rack_of(other) == rack_of(broker))
+            .count();
+        by_rack_size
+            .entry(rack_size)
+            .or_default()
+            .push((count_of(**id, broker), **id));
+    }
+    by_rack_size.values().find_map(|counts| {
+        let ((fewest, emptiest), (most, fullest)) = (counts.iter().min()?, counts.iter().max()?);
+        let mean = counts.iter().map(|(count, _)| count).sum::<usize>() / counts.len();
+        (most - fewest > COUNT_MARGIN.max(mean / 5)).then(|| {
+            let title = format!("Broker {fullest} has {most} {what}, but broker {emptiest} has {fewest}.");
+            with_balance(
+                case,
+                Finding::new(
+                    kind,
+                    Level::Advice,
+                    title,
+                    "The busiest broker limits what the cluster can do.",
+                ),
+            )
+        })
+    })
+}
+
+fn rack_of(broker: &Broker) -> Option<&str> {
+    broker.node.as_ref()?.rack.as_deref()
+}
+
+fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Finding> {
+    let displaced = partitions
+        .iter()
+        .filter(|partition| partition.leader.as_ref() != partition.replicas.first())
+        .count();
+    (displaced >= COUNT_MARGIN && displaced > partitions.len() / 10).then(|| {
+        let title = format!(
+            "{} not led by their preferred replica.",
+            partitions_are(displaced)
+        );
+        Finding::new(
+            Kind::LopsidedLeaders,
+            Level::Advice,
+            title,
+            "Some brokers serve more than their share, as after a restart.",
+        )
+        .step("By default the controller mends this within five minutes. To do it now:")
+        .run(case.command(
+            "leader-election",
+            "--election-type preferred --all-topic-partitions",
+        ))
+    })
+}
+
+/// A disk's fair share of its broker's bytes goes by its capacity.
+fn uneven_disks(case: &Case<'_>, id: i32, broker: &Broker) -> Option<Finding> {
+    let usable = broker.log_dirs.iter().flatten();
+    let disks = Vec::from_iter(usable.filter(|disk| disk.error.is_none() && !disk.is_cordoned));
+    let capacity = |disk: &LogDir| disk.total_bytes.unwrap_or(0) as f64;
+    let all_capacity: f64 = disks.iter().map(|disk| capacity(disk)).sum();
+    let all_bytes = disks
+        .iter()
+        .map(|disk| stored_bytes(disk))
+        .fold(0, u64::saturating_add);
+    if all_bytes < BYTES_MIN || all_capacity == 0.0 {
+        return None;
+    }
+    let fullest = disks.iter().find(|disk| {
+        let excess = stored_bytes(disk) as f64 - all_bytes as f64 * capacity(disk) / all_capacity;
+        // One large replica may be the whole cause, and moving it would only make another disk the fullest.
+        let movable = disk
+            .replicas
+            .iter()
+            .map(|replica| replica.size_bytes as f64)
+            .filter(|size| *size <= excess);
+        excess.min(movable.sum()) > all_bytes as f64 / 5.0
+    })?;
+    let title = format!(
+        "The disk {} holds {} of the {} of broker {id}.",
+        name(&fullest.path),
+        bytes(stored_bytes(fullest)),
+        bytes(all_bytes)
+    );
+    Some(with_balance(
+        case,
+        Finding::new(
+            Kind::LopsidedDisks,
+            Level::Advice,
+            title,
+            "It fills up, and slows down, before the broker's other disks.",
+        ),
+    ))
+}

@@ -1,0 +1,149 @@
+//! Says what is wrong with a cluster, and what helps. `kavka status` and the console show the same findings.
+//! Pure.
+//!
+//! ```text
+//! finding        what a finding consists of, and the order of its kinds
+//! wording        names in sentences, and commands for a shell
+//! nodes, disks, store, certificates, partitions, internal_topics, transactions, groups, shares, moves,
+//! lopsided       one subject each
+//! gaps           what could not be read or seen
+//! ```
+
+mod certificates;
+#[cfg(test)]
+mod diagnosis_test;
+mod disks;
+mod finding;
+mod gaps;
+mod groups;
+mod internal_topics;
+mod lopsided;
+mod moves;
+mod nodes;
+mod partitions;
+mod shares;
+mod store;
+mod transactions;
+mod wording;
+
+pub(crate) use disks::DISK_SHARE_MAX;
+pub(crate) use finding::{Finding, Level};
+pub(crate) use wording::flag;
+
+use super::overview::Overview;
+use crate::common::node_report::TroubleKind;
+use crate::stable_sort::StableSort;
+
+/// The default of [`Circumstances::patience_ms`].
+pub(crate) const PATIENCE_MS: i64 = 300_000;
+const FINDINGS_OF_A_KIND_SHOWN_MAX: usize = 5;
+
+pub(crate) struct Circumstances {
+    /// The flags that lead a tool to this cluster, as a shell takes them.
+    pub(crate) connection: Vec<String>,
+    /// How long a transaction, a move or a copy to the store may take before it is a finding.
+    pub(crate) patience_ms: i64,
+}
+
+/// A cause comes before what may follow from it.
+pub(crate) fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
+    let case = Case {
+        overview,
+        circumstances,
+    };
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 12] = [
+        nodes::findings,
+        disks::findings,
+        store::findings,
+        certificates::findings,
+        partitions::findings,
+        internal_topics::findings,
+        transactions::findings,
+        groups::findings,
+        shares::findings,
+        moves::findings,
+        lopsided::findings,
+        gaps::findings,
+    ];
+    let mut findings = Vec::from_iter(subjects.iter().flat_map(|subject| subject(&case)));
+    findings.stable_sort_by_key(|finding| (finding.kind, finding.level));
+    findings
+}
+
+pub(crate) fn worst_level(findings: &[Finding]) -> Option<Level> {
+    findings.iter().map(|finding| finding.level).min()
+}
+
+/// For each kind, the findings to show and the number of those that are left out.
+pub(crate) fn by_kind(findings: &[Finding], shows_all: bool) -> impl Iterator<Item = (&[Finding], usize)> {
+    let shown_max = if shows_all {
+        usize::MAX
+    } else {
+        FINDINGS_OF_A_KIND_SHOWN_MAX
+    };
+    findings
+        .chunk_by(|one, next| one.kind == next.kind)
+        .map(move |all| {
+            let (shown, left_out) = all.split_at(shown_max.min(all.len()));
+            (shown, left_out.len())
+        })
+}
+
+/// What each subject of the diagnosis is given.
+struct Case<'a> {
+    overview: &'a Overview,
+    circumstances: &'a Circumstances,
+}
+
+/// One trouble of a node's report.
+struct Reported<'a> {
+    node: i32,
+    /// The node's clock.
+    now_ms: i64,
+    age_ms: Option<i64>,
+    kind: &'a TroubleKind,
+}
+
+impl<'a> Case<'a> {
+    /// The troubles of all brokers and of the active controller.
+    fn reported(&self) -> impl Iterator<Item = Reported<'a>> + use<'a> {
+        let of_brokers = self.overview.brokers.values().flat_map(|broker| &broker.report);
+        of_brokers
+            .chain(&self.overview.controller_report)
+            .flat_map(|report| {
+                report.troubles.iter().map(move |trouble| Reported {
+                    node: report.node_id,
+                    now_ms: report.now_ms,
+                    age_ms: trouble
+                        .since_ms
+                        .map(|since_ms| report.now_ms.saturating_sub(since_ms)),
+                    kind: &trouble.kind,
+                })
+            })
+    }
+
+    fn is_overdue(&self, age_ms: Option<i64>) -> bool {
+        age_ms.is_some_and(|age_ms| age_ms >= self.circumstances.patience_ms)
+    }
+
+    /// A command line for this cluster. Each name in `arguments` must have passed through [`flag`].
+    fn command(&self, tool: &str, arguments: &str) -> String {
+        let connection = self.circumstances.connection.iter().map(String::as_str);
+        Vec::from_iter(["kavka", tool].into_iter().chain(connection).chain([arguments])).join(" ")
+    }
+
+    /// The same for a tool that takes partitions in a JSON file. `arguments` ends with that file's flag.
+    fn command_with_partitions(
+        &self,
+        tool: &str,
+        arguments: &str,
+        partitions: Vec<serde_json::Value>,
+    ) -> String {
+        let file = serde_json::json!({ "version": 1, "partitions": partitions }).to_string();
+        format!(
+            "echo {} | {} /dev/stdin",
+            wording::shell_word(&file),
+            self.command(tool, arguments)
+        )
+    }
+}

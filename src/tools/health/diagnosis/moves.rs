@@ -1,0 +1,211 @@
+//! Findings about moves that do not end, and about the throttles and cordons that moves leave behind. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed, name, named, partitions_are};
+use crate::cluster_client::admin::reassignments::Reassignment;
+use crate::common::TopicPartition;
+use crate::common::node_report::TroubleKind;
+
+/// A command cancels at most this many moves, so that it fits on a screen.
+const CANCELLED_MAX: usize = 10;
+
+type Moves = BTreeMap<TopicPartition, Reassignment>;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let mut findings = stale_cordons(case);
+    // Without the moves, nobody can tell whether a throttle or a cordon is still needed.
+    let Some(moves) = &case.overview.moves else {
+        return findings;
+    };
+    let directories = case
+        .overview
+        .brokers
+        .values()
+        .flat_map(|broker| broker.log_dirs.iter().flatten());
+    let moves_between_disks = directories
+        .flat_map(|directory| &directory.replicas)
+        .any(|replica| replica.is_future);
+    if !moves.is_empty() {
+        findings.extend(to_absent_brokers(case, moves));
+        findings.extend(slow(case, moves));
+        let title = format!("{} being moved.", partitions_are(moves.len()));
+        let finding = Finding::new(Kind::Moving, Level::Note, title, "They go on serving clients.");
+        findings.push(
+            finding
+                .step("List the moves:")
+                .run(case.command("reassign-partitions", "--list")),
+        );
+    } else if !moves_between_disks {
+        findings.extend(forgotten_throttle(case));
+        findings.extend(cordons(case));
+    }
+    findings
+}
+
+fn stuck(partitions: &[&TopicPartition], problem: &str) -> Finding {
+    let title = format!("The move of {} {problem}.", listed(partitions));
+    let effect = "The old replicas go on serving clients, and keep their space until the move ends.";
+    Finding::new(Kind::StuckMove, Level::Advice, title, effect)
+}
+
+fn with_cancellation(
+    case: &Case<'_>,
+    finding: Finding,
+    partitions: &[&TopicPartition],
+    moves: &Moves,
+) -> Finding {
+    let entries = partitions.iter().take(CANCELLED_MAX).filter_map(|partition| {
+        let replicas = &moves.get(*partition)?.replicas;
+        Some(json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": replicas }))
+    });
+    let arguments = "--cancel --preserve-throttles --reassignment-json-file";
+    finding
+        .step("Or take the move back:")
+        .run(case.command_with_partitions("reassign-partitions", arguments, entries.collect()))
+}
+
+fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
+    let (mut partitions, mut absent) = (Vec::new(), BTreeSet::<i32>::new());
+    for (partition, reassignment) in moves {
+        let targets = Vec::from_iter(
+            reassignment
+                .adding
+                .iter()
+                .filter(|id| !case.overview.is_running(**id)),
+        );
+        partitions.extend((!targets.is_empty()).then_some(partition));
+        absent.extend(targets);
+    }
+    if partitions.is_empty() {
+        return None;
+    }
+    let absent = named("broker", absent);
+    let finding = stuck(&partitions, &format!("waits for {absent}")).step(format!("Bring back {absent}."));
+    Some(with_cancellation(case, finding, &partitions, moves))
+}
+
+fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
+    let (mut partitions, mut behind, mut oldest_ms) = (BTreeSet::new(), 0_i64, None);
+    for reported in case
+        .reported()
+        .filter(|reported| case.is_overdue(reported.age_ms))
+    {
+        if let TroubleKind::Move {
+            partition,
+            broker,
+            records_behind,
+        } = reported.kind
+            && case.overview.is_running(*broker)
+            && let Some((partition, _)) = moves.get_key_value(&partition.into())
+        {
+            partitions.insert(partition);
+            behind = behind.saturating_add(records_behind.unwrap_or(0));
+            oldest_ms = oldest_ms.max(reported.age_ms);
+        }
+    }
+    let partitions = Vec::from_iter(partitions);
+    let finding = stuck(
+        &partitions,
+        &format!("has not ended, and {behind} records are left to copy"),
+    )
+    .since(Some(oldest_ms?));
+    let finding = match throttle_removals(case) {
+        removals if removals.is_empty() => finding.step(
+            "Wait while that number falls. If it does not, look at the log, the disk and the network of the \
+             brokers that receive.",
+        ),
+        removals => {
+            let step = "Wait while that number falls. If it does not, the throttle is too low. Remove it:";
+            removals.into_iter().fold(finding.step(step), Finding::run)
+        }
+    };
+    Some(with_cancellation(case, finding, &partitions, moves))
+}
+
+fn throttle_removals(case: &Case<'_>) -> Vec<String> {
+    let mut commands = Vec::new();
+    for reported in case.reported() {
+        if let TroubleKind::Throttle { keys, is_default } = reported.kind {
+            let brokers = match is_default {
+                true => "--broker-defaults".to_owned(),
+                false => format!("--broker {}", reported.node),
+            };
+            let command = case.command(
+                "configs",
+                &format!("--alter {brokers} {}", flag("delete-config", &keys.join(","))),
+            );
+            // Each broker reports the throttle that all of them share.
+            if !commands.contains(&command) {
+                commands.push(command);
+            }
+        }
+    }
+    commands
+}
+
+fn forgotten_throttle(case: &Case<'_>) -> Option<Finding> {
+    let removals = Some(throttle_removals(case)).filter(|removals| !removals.is_empty())?;
+    let effect =
+        "A replica that it covers catches up slowly after a restart, and may never return to the ISR.";
+    let finding = Finding::new(
+        Kind::Throttle,
+        Level::Advice,
+        "Replication is throttled, although nothing is being moved.",
+        effect,
+    );
+    Some(removals.into_iter().fold(
+        finding.step("Unless you want to keep the throttle, remove it:"),
+        Finding::run,
+    ))
+}
+
+fn lift_cordon(case: &Case<'_>, id: i32) -> String {
+    case.command(
+        "configs",
+        &format!("--alter --broker {id} --delete-config cordoned.log.dirs"),
+    )
+}
+
+fn cordons(case: &Case<'_>) -> Vec<Finding> {
+    let findings = case.overview.brokers.iter().filter_map(|(id, broker)| {
+        let cordoned = broker.log_dirs.iter().flatten().filter(|directory| directory.is_cordoned);
+        let paths = Vec::from_iter(cordoned.map(|directory| name(&directory.path)));
+        (!paths.is_empty()).then(|| {
+            let title = format!("Broker {id} has cordoned the {}.", named("disk", paths));
+            Finding::new(Kind::Cordon, Level::Advice, title, "No new replica is placed there, so the other disks fill up faster.")
+                .step("Unless you are about to remove it, lift the cordon. One that stands in the broker's file must be deleted there:")
+                .run(lift_cordon(case, *id))
+        })
+    });
+    findings.collect()
+}
+
+fn stale_cordons(case: &Case<'_>) -> Vec<Finding> {
+    let findings = case.reported().filter_map(|reported| {
+        let TroubleKind::StaleCordon { path } = reported.kind else {
+            return None;
+        };
+        let title = format!(
+            "Broker {} has a cordon for {}, which is not in its log.dirs.",
+            reported.node,
+            name(path)
+        );
+        let finding = Finding::new(
+            Kind::StaleCordon,
+            Level::Advice,
+            title,
+            "No other config of this broker can be changed.",
+        );
+        Some(
+            finding
+                .step("Lift the cordon:")
+                .run(lift_cordon(case, reported.node)),
+        )
+    });
+    findings.collect()
+}

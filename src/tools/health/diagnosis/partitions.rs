@@ -1,0 +1,168 @@
+//! Findings about partitions that are offline or lack replicas. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed, named, partitions_are};
+use crate::cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
+use crate::common::TopicPartition;
+use crate::common::node_report::TroubleKind;
+use crate::tools::health::overview::Trouble;
+
+/// A step has a command for at most this many topics or partitions. The next diagnosis has the next ones.
+const COMMANDS_MAX: usize = 5;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let with = |wanted: Trouble| {
+        let all = case
+            .overview
+            .partitions
+            .iter()
+            .flat_map(|partitions| &partitions.in_trouble);
+        let sets = Vec::from_iter(all.filter(|(trouble, _)| *trouble == wanted).map(|(_, set)| set));
+        Some(sets).filter(|sets| !sets.is_empty())
+    };
+    let findings = [
+        awaits_replicas(case),
+        with(Trouble::Offline).map(|sets| offline(case, &sets)),
+        with(Trouble::UnderMinIsr).map(|sets| under_min_isr(case, &sets)),
+        with(Trouble::UnderReplicated).map(|sets| under_replicated(case, &sets)),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
+    let (mut partitions, mut awaited, mut oldest_ms) = (Vec::new(), BTreeSet::<i32>::new(), None);
+    for reported in case.reported() {
+        if let TroubleKind::AwaitsReplicas { partition, brokers } = reported.kind {
+            partitions.push(TopicPartition::from(partition));
+            awaited.extend(brokers);
+            oldest_ms = oldest_ms.max(reported.age_ms);
+        }
+    }
+    if partitions.is_empty() {
+        return None;
+    }
+    let awaited = named("broker", awaited);
+    let title = format!("{} waiting for {awaited}.", partitions_are(partitions.len()));
+    let effect = format!(
+        "No leader is elected for {}, because the last copy of acknowledged records may be there.",
+        listed(&partitions)
+    );
+    let finding = Finding::new(Kind::AwaitsReplicas, Level::Trouble, title, effect)
+        .since(oldest_ms)
+        .step(format!("Start {awaited} with all disks. Then no record is lost."))
+        .step("Only if that is impossible, elect the best replica that runs. This LOSES the records that it lacks:");
+    Some(
+        partitions
+            .iter()
+            .take(COMMANDS_MAX)
+            .fold(finding, |finding, partition| {
+                let topic = flag("topic", &partition.topic);
+                let election = format!(
+                    "--election-type unclean {topic} --partition {}",
+                    partition.partition
+                );
+                finding.run(case.command("leader-election", &election))
+            }),
+    )
+}
+
+fn names(sets: &[&ReplicaSet]) -> String {
+    listed(sets.iter().map(|set| set.name()))
+}
+
+/// Says how to get back the replicas that cannot serve, which depends on why they cannot.
+fn with_ways_to_replicas(case: &Case<'_>, mut finding: Finding, sets: &[&ReplicaSet]) -> Finding {
+    let (mut down, mut without_disk, mut behind) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for set in sets {
+        for id in &set.members {
+            if !case.overview.is_running(*id) {
+                down.insert(*id);
+            } else if set.offline.contains(id) {
+                without_disk.insert(*id);
+            } else if set.leader.is_some() && !set.in_sync.contains(id) {
+                behind.insert(*id);
+            }
+        }
+    }
+    if !down.is_empty() {
+        finding = finding.step(format!("Bring back {}.", named("broker", down)));
+    }
+    if !without_disk.is_empty() {
+        let brokers = named("broker", without_disk);
+        finding = finding.step(format!(
+            "Mend the disks of {brokers}, where replicas are offline."
+        ));
+    }
+    if !behind.is_empty() {
+        finding = finding.step(format!(
+            "Wait for {} to catch up. If this does not pass, look there at the log, the disk, the network to \
+             the leaders, and any throttle.",
+            named("broker", behind)
+        ));
+    }
+    match finding.advice.is_empty() {
+        true => finding
+            .step("All their brokers run. If this does not pass, the active controller's log says why."),
+        false => finding,
+    }
+}
+
+fn offline(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
+    let title = format!("{} offline.", partitions_are(sets.len()));
+    let effect = format!("Nobody can read or write {}.", names(sets));
+    with_ways_to_replicas(
+        case,
+        Finding::new(Kind::Offline, Level::Trouble, title, effect),
+        sets,
+    )
+}
+
+fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
+    let title = format!("{} below {MIN_ISR}.", partitions_are(sets.len()));
+    let effect = format!(
+        "Producers with acks=all fail on {}, and consumers get no new records there.",
+        names(sets)
+    );
+    let finding = with_ways_to_replicas(
+        case,
+        Finding::new(Kind::UnderMinIsr, Level::Trouble, title, effect),
+        sets,
+    );
+    let mut smallest_isrs = BTreeMap::<&str, usize>::new();
+    for set in sets {
+        if let Some(partition) = &set.partition {
+            let smallest = smallest_isrs.entry(&partition.topic).or_insert(usize::MAX);
+            *smallest = set.in_sync.len().clamp(1, *smallest);
+        }
+    }
+    let finding =
+        finding.step("If writing matters more than safety, accept fewer copies, and undo that afterwards:");
+    smallest_isrs
+        .into_iter()
+        .take(COMMANDS_MAX)
+        .fold(finding, |finding, (topic, smallest)| {
+            finding.run(case.command(
+                "configs",
+                &format!(
+                    "--alter {} --add-config {MIN_ISR}={smallest}",
+                    flag("topic", topic)
+                ),
+            ))
+        })
+}
+
+fn under_replicated(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
+    let title = format!("{} under-replicated.", partitions_are(sets.len()));
+    let effect = format!(
+        "Clients do not notice, but there are fewer copies of {}.",
+        names(sets)
+    );
+    with_ways_to_replicas(
+        case,
+        Finding::new(Kind::UnderReplicated, Level::Trouble, title, effect),
+        sets,
+    )
+}

@@ -1,0 +1,90 @@
+//! Findings about share groups that give up records, or cannot write their dead letters. Pure.
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, name};
+use crate::common::node_report::{DeadLetterObstacle, TroubleKind};
+use crate::tools::shell::units::counted;
+
+const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
+const ENABLED: &str = "errors.deadletterqueue.group.enable=true";
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let findings = case.reported().filter_map(|reported| {
+        let finding = match reported.kind {
+            TroubleKind::ShareGivesUp {
+                group,
+                topic,
+                records,
+            } => gives_up(case, reported.node, group, topic, *records),
+            TroubleKind::DeadLettersWait {
+                group,
+                topic,
+                obstacle,
+            } => letters_wait(case, reported.node, group, topic, obstacle),
+            _ => return None,
+        };
+        Some(finding.since(reported.age_ms))
+    });
+    findings.collect()
+}
+
+fn create_topic(case: &Case<'_>, topic: &str) -> String {
+    case.command(
+        "topics",
+        &format!(
+            "--create --if-not-exists {} --config {ENABLED}",
+            flag("topic", topic)
+        ),
+    )
+}
+
+fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) -> Finding {
+    let records = counted(usize::try_from(records).unwrap_or(usize::MAX), "record");
+    let title = format!(
+        "The share group {} has given up {records} of {topic} on broker {id}.",
+        name(group)
+    );
+    let effect =
+        "They reached the delivery limit, so no member has done them. The broker's log has their offsets.";
+    let letters = format!("dlq.{topic}");
+    let change = format!(
+        "--alter {} {}",
+        flag("group", group),
+        flag("add-config", &format!("{TOPIC_KEY}={letters}"))
+    );
+    Finding::new(Kind::ShareGivesUp, Level::Advice, title, effect)
+        .step("Find out why the members fail. To keep such records from now on, give the group a dead-letter topic:")
+        .run(create_topic(case, &letters))
+        .run(case.command("configs", &change))
+}
+
+fn letters_wait(
+    case: &Case<'_>,
+    id: i32,
+    group: &str,
+    topic: &str,
+    obstacle: &DeadLetterObstacle,
+) -> Finding {
+    let title = format!(
+        "Broker {id} cannot write the dead letters of the share group {} to {}.",
+        name(group),
+        name(topic)
+    );
+    let effect = "Their records stay unfinished, so the group stops in a partition once its window is full.";
+    let finding = Finding::new(Kind::DeadLettersWait, Level::Trouble, title, effect);
+    let finding = match obstacle {
+        DeadLetterObstacle::TopicMissing => finding.step("Create the topic:").run(create_topic(case, topic)),
+        DeadLetterObstacle::TopicNotEnabled => {
+            finding.step("Let the topic take dead letters:").run(case.command(
+                "configs",
+                &format!("--alter {} --add-config {ENABLED}", flag("topic", topic)),
+            ))
+        }
+        DeadLetterObstacle::Other(cause) => finding.step(format!("Remove the cause: {cause}.")),
+    };
+    finding.step("Or give the letters up:").run(case.command(
+        "configs",
+        &format!("--alter {} --delete-config {TOPIC_KEY}", flag("group", group)),
+    ))
+}

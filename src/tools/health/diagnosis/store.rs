@@ -1,0 +1,95 @@
+//! Findings about the store of tiered storage. Pure.
+
+use serde_json::json;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::listed;
+use crate::common::TopicPartition;
+use crate::common::node_report::{StoreRequest, TroubleKind};
+use crate::tools::shell::units::bytes;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let findings = case.reported().filter_map(|reported| {
+        let finding = match reported.kind {
+            TroubleKind::StoreFails { request, cause } => fails(reported.node, *request, cause),
+            TroubleKind::LostObject {
+                partition,
+                first_offset,
+                end_offset,
+            } => lost_object(case, &partition.into(), *first_offset, *end_offset),
+            _ => return None,
+        };
+        Some(finding.since(reported.age_ms))
+    });
+    findings.chain(lags(case)).collect()
+}
+
+fn fails(id: i32, request: StoreRequest, cause: &str) -> Finding {
+    let (verb, level, effect) = match request {
+        StoreRequest::Read => (
+            "read from",
+            Level::Trouble,
+            "Consumers of records that have left the disks wait.",
+        ),
+        StoreRequest::Copy => (
+            "copy to",
+            Level::Advice,
+            "No record is lost, but its disks keep all that is not copied, and fill up.",
+        ),
+        StoreRequest::Delete => (
+            "delete from",
+            Level::Advice,
+            "Clients do not notice, but expired records stay in the store.",
+        ),
+    };
+    let title = format!("Broker {id} cannot {verb} the store of tiered storage: {cause}.");
+    Finding::new(Kind::StoreFails, level, title, effect).step(
+        "Mend the store, the broker's way to it, or its credentials. The broker keeps trying, and goes on by itself.",
+    )
+}
+
+fn lost_object(case: &Case<'_>, partition: &TopicPartition, first_offset: i64, end_offset: i64) -> Finding {
+    let title = format!(
+        "The store has lost the offsets {first_offset} to {} of {partition}.",
+        end_offset.saturating_sub(1)
+    );
+    let cut = json!({ "topic": &*partition.topic, "partition": partition.partition, "offset": end_offset });
+    Finding::new(
+        Kind::LostObject,
+        Level::Trouble,
+        title,
+        "Consumers that reach them wait for ever.",
+    )
+    .step(
+        "Restore the objects from a backup or from the bucket's old versions; the broker's log names them. \
+             See that no lifecycle rule of the bucket deletes objects.",
+    )
+    .step("Or give up all records of the partition up to the end of the lost ones:")
+    .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
+}
+
+fn lags(case: &Case<'_>) -> Option<Finding> {
+    let (mut partitions, mut waiting, mut oldest_ms) = (Vec::new(), 0_u64, None);
+    for reported in case
+        .reported()
+        .filter(|reported| case.is_overdue(reported.age_ms))
+    {
+        if let TroubleKind::StoreLags { partition, bytes } = reported.kind {
+            partitions.push(TopicPartition::from(partition));
+            waiting = waiting.saturating_add(*bytes);
+            oldest_ms = oldest_ms.max(reported.age_ms);
+        }
+    }
+    let title = format!(
+        "{} of {} wait to be copied to the store.",
+        bytes(waiting),
+        listed(&partitions)
+    );
+    let effect = "Clients do not notice, but the disks keep these records beyond their local retention.";
+    let finding = Finding::new(Kind::StoreLags, Level::Advice, title, effect).since(Some(oldest_ms?));
+    Some(finding.step(
+        "If the store does not fail, it is slow or copies are throttled. Look at the network to the store, and \
+         at remote.log.manager.copy.max.bytes.per.second.",
+    ))
+}

@@ -1,0 +1,154 @@
+//! Findings about transactions that hang or are very old, with the groups that they block. Pure.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed, name, named, span};
+use crate::cluster_client::admin::lag::GroupLag;
+use crate::common::TopicPartition;
+use crate::tools::health::overview::{OpenTransaction, TransactionOwner};
+
+/// The groups that have an offset in a partition, with that offset.
+type Readers<'a> = HashMap<&'a TopicPartition, Vec<(&'a GroupLag, i64)>>;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let readers = readers_of_open_partitions(case);
+    let mut findings = Vec::new();
+    let mut old = BTreeMap::<_, Vec<&OpenTransaction>>::new();
+    for open in &case.overview.transactions {
+        let age_ms = |time_ms: Option<i64>| time_ms.map(|time_ms| open.now_ms.saturating_sub(time_ms));
+        match &open.owner {
+            TransactionOwner::Nobody => {
+                findings.push(hanging(case, open, &readers).since(age_ms(open.last_batch_ms)))
+            }
+            TransactionOwner::Unknown(reason) if case.is_overdue(age_ms(open.last_batch_ms)) => {
+                findings.push(doubtful(open, reason, &readers).since(age_ms(open.last_batch_ms)));
+            }
+            TransactionOwner::Coordinator {
+                transactional_id,
+                started_ms,
+                timeout_ms,
+            } if case.is_overdue(age_ms(*started_ms)) => {
+                old.entry((*started_ms, transactional_id, *timeout_ms))
+                    .or_default()
+                    .push(open);
+            }
+            _ => {}
+        }
+    }
+    for ((started_ms, id, timeout_ms), parts) in old {
+        let now_ms = parts.iter().map(|open| open.now_ms).max();
+        let age_ms = now_ms
+            .zip(started_ms)
+            .map(|(now_ms, started_ms)| now_ms.saturating_sub(started_ms));
+        findings.push(very_old(case, id, timeout_ms, &parts, &readers).since(age_ms));
+    }
+    findings
+}
+
+fn readers_of_open_partitions<'a>(case: &Case<'a>) -> Readers<'a> {
+    let open = case.overview.transactions.iter();
+    let mut readers: Readers<'a> = open.map(|open| (&open.partition, Vec::new())).collect();
+    for group in case.overview.groups.iter().flatten() {
+        for position in &group.positions {
+            if let Some(readers) = readers.get_mut(&position.partition) {
+                readers.push((group, position.committed));
+            }
+        }
+    }
+    readers
+}
+
+/// What the open parts of a transaction do to clients, and whether a group with members waits at one now.
+fn effect(parts: &[&OpenTransaction], readers: &Readers<'_>) -> (String, bool) {
+    let (mut groups, mut is_group_waiting) = (BTreeSet::new(), false);
+    for open in parts {
+        let readers = readers.get(&open.partition).into_iter().flatten();
+        // A group that has passed the transaction reads uncommitted records.
+        for (group, committed) in readers.filter(|(_, committed)| *committed <= open.first_offset) {
+            groups.insert(name(&group.group_id));
+            // The marker of the previous transaction may lie between the group's offset and this one.
+            is_group_waiting |= committed.saturating_add(1) >= open.first_offset && group.state != "Empty";
+        }
+    }
+    let places = listed(
+        parts
+            .iter()
+            .map(|open| format!("offset {} of {}", open.first_offset, open.partition)),
+    );
+    let blocked = match groups.is_empty() {
+        true => String::new(),
+        false => format!(" That blocks the {}.", named("group", groups)),
+    };
+    (
+        format!("Consumers with read_committed cannot pass {places}.{blocked}"),
+        is_group_waiting,
+    )
+}
+
+fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Finding {
+    let title = format!(
+        "A transaction of the producer {} hangs in {}.",
+        open.producer_id, open.partition
+    );
+    let abort = format!(
+        "abort {} --partition {} --start-offset {}",
+        flag("topic", &open.partition.topic),
+        open.partition.partition,
+        open.first_offset
+    );
+    Finding::new(
+        Kind::HangingTransaction,
+        Level::Trouble,
+        title,
+        effect(&[open], readers).0,
+    )
+    .step("No coordinator knows it, so nothing will end it. Abort it; consumers then skip its records:")
+    .run(case.command("transactions", &abort))
+}
+
+fn doubtful(open: &OpenTransaction, reason: &str, readers: &Readers<'_>) -> Finding {
+    let title = format!(
+        "A transaction of the producer {} seems to be stuck in {}.",
+        open.producer_id, open.partition
+    );
+    Finding::new(
+        Kind::OldTransaction,
+        Level::Advice,
+        title,
+        effect(&[open], readers).0,
+    )
+    .step(format!(
+        "Its last record has an old timestamp. Whether it hangs cannot be told, because {reason}. Ask again \
+         when that has changed, and do not abort it before."
+    ))
+}
+
+fn very_old(
+    case: &Case<'_>,
+    id: &str,
+    timeout_ms: i32,
+    parts: &[&OpenTransaction],
+    readers: &Readers<'_>,
+) -> Finding {
+    let (effect, is_group_waiting) = effect(parts, readers);
+    let level = if is_group_waiting {
+        Level::Trouble
+    } else {
+        Level::Advice
+    };
+    let terminate = format!("forceTerminateTransaction {}", flag("transactionalId", id));
+    Finding::new(
+        Kind::OldTransaction,
+        level,
+        format!("The transaction {} is still open.", name(id)),
+        effect,
+    )
+    .step(format!(
+        "Let its application commit or abort it. Otherwise its coordinator aborts it when it is {} old.",
+        span(timeout_ms.into())
+    ))
+    .step("Or abort it now, which also fences its producer:")
+    .run(case.command("transactions", &terminate))
+}

@@ -1,0 +1,72 @@
+//! Shows the findings and the overview of a cluster as JSON. Pure.
+
+use serde_json::{Value, json};
+
+use super::diagnosis::{Finding, Level, worst_level};
+use super::overview::{Broker, Overview, stored_bytes};
+use super::set_json;
+
+pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
+    let brokers = overview
+        .brokers
+        .iter()
+        .map(|(id, broker)| broker_json(*id, broker, overview.partitions.is_some()));
+    let quorum = overview.voters.as_ref().map(|voters| {
+        let leader = voters.iter().find(|voter| voter.is_leader).map(|voter| voter.id);
+        let voters = voters.iter().map(|it| {
+            json!({
+                "id": it.id, "lag": it.lag, "last_fetch_ms_ago": it.last_fetch_ms_ago,
+                "is_silent": it.is_silent(),
+            })
+        });
+        json!({ "leader_id": leader, "voters": Value::from_iter(voters) })
+    });
+    let partitions = overview.partitions.as_ref().map(|it| {
+        let in_trouble = it.in_trouble.iter().map(|(trouble, set)| {
+            let mut document = set_json(set);
+            // A min ISR of 0 was not read, and becomes null.
+            document["required"] = json!(Some(set.required).filter(|required| *required > 0));
+            document["trouble"] = json!(trouble.name().to_lowercase().replace([' ', '-'], "_"));
+            document["is_reassigning"] = json!(set.is_reassigning);
+            document
+        });
+        json!({ "topics": it.topics, "total": it.total, "in_trouble": Value::from_iter(in_trouble) })
+    });
+    let groups = overview.groups.as_ref().map(|groups| {
+        Value::from_iter(groups.iter().map(|it| {
+            json!({
+                "group_id": it.group_id, "state": it.state, "lag": it.lag, "partitions": it.partitions,
+                "partitions_without_end": it.partitions_without_end,
+            })
+        }))
+    });
+    let unread = overview
+        .unread
+        .iter()
+        .map(|(part, text)| json!({ "part": format!("{part:?}").to_lowercase(), "message": text }));
+    json!({
+        "cluster_id": overview.cluster_id, "has_trouble": worst_level(findings) == Some(Level::Trouble),
+        "findings": findings,
+        "brokers": Value::from_iter(brokers),
+        "quorum": quorum, "partitions": partitions, "groups": groups, "unread": Value::from_iter(unread),
+    })
+}
+
+fn broker_json(id: i32, broker: &Broker, has_counts: bool) -> Value {
+    let log_dirs = broker.log_dirs.as_ref().map(|log_dirs| {
+        Value::from_iter(log_dirs.iter().map(|it| {
+            json!({
+                "path": it.path, "bytes": stored_bytes(it), "total_bytes": it.total_bytes,
+                "usable_bytes": it.usable_bytes, "is_cordoned": it.is_cordoned,
+                "is_offline": it.error.is_some(),
+            })
+        }))
+    });
+    let node = broker.node.as_ref();
+    json!({
+        "id": id, "address": node.map(|it| it.address.to_string()),
+        "rack": node.and_then(|it| it.rack.as_ref()),
+        "state": broker.state_name(), "replicas": has_counts.then_some(broker.replicas),
+        "leaders": has_counts.then_some(broker.leaders), "bytes": broker.bytes(), "log_dirs": log_dirs,
+    })
+}

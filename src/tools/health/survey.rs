@@ -1,0 +1,120 @@
+//! Asks all parts of a cluster side by side, so that one that is silent hides no other.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all, join5};
+
+use super::open_transactions;
+use super::overview::{Answers, BrokerAnswers};
+use crate::cluster_client::admin::registrations::Registrations;
+use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
+use crate::common::node_report::NodeReport;
+
+/// The machine of a fenced broker is often gone, so it gets less time than the others.
+const FENCED_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether to ask for the answers that take long in a large cluster. Those that are not asked for are empty.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Depth {
+    pub(crate) lags: bool,
+    pub(crate) transactions: bool,
+}
+
+pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
+    let nodes = cluster.nodes().await?;
+    // The first round needs only the brokers. The registrations include those of fenced brokers.
+    let (registrations, (quorum, reassignments), metadata, brokers, commits) = join5(
+        cluster.registrations(true),
+        join(
+            cluster.describe_quorum_with_report(),
+            cluster.list_reassignments(),
+        ),
+        cluster.metadata(None),
+        join_all(nodes.iter().map(|node| ask_broker(cluster, node))),
+        cluster.commits_of_all_groups(if depth.lags { &nodes } else { &[] }),
+    )
+    .await;
+    let brokers = BTreeMap::from_iter(brokers);
+    // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
+    let has_answered = |id| brokers.get(&id).is_some_and(BrokerAnswers::has_described_disks);
+    let of_topics = async {
+        let metadata = match &metadata {
+            Ok(metadata) => metadata,
+            Err(error) => return (Ok(BTreeMap::new()), Ok(Vec::new()), Err(error.clone())),
+        };
+        let log_dirs = brokers
+            .values()
+            .flat_map(|broker| broker.log_dirs.iter().flatten());
+        tokio::join!(
+            cluster.min_isrs(topics_with_replicas_behind(metadata)),
+            cluster.hidden_topics(metadata, log_dirs),
+            cluster.lags(&commits, metadata, has_answered),
+        )
+    };
+    let of_transactions = async {
+        match depth.transactions {
+            true => open_transactions::ask(cluster, &brokers, &registrations, &metadata).await,
+            false => Vec::new(),
+        }
+    };
+    let ((min_isrs, hidden_topics, lags), transactions, reports_of_fenced) = tokio::join!(
+        of_topics,
+        of_transactions,
+        ask_fenced_brokers(cluster, &registrations)
+    );
+    Ok(Answers {
+        brokers,
+        registrations,
+        reports_of_fenced,
+        quorum,
+        metadata,
+        reassignments,
+        min_isrs,
+        hidden_topics,
+        lags,
+        coordinator_failures: commits.failures,
+        transactions,
+    })
+}
+
+async fn ask_broker(cluster: &Cluster, node: &Node) -> (i32, BrokerAnswers) {
+    let broker = cluster.only_at(node.address.clone());
+    let (log_dirs, report) = join(broker.describe_log_dirs(node.id), broker.node_report()).await;
+    (
+        node.id,
+        BrokerAnswers {
+            node: node.clone(),
+            log_dirs,
+            report,
+        },
+    )
+}
+
+/// A fenced broker that reports is still running, and may know why it is fenced.
+async fn ask_fenced_brokers(
+    cluster: &Cluster,
+    registrations: &ClusterResult<Registrations>,
+) -> Vec<NodeReport> {
+    let cluster = cluster.with_timeouts(FENCED_BROKER_TIMEOUT, FENCED_BROKER_TIMEOUT);
+    let report_of = async |node: &Node| {
+        let report = cluster.only_at(node.address.clone()).node_report().await.ok()??;
+        // Another node may have taken the address.
+        (report.node_id == node.id).then_some(report)
+    };
+    let registered = registrations
+        .iter()
+        .flat_map(|registrations| &registrations.nodes);
+    let fenced = registered.filter(|broker| broker.is_fenced);
+    let reports = join_all(fenced.map(|broker| report_of(&broker.node))).await;
+    reports.into_iter().flatten().collect()
+}
+
+/// Only these can be under their min ISR, so a healthy cluster is asked for no configs.
+fn topics_with_replicas_behind(metadata: &Metadata) -> impl Iterator<Item = &str> {
+    let is_behind = |topic: &Topic| topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len());
+    metadata
+        .known_topics()
+        .filter(move |(_, topic)| is_behind(topic))
+        .map(|(name, _)| name)
+}

@@ -1,0 +1,72 @@
+//! Groups whose offsets lie outside the log, or that keep rebalancing.
+
+use kavka::protocol::messages::LeaveGroupRequest;
+use kavka::protocol::messages::leave_group_request::MemberIdentity;
+
+use super::Operator;
+use crate::groups::{find_coordinator, group, join_alone};
+use crate::offsets::commit;
+use crate::support::client::Client;
+use crate::support::node::Node;
+use crate::support::topic;
+
+#[test]
+fn offsets_outside_the_log_are_advice_and_lag_counts_from_the_start() {
+    let node = Node::start(&[]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    topic::create(&mut client, "orders", 2, &[]);
+    for partition in [0, 1] {
+        topic::produce(
+            &mut client,
+            "orders",
+            partition,
+            topic::batch(None, &vec!["x".to_owned(); 100]),
+        )
+        .unwrap();
+    }
+    let hostile = "-it's $(false)\nlow";
+    for (id, offset) in [(hostile, 10), ("high", 5000)] {
+        find_coordinator(&mut client, id);
+        commit(&mut client, id, "orders", &[(0, offset), (1, 99)]);
+    }
+    let cut = r#"<(echo '{"partitions": [{"topic": "orders", "partition": 0, "offset": 90}]}')"#;
+    operator.run("delete-records", &format!("--offset-json-file {cut}"));
+    let lags = || {
+        operator.waits_for("lags", |_, document| {
+            Some([0, 1].map(|index| document["groups"][index]["lag"].clone()))
+        })
+    };
+    assert_eq!(lags(), [11, 1]);
+
+    for words in [
+        "missed up to 80 records",
+        "high stands beyond the end of orders-0",
+    ] {
+        let finding = operator.sees("offset_outside_log", words);
+        assert_eq!(finding.exit_code, 0);
+        operator.follows(&finding, "Stop its consumers");
+    }
+    operator.sees_it_go("offset_outside_log");
+    assert_eq!(lags(), [11, 11], "the other partition has kept its offset");
+}
+
+#[test]
+fn group_whose_member_keeps_crashing_is_named_until_it_is_stopped() {
+    let node = Node::start(&[]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    find_coordinator(&mut client, "restless");
+    let leave = |client: &mut Client, member_id| {
+        let request = LeaveGroupRequest::default()
+            .with_group_id(group("restless"))
+            .with_members(vec![MemberIdentity::default().with_member_id(member_id)]);
+        assert_eq!(client.call(5, &request).members[0].error_code, 0);
+    };
+    for _ in 0..8 {
+        let member = join_alone(&mut client, "restless");
+        leave(&mut client, member.member_id);
+    }
+    let member = join_alone(&mut client, "restless");
+    assert_eq!(operator.sees("group_rebalances", "restless").exit_code, 0);
+    leave(&mut client, member.member_id);
+    operator.sees_it_go("group_rebalances");
+}

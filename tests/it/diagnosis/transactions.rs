@@ -1,0 +1,91 @@
+//! Transactions that hang, are very old, or only look old.
+
+use kavka::protocol::messages::{InitProducerIdRequest, TransactionalId};
+use kavka::record::{BatchBuilder, BatchOptions};
+
+use super::{Operator, kinds};
+use crate::groups::{OFFSET_COMMIT, commit_request, find_coordinator, join_alone, text};
+use crate::support::client::Client;
+use crate::support::node::{Node, wait_until};
+use crate::support::topic;
+
+/// From this version on, Produce adds its partition to the transaction.
+const PRODUCE_THAT_ADDS: i16 = 12;
+
+/// A node with the topic "topic", at whose start a member of the group "readers" stands.
+fn node_with_reader() -> (Node, Client) {
+    let node = Node::start(&[
+        ("transaction.partition.verification.enable", "false"),
+        ("transaction.state.log.num.partitions", "2"),
+    ]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "topic", 1, &[]);
+    find_coordinator(&mut client, "readers");
+    let member = join_alone(&mut client, "readers");
+    client.call(OFFSET_COMMIT, &commit_request("readers", &member, 0));
+    (node, client)
+}
+
+/// Writes a record whose timestamp is 50 minutes old.
+fn write_old_record(client: &mut Client, version: i16, (producer_id, producer_epoch): (i64, i16)) {
+    let options = BatchOptions {
+        producer_id,
+        producer_epoch,
+        base_sequence: 0,
+        is_transactional: true,
+        ..Default::default()
+    };
+    let mut batch = BatchBuilder::new(options);
+    batch.append(topic::now_ms() - 3_000_000, None, Some(b"late"), &[]);
+    let request = topic::produce_request("topic", 0, -1, batch.build().unwrap())
+        .with_transactional_id(Some(TransactionalId(text("pay"))));
+    wait_until("the record is written", || {
+        client.call(version, &request).responses[0].partition_responses[0].error_code == 0
+    });
+}
+
+#[test]
+fn hanging_transaction_is_trouble_and_names_the_groups_that_it_blocks() {
+    let (node, mut client) = node_with_reader();
+    write_old_record(&mut client, topic::PRODUCE, (777, 0));
+    let operator = Operator::at(&node);
+    let finding = operator.sees("hanging_transaction", "blocks the group readers");
+    assert!(
+        finding.exit_code == 2 && finding.json["since_ms_ago"].as_i64() >= Some(3_000_000),
+        "{finding:?}"
+    );
+    operator.follows(&finding, "Abort it");
+    operator.sees_it_go("hanging_transaction");
+}
+
+#[test]
+fn transaction_is_as_old_as_its_coordinator_says_whatever_its_timestamps() {
+    let (node, mut client) = node_with_reader();
+    let operator = Operator::at(&node);
+    // This makes the coordinator's topic.
+    operator.run("transactions", "forceTerminateTransaction --transactionalId pay");
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(TransactionalId(text("pay"))))
+        .with_transaction_timeout_ms(600_000);
+    let producer = client.call(4, &request);
+    assert_eq!(producer.error_code, 0);
+    write_old_record(
+        &mut client,
+        PRODUCE_THAT_ADDS,
+        (producer.producer_id.0, producer.producer_epoch),
+    );
+    let (code, stdout, _) = operator.status("--output json");
+    assert!(
+        code == 0
+            && !kinds(&serde_json::from_str(&stdout).unwrap())
+                .concat()
+                .contains("transaction"),
+        "{stdout}"
+    );
+
+    let operator = operator.with_flags("--patience 0");
+    let finding = operator.sees("old_transaction", "blocks the group readers");
+    assert_eq!(finding.exit_code, 2);
+    operator.follows(&finding, "abort it now");
+    operator.sees_it_go("old_transaction");
+}
