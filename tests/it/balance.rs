@@ -1,4 +1,4 @@
-//! `kavka balance` and `kavka drain` on the disks of one node. `compat-tests/balance` has whole clusters.
+//! `kavka balance` and `kavka drain` on the disks of a broker. `compat-tests/balance` has whole clusters.
 
 use kavka::protocol::ErrorCode;
 use serde_json::Value;
@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::configs::{BROKER, SET, alter, altered};
 use crate::cordons::{described, move_to};
 use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::topic;
 
@@ -94,7 +95,9 @@ fn advice_for_a_drained_disk_leaves_a_broker_whose_configs_can_change() {
 
 #[test]
 fn directory_for_a_replica_that_is_yet_to_come_is_no_cause_for_a_warning() {
-    let node = Node::start(&[]);
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    cluster.create_topic("coming", &[&[1]], &[]);
+    let node = cluster.node(2);
     let mut client = Client::connect(node.address());
     let data = node.data().display().to_string();
     assert_eq!(

@@ -41,7 +41,7 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
                 td.wide { (value(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
                 td { (source(entry.config_source)) }
                 td.number {
-                    // Brokers call each key with a listener's prefix read-only, even one that they can change.
+                    // Brokers call a key with a listener's prefix read-only even if it can change.
                     @if visit.may_change() && (!entry.read_only || changeable_for_listener(&entry.name).is_some()) {
                         a href=(link("config", resource, &entry.name)) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
                     }
