@@ -1,7 +1,7 @@
 //! What one partition takes and gives in a second, on the real file system: appends of a producer's batches,
 //! and reads.
 //!
-//!     cargo bench --bench append
+//!     cargo bench --profile production --bench append
 
 use std::hint::black_box;
 use std::sync::Arc;

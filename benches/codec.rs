@@ -1,6 +1,6 @@
 //! What a core validates in a second: batches of records as a producer sends them.
 //!
-//!     cargo bench --bench codec
+//!     cargo bench --profile production --bench codec
 
 use std::hint::black_box;
 use std::sync::Arc;
