@@ -10,6 +10,7 @@ use super::overview::{Answers, BrokerAnswers};
 use crate::cluster_client::admin::registrations::Registrations;
 use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use crate::common::node_report::NodeReport;
+use crate::protocol::ErrorCode;
 
 /// The machine of a fenced broker is often gone, so it gets less time than the others.
 const FENCED_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,6 +37,14 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
     )
     .await;
     let brokers = BTreeMap::from_iter(brokers);
+    // A leader that has just lost its majority still describes the quorum for some seconds. The moves show
+    // it, because the controller lists them only when all its changes are committed.
+    let quorum = match (quorum, &reassignments) {
+        (Ok(_), Err(error)) if error.code() == ErrorCode::RequestTimedOut => {
+            cluster.describe_quorum_with_report().await
+        }
+        (quorum, _) => quorum,
+    };
     // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
     let has_answered = |id| brokers.get(&id).is_some_and(BrokerAnswers::has_described_disks);
     let of_topics = async {

@@ -82,8 +82,9 @@ fn silent_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     );
     let finding = Finding::new(Kind::BrokerSilent, Level::Trouble, title, effect);
     let unreachable = format!(
-        "Its process runs, but this machine gets no answer from {address}. Correct the broker's \
-         advertised.listeners and restart it, or open the network to that address."
+        "It was in touch with the controllers a moment ago, but this machine gets no answer from {address}. \
+         If that is still so when you ask again, open the network to that address. Correct the broker's \
+         advertised.listeners and restart it, if the address is wrong."
     );
     // Each broker fetches the metadata log, so the quorum's leader knows whether the process is alive.
     match case.overview.last_fetches_ms_ago.get(&id) {
