@@ -147,6 +147,7 @@ fn reset_names_what_it_does_not_use_and_exports_only_offsets() {
         assert!(printed.stdout.ends_with("events,0,5\n\n"), "{printed:?}");
         assert_warns(&printed, warning);
     }
+    assert_warns(&from_file("--group g", "Events,0,7\n"), "The log of Events-0");
     let lags = from_file("--group g", "TOPIC,PARTITION,LAG\nevents,0,7\n");
     assert!(lags.stdout.contains("has the title \"LAG\""), "{lags:?}");
 

@@ -392,7 +392,9 @@ fn new_offsets(
 ) -> Outcome<Offsets> {
     let (mut offsets, mut without_record) = (Vec::new(), Vec::new());
     for (partition, base) in bases {
-        let log = logs.range(&partition).map_err(failed_at(Stage::ReadLogs))?;
+        let log = logs.range(&partition);
+        remarks.extend(log.is_err().then(|| Remark::NoLog(partition.clone())));
+        let log = log.map_err(failed_at(Stage::ReadLogs))?;
         let Some(step) = target.step(base, log) else {
             return Err(Failure::Usage(format!(
                 "Cannot shift offset for partition {partition} since there is no current committed offset"

@@ -20,6 +20,8 @@ pub(super) enum Remark {
     NotInFile,
     Unreadable(TopicPartition, ClusterError),
     NoStartOffset(TopicPartition),
+    /// The reset fails at this partition, which the error of Kafka's tool does not name.
+    NoLog(TopicPartition),
     OutsideLog {
         partition: TopicPartition,
         asked: i64,
@@ -45,6 +47,7 @@ pub(super) fn print_remarks(session: &Session<'_>, group: &str, remarks: Vec<Rem
             Remark::NoStartOffset(partition) => call.out.note(&format!(
                 "Warning: {partition} has no start offset yet, and is left out."
             )),
+            Remark::NoLog(partition) => call.out.note(&format!("The log of {partition} cannot be read.")),
             Remark::OutsideLog {
                 partition,
                 asked,

@@ -3,6 +3,7 @@
 //! No message repeats a value that may be a password.
 
 use crate::cluster_client::Properties;
+use crate::config::SecurityProtocol;
 
 const JAAS: &str = "sasl.jaas.config";
 /// Keys of librdkafka, each with the key that Java's client has in its place.
@@ -50,7 +51,7 @@ pub(super) fn mistakes(properties: &Properties) -> Vec<String> {
         return mistakes;
     };
     let protocol = properties.text("security.protocol").unwrap_or("PLAINTEXT");
-    if !protocol.to_ascii_uppercase().starts_with("SASL") {
+    if SecurityProtocol::from_name(protocol).is_some_and(|known| !known.uses_sasl()) {
         mistakes.push(format!(
             "{JAAS} is ignored, because security.protocol is {protocol}."
         ));
