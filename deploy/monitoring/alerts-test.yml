@@ -424,7 +424,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, severity: warning}
             exp_annotations:
-              summary: A disk of a is over 90 % full.
+              summary: A disk of a is over 85 % full.
 
   - interval: 1m
     input_series:

@@ -92,11 +92,11 @@ groups:
           summary: "{{ $labels.instance }} cannot create an internal topic that clients need."
 
       - alert: KavkaDiskNearlyFull
-        expr: kavka_log_disk_usablebytes / kavka_log_disk_totalbytes < 0.1
+        expr: kavka_log_disk_usablebytes / kavka_log_disk_totalbytes < 0.15
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A disk of {{ $labels.instance }} is over 90 % full."
+          summary: "A disk of {{ $labels.instance }} is over 85 % full."
 
       - alert: KavkaUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0

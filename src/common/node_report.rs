@@ -126,13 +126,12 @@ pub(crate) enum TroubleKind {
     StaleCordon {
         path: String,
     },
-    /// A certificate that the listener presents ends within 30 days. `file` is its key store, and `key` is
-    /// the config that makes the listener read its key store again, if it can.
+    /// A certificate that the listener presents ends within 30 days. `file` is its key store, which the
+    /// node reads again when it changes. It is `None` if the configs hold the certificate as text.
     CertificateExpires {
         listener: String,
         expires_ms: i64,
         file: Option<String>,
-        key: Option<String>,
     },
     /// A trouble that only a newer node knows.
     #[serde(untagged)]

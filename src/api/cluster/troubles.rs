@@ -29,7 +29,7 @@ pub(in crate::api) async fn broker_report(context: &RequestContext) -> Option<No
     Some(report(context, of_node(&context.broker).await))
 }
 
-/// The caller has authorized the request. A node that is a broker too leaves to that role all that they share.
+/// The caller has authorized the request. A node with both roles reports what they share as a broker.
 pub(in crate::api) async fn controller_report(context: &RequestContext) -> NodeReport {
     let broker = &context.broker;
     let mut list = match broker.config.is_broker() {
@@ -110,15 +110,9 @@ fn add_certificates(list: &mut TroubleList, broker: &Broker) {
             continue;
         };
         if end.expires_ms < list.now_ms + CERTIFICATE_NOTICE_MS {
-            // A file is also read again when it changes.
-            let key = format!(
-                "listener.name.{}.ssl.keystore.location",
-                listener.name.to_lowercase()
-            );
             let kind = TroubleKind::CertificateExpires {
                 listener: listener.name.clone(),
                 expires_ms: end.expires_ms,
-                key: end.file.is_some().then_some(key),
                 file: end.file,
             };
             list.add(None, kind);

@@ -870,6 +870,28 @@ fn new_rate_ends_the_pause_of_a_cleaning_in_progress() {
 }
 
 #[test]
+fn thread_that_has_missed_a_lower_number_of_threads_is_not_started_twice() {
+    let manager = Arc::new(fixture_at(NOW, &[]).manager);
+    let with_threads = |threads| LogCleanerConfig {
+        threads,
+        ..LogCleanerConfig::default()
+    };
+    // The two threads are only noted, and the test takes the turn of the second.
+    let cleaner = &manager.cleaner;
+    *cleaner.settings.lock() = Some(CleanerSettings::new(with_threads(2)));
+    cleaner.live_indexes.lock().extend([0, 1]);
+    manager.update_cleaner(with_threads(1)).unwrap();
+    manager.update_cleaner(with_threads(2)).unwrap();
+    assert!(cleaner.threads.lock().is_empty());
+
+    manager.update_cleaner(with_threads(1)).unwrap();
+    assert!(cleaner.settings_for_thread(1).is_none());
+    manager.update_cleaner(with_threads(2)).unwrap();
+    assert_eq!(cleaner.threads.lock().len(), 1);
+    cleaner.stop();
+}
+
+#[test]
 fn throttled_cleaning_ends_when_the_cleaner_does() {
     let throttle = IoThrottle::new(1.0);
     let clock = TestClock::at(NOW);

@@ -212,7 +212,12 @@ impl RemotePart<'_> {
         let tiering = self.tiering;
         if error.is_loss() {
             let offsets = piece.segment.offsets.start..piece.offsets.end;
-            tiering.note_loss(self.key, offsets, piece.offsets.start);
+            // An object is missing as a whole, so any read of its segment shows that it is back.
+            let failed_offset = match error {
+                StoreError::Missing(_) => offsets.start,
+                _ => piece.offsets.start,
+            };
+            tiering.note_loss(self.key, offsets, failed_offset);
         } else {
             // A read can fail although its downloads succeed, as it does without the key of the objects.
             tiering

@@ -44,7 +44,8 @@ impl Backlog {
 #[derive(Debug)]
 struct Loss {
     first_offset: i64,
-    /// The offset of the read that has failed. Earlier records of a damaged object may be readable.
+    /// Only a read that gets past this offset disproves the loss, because a damaged object may be readable up
+    /// to there.
     failed_offset: i64,
     since_ms: i64,
 }
@@ -77,7 +78,7 @@ impl Tiering {
         self.troubles.backlogs.lock().remove(&key);
     }
 
-    /// The read of `failed_offset` has shown that the store lacks the records at `offsets`.
+    /// A read has shown that the store lacks the records at `offsets`.
     pub(super) fn note_loss(&self, key: PartitionKey, offsets: Range<i64>, failed_offset: i64) {
         let mut losses = self.troubles.losses.lock();
         if losses.len() < TROUBLES_OF_A_KIND_MAX {

@@ -1,9 +1,14 @@
 //! Each test stages a trouble, sees `kavka status` name it, follows the advice word for word, and sees the
 //! finding go.
 
+mod certificates;
+mod disks;
 mod groups;
 mod moves;
 mod nodes;
+mod reports;
+mod shares;
+mod store;
 mod transactions;
 
 use std::path::Path;

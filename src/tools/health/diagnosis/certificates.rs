@@ -2,7 +2,7 @@
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, name, span};
+use super::wording::{name, span};
 use crate::common::node_report::TroubleKind;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -11,7 +11,6 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             listener,
             expires_ms,
             file,
-            key,
         } = reported.kind
         else {
             return None;
@@ -39,21 +38,16 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 .since(Some(left_ms.saturating_neg()))
             }
         };
-        Some(match (file, key) {
-            (Some(file), Some(key)) => {
-                let change = format!(
-                    "--alter --broker {id} {}",
-                    flag("add-config", &format!("{key}={file}"))
-                );
-                finding
-                    .step(format!(
-                        "Put a new certificate into {}, and let the listener read it:",
-                        name(file)
-                    ))
-                    .run(case.command("configs", &change))
-            }
-            _ => finding.step("Give the node a new certificate, as docs/security/tls.md says."),
-        })
+        Some(finding.step(match file {
+            Some(file) => format!(
+                "Replace the key store {} by one with a new certificate for the same names. The node reads \
+                 it within seconds. If it refuses it, its log says why.",
+                name(file)
+            ),
+            None => "Put a new certificate into ssl.keystore.certificate.chain, and its key into \
+                     ssl.keystore.key. If these are in the node's properties file, restart the node."
+                .to_owned(),
+        }))
     });
     findings.collect()
 }

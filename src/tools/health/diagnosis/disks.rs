@@ -16,6 +16,9 @@ use crate::tools::shell::units::bytes;
 
 /// The balancer keeps disks below the same share.
 pub(crate) const DISK_SHARE_MAX: f64 = 0.85;
+const DEFAULT_SEGMENT_BYTES: i64 = 1 << 30;
+/// A disk with this much room is full only because of a setting.
+const AMPLE_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(case.reported().filter_map(|reported| of_report(case, &reported)));
@@ -75,7 +78,7 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: &str) -> Finding {
     let drain = format!("--broker {id} {} --execute", flag("log-dir", path));
     Finding::new(Kind::DiskFailed, Level::Trouble, title, "Its replicas are offline until the broker starts again.")
         .step("Mend the disk, and restart the broker. The broker's log has the error. A new disk must be formatted first, as docs/cluster.md says.")
-        .step("Or copy its replicas from their leaders to other brokers:")
+        .step("Or copy its replicas from their leaders to other brokers, and then restart the broker without it in log.dirs:")
         .run(case.command("drain", &drain))
 }
 
@@ -102,8 +105,19 @@ fn full(case: &Case<'_>, id: i32, path: &str) -> Finding {
         .flatten()
         .find(|directory| directory.path == path)
     {
-        Some(directory) => with_ways_to_space(case, finding, directory),
+        Some(directory) => with_ways_to_space(case, with_limit_of_setting(finding, directory), directory),
         None => finding.step("Enlarge its file system, or delete other files on it."),
+    }
+}
+
+fn with_limit_of_setting(finding: Finding, directory: &LogDir) -> Finding {
+    match directory.usable_bytes.filter(|usable| *usable >= AMPLE_BYTES) {
+        Some(usable) => finding.step(format!(
+            "{} are free, so it counts as full because of kavka.log.min.free.bytes, or because of a quota of \
+             the file system. Lower that setting in the broker's properties file, and restart the broker.",
+            bytes(usable)
+        )),
+        None => finding,
     }
 }
 
@@ -151,34 +165,57 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
             .step("Or move replicas to the disks that have room:")
             .run(case.command("balance", "--execute"));
     }
-    let Some((topic, size)) = largest_topic(directory) else {
-        return finding;
-    };
-    let largest = directory
+    match largest_topic(case, directory) {
+        Some((topic, size)) => with_ways_to_give_up(case, finding, directory, topic, size),
+        None => finding,
+    }
+}
+
+fn with_ways_to_give_up(
+    case: &Case<'_>,
+    finding: Finding,
+    directory: &LogDir,
+    topic: &str,
+    size: u64,
+) -> Finding {
+    let replicas = directory
         .replicas
         .iter()
         .filter(|replica| &*replica.partition.topic == topic);
-    let limit = largest.map(|replica| replica.size_bytes).max().unwrap_or(0) / 2;
+    let limit = replicas.map(|replica| replica.size_bytes).max().unwrap_or(0) / 2;
     let step = format!(
-        "Or give up the oldest records of the largest topic, {topic} with {}. Retention deletes whole segments, \
-         within log.retention.check.interval.ms, and spares a topic that is only compacted:",
+        "Or give up the oldest records of the largest topic, {topic} with {}. By default that frees space \
+         within six minutes. It deletes only whole segments, and spares a topic that is only compacted. For a \
+         tiered topic set local.retention.bytes instead, because this would delete from the store too:",
         bytes(size)
     );
-    let change = format!(
-        "--alter {} --add-config retention.bytes={limit}",
-        flag("topic", topic)
-    );
-    finding.step(step).run(case.command("configs", &change))
+    let topic = flag("topic", topic);
+    let change = format!("--alter {topic} --add-config retention.bytes={limit}");
+    let finding = finding.step(step).run(case.command("configs", &change));
+    if limit >= DEFAULT_SEGMENT_BYTES {
+        return finding;
+    }
+    let step = "That frees nothing unless the topic's segment.bytes is far below the default of 1 GiB. If it \
+                is not, and you can give up all of its records, delete the topic. That frees space within a minute:";
+    finding
+        .step(step)
+        .run(case.command("topics", &format!("--delete {topic}")))
 }
 
-/// The cluster's own topics are left out, because their records must not be given up.
-fn largest_topic(directory: &LogDir) -> Option<(&str, u64)> {
+/// The cluster's own topics are left out, because their records must not be given up. So are those that wait
+/// for the store, which will take their records off the disk.
+fn largest_topic<'a>(case: &Case<'_>, directory: &'a LogDir) -> Option<(&'a str, u64)> {
     let mut sizes = HashMap::<&str, u64>::new();
     for replica in &directory.replicas {
         let size = sizes.entry(&replica.partition.topic).or_default();
         *size = size.saturating_add(replica.size_bytes.max(0).cast_unsigned());
     }
     sizes.retain(|topic, _| !is_internal(topic) && *topic != REMOTE_LOG_METADATA_TOPIC);
+    for reported in case.reported() {
+        if let TroubleKind::StoreLags { partition, .. } = reported.kind {
+            sizes.remove(partition.0.as_str());
+        }
+    }
     sizes.into_iter().max_by_key(|(topic, size)| (*size, *topic))
 }
 

@@ -7,6 +7,8 @@ use crate::common::node_report::{DeadLetterObstacle, TroubleKind};
 use crate::tools::shell::units::counted;
 
 const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
+/// Without this, a letter has only headers.
+const WITH_RECORDS: &str = "errors.deadletterqueue.copy.record.enable=true";
 const ENABLED: &str = "errors.deadletterqueue.group.enable=true";
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -51,7 +53,7 @@ fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) ->
     let change = format!(
         "--alter {} {}",
         flag("group", group),
-        flag("add-config", &format!("{TOPIC_KEY}={letters}"))
+        flag("add-config", &format!("{TOPIC_KEY}={letters},{WITH_RECORDS}"))
     );
     Finding::new(Kind::ShareGivesUp, Level::Advice, title, effect)
         .step("Find out why the members fail. To keep such records from now on, give the group a dead-letter topic:")

@@ -1,13 +1,17 @@
 //! Findings about the store of tiered storage. Pure.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::listed;
+use super::wording::{flag, listed};
 use crate::common::TopicPartition;
 use crate::common::node_report::{StoreRequest, TroubleKind};
 use crate::tools::shell::units::bytes;
+
+const COPY_RATE_KEY: &str = "remote.log.manager.copy.max.bytes.per.second";
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let findings = case.reported().filter_map(|reported| {
@@ -55,28 +59,33 @@ fn lost_object(case: &Case<'_>, partition: &TopicPartition, first_offset: i64, e
         end_offset.saturating_sub(1)
     );
     let cut = json!({ "topic": &*partition.topic, "partition": partition.partition, "offset": end_offset });
-    Finding::new(
-        Kind::LostObject,
-        Level::Trouble,
-        title,
-        "Consumers that reach them wait for ever.",
-    )
-    .step(
-        "Restore the objects from a backup or from the bucket's old versions; the broker's log names them. \
-             See that no lifecycle rule of the bucket deletes objects.",
-    )
-    .step("Or give up all records of the partition up to the end of the lost ones:")
-    .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
+    let read = format!(
+        "{} --partition {} --offset {first_offset} --max-messages 1 --timeout-ms 30000 > /dev/null",
+        flag("topic", &partition.topic),
+        partition.partition
+    );
+    let effect = "Consumers that reach them wait for ever.";
+    Finding::new(Kind::LostObject, Level::Trouble, title, effect)
+        .step(
+            "See that the broker has the right store, that it is mounted, and that no lifecycle rule deletes \
+             objects. Restore the objects from a backup or from the bucket's old versions; the broker's log \
+             names them. Then read there, so that the broker notices:",
+        )
+        .run(case.command("console-consumer", &read))
+        .step("Or give up all records of the partition up to the end of the lost ones:")
+        .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }
 
 fn lags(case: &Case<'_>) -> Option<Finding> {
     let (mut partitions, mut waiting, mut oldest_ms) = (Vec::new(), 0_u64, None);
+    let mut brokers = BTreeSet::new();
     for reported in case
         .reported()
         .filter(|reported| case.is_overdue(reported.age_ms))
     {
         if let TroubleKind::StoreLags { partition, bytes } = reported.kind {
             partitions.push(TopicPartition::from(partition));
+            brokers.insert(reported.node);
             waiting = waiting.saturating_add(*bytes);
             oldest_ms = oldest_ms.max(reported.age_ms);
         }
@@ -88,8 +97,11 @@ fn lags(case: &Case<'_>) -> Option<Finding> {
     );
     let effect = "Clients do not notice, but the disks keep these records beyond their local retention.";
     let finding = Finding::new(Kind::StoreLags, Level::Advice, title, effect).since(Some(oldest_ms?));
-    Some(finding.step(
-        "If the store does not fail, it is slow or copies are throttled. Look at the network to the store, and \
-         at remote.log.manager.copy.max.bytes.per.second.",
-    ))
+    let finding = finding
+        .step("If the store does not fail and no segment is damaged, look at the network to the store.")
+        .step("If copies are throttled, lift that limit:");
+    Some(brokers.into_iter().fold(finding, |finding, id| {
+        let change = format!("--alter --broker {id} --add-config {COPY_RATE_KEY}={}", i64::MAX);
+        finding.run(case.command("configs", &change))
+    }))
 }
