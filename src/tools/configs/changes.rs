@@ -36,7 +36,7 @@ pub(super) fn entries(lists: &[String]) -> impl Iterator<Item = &str> {
     entries.filter(|entry| !entry.is_empty())
 }
 
-/// Reads `a=1,b=[2,3]`. As in Kafka, a value loses all its brackets, and `warn` hears of inner ones.
+/// Reads `a=1,b=[2,3]`. A value with further brackets is refused, because Kafka's tool would drop them.
 pub(super) fn parse_added(text: &str, mut warn: impl FnMut(&str)) -> ToolResult<BTreeMap<String, String>> {
     let mut added = BTreeMap::new();
     for pair in split_outside_brackets(text.trim_end_matches(','), ',') {
@@ -49,9 +49,9 @@ pub(super) fn parse_added(text: &str, mut warn: impl FnMut(&str)) -> ToolResult<
         let (key, value) = (trimmed(key), trimmed(value));
         let inner = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if inner.unwrap_or(value).contains(BRACKETS) {
-            warn(&format!(
-                "Warning: the value of {key} loses its brackets. --add-config-file would keep them."
-            ));
+            fail!(
+                "The value of {key} has brackets within it, which --add-config cannot carry. Use --add-config-file."
+            );
         }
         let value = trimmed(&value.replace(BRACKETS, "")).to_owned();
         if added.insert(key.to_owned(), value).is_some() {
@@ -103,10 +103,12 @@ mod changes_test {
     }
 
     #[test]
-    fn brackets_within_a_value_are_dropped_with_a_warning() {
-        let mut warnings = Vec::new();
-        let added = parse_added("a=x[0-9]", |warning| warnings.push(warning.to_owned())).unwrap();
-        assert_eq!((added["a"].as_str(), warnings.len()), ("x0-9", 1));
+    fn brackets_within_a_value_are_refused() {
+        let refusal = parse_added("a=x[0-9]", |_| {}).unwrap_err().to_string();
+        assert!(
+            refusal.contains("--add-config-file") && !refusal.contains("0-9"),
+            "{refusal}"
+        );
     }
 
     proptest! {
