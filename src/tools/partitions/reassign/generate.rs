@@ -1,6 +1,7 @@
 //! `--generate` proposes the places that the controller would choose if the topics were new.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -9,11 +10,12 @@ use super::plan::{self, Assignment, LogDirs};
 use crate::cluster_client::{Cluster, Node};
 use crate::common::TopicPartition;
 use crate::common::placement::{UsableBroker, place};
-use crate::protocol::ErrorCode;
 use crate::tools::partitions::broker_list;
 use crate::tools::partitions::json_file::{JsonFile, duplicates};
 use crate::tools::shell::java_style::{list, sort_by_partition_hash};
 use crate::tools::shell::{Call, ToolError, ToolResult};
+
+const MOVES_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
     let path = call.flags.required("topics-to-move-json-file")?;
@@ -24,11 +26,17 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
     }
     let file = JsonFile::read(path, &call.out)?;
     let topics = topics(call, &file)?;
-    let under_way = match cluster.list_reassignments().await {
-        // Kafka's tool does not ask for the moves, so a user needs no right to see them.
-        Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => BTreeMap::new(),
-        listed => listed?,
-    };
+    // Kafka's tool does not ask for the moves, so a plan needs neither the right to see them nor a quorum.
+    let under_way = cluster
+        .with_timeouts(MOVES_TIMEOUT, MOVES_TIMEOUT)
+        .list_reassignments()
+        .await
+        .unwrap_or_else(|error| {
+            call.out.note(&format!(
+                "Warning: The plan does not know of moves that are under way: {error}"
+            ));
+            BTreeMap::new()
+        });
     let listed = placement::assignment_of(cluster, topics).await?;
     let current = placement::before_moves(call, &listed, &under_way);
     let running = cluster.nodes().await?;
