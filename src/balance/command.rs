@@ -388,15 +388,16 @@ impl Run<'_> {
         for &id in &drain.brokers {
             let unregister = format!("remove it with `kavka cluster unregister --id {id}`");
             let next = match layout.is_live(id) {
-                _ if !drain.paths.is_empty() => match cordon::command_to_drop(self.cluster, id, drain).await?
-                {
-                    // Dropping the cordon before the restart would let new replicas land on the disk.
-                    Some(command) => format!(
-                        "{DISK_ADVICE}. Then run `{command}`, because a cordon of a missing disk blocks all \
+                _ if !drain.paths.is_empty() => {
+                    match cordon::command_to_drop(self.call, self.cluster, id, drain).await? {
+                        // Dropping the cordon before the restart would let new replicas land on the disk.
+                        Some(command) => format!(
+                            "{DISK_ADVICE}. Then run `{command}`, because a cordon of a missing disk blocks all \
                          changes of the broker's configs"
-                    ),
-                    None => DISK_ADVICE.to_owned(),
-                },
+                        ),
+                        None => DISK_ADVICE.to_owned(),
+                    }
+                }
                 true => format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}"),
                 false => {
                     format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")

@@ -13,6 +13,7 @@ use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::cluster_client::{Cluster, ClusterError};
 use crate::common::ConfigResource;
 use crate::protocol::ErrorCode;
+use crate::tools::shell::quoting::flag;
 use crate::tools::shell::units::listed;
 use crate::tools::shell::{Call, ToolResult};
 
@@ -130,6 +131,7 @@ pub(super) async fn set(
 /// The command that takes the drained directories out of the broker's cordons and keeps all others. It is
 /// `None` if they are not cordoned.
 pub(super) async fn command_to_drop(
+    call: &Call,
     cluster: &Cluster,
     broker: i32,
     drain: &Drain,
@@ -140,9 +142,14 @@ pub(super) async fn command_to_drop(
     let others = &cordons.cordoned - &cordons.drained(drain);
     let change = match others.is_empty() {
         true => format!("--delete-config {CORDONED_LOG_DIRS}"),
-        false => format!("--add-config '{CORDONED_LOG_DIRS}=[{}]'", listed(&others)),
+        false => flag(
+            "add-config",
+            &format!("{CORDONED_LOG_DIRS}=[{}]", listed(&others)),
+        ),
     };
-    Ok((others != cordons.cordoned).then(|| format!("kavka configs --broker {broker} --alter {change}")))
+    let connection = String::from_iter(call.connection_flags().iter().map(|flag| format!(" {flag}")));
+    Ok((others != cordons.cordoned)
+        .then(|| format!("kavka configs{connection} --broker {broker} --alter {change}")))
 }
 
 /// Lifts those cordons of the drained directories that are in the journal, and tells the user of any that

@@ -4,7 +4,7 @@ use super::node_report::TroubleKind;
 use super::trouble_list::TroubleList;
 
 /// Whoever needs the topic tries again well within this time, which renews the failure.
-const MEMORY_MS: i64 = 60_000;
+const MEMORY_MS: i64 = 300_000;
 
 /// All times are from the monotonic clock.
 #[derive(Debug)]
@@ -42,11 +42,13 @@ impl FailedCreation {
 
     /// The caller has seen that the topic is still missing.
     pub(crate) fn add_to(&self, list: &mut TroubleList, topic: &str, brokers: usize) {
-        let still_holds = match self.settings.first() {
-            Some((_, factor)) => exceeds(*factor, brokers),
-            None => list.monotonic_ms - self.last_ms < MEMORY_MS,
-        };
-        if still_holds {
+        let is_still_needed = list.monotonic_ms - self.last_ms < MEMORY_MS;
+        if is_still_needed
+            && self
+                .settings
+                .first()
+                .is_none_or(|(_, factor)| exceeds(*factor, brokers))
+        {
             let too_high = self.settings.iter().filter(|(_, value)| exceeds(*value, brokers));
             let kind = TroubleKind::InternalTopicMissing {
                 topic: topic.to_owned(),

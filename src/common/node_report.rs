@@ -27,6 +27,10 @@ pub(crate) struct NodeReport {
     /// Coordinators hide a transaction from a user who may not describe its id. To such a user, every open
     /// transaction would seem to hang.
     pub(crate) may_describe_transactions: bool,
+    /// How many partitions `__transaction_state` has, and those of them whose transactions this node lists.
+    /// ListTransactions leaves out a partition that could not be loaded, without an error.
+    pub(crate) transaction_partitions: usize,
+    pub(crate) loaded_transaction_partitions: Vec<i32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -60,6 +64,8 @@ pub(crate) enum TroubleKind {
         partition: Partition,
         first_offset: i64,
         end_offset: i64,
+        /// True if the offsets are missing between two segments, so that fetches skip them.
+        is_gap: bool,
     },
     /// The controller elects no leader, because one of `brokers` may have the last copy of some records.
     AwaitsReplicas {
@@ -76,11 +82,12 @@ pub(crate) enum TroubleKind {
         partition: Partition,
         bytes: u64,
     },
-    /// The store lacks an object of the segment that ends before `end_offset`.
+    /// An object of the segment that ends before `end_offset` is missing or unreadable.
     LostObject {
         partition: Partition,
         first_offset: i64,
         end_offset: i64,
+        cause: String,
     },
     /// The oldest open transaction of a partition that the node leads. `since_ms` is the timestamp of the
     /// producer's last batch, which the producer chose, so it proves nothing by itself.

@@ -12,9 +12,9 @@ use crate::common::trouble_list::TroubleList;
 use crate::log::label_of;
 
 /// How long a look at a log's transactions waits for a write to end.
-const LOG_PATIENCE: Duration = Duration::from_millis(5);
-/// After this many logs have been busy for too long, no other is waited for. Their disk may have stalled.
-const BUSY_LOGS_MAX: usize = 4;
+const LOG_PATIENCE: Duration = Duration::from_millis(20);
+/// Once the look at all logs has taken this long, none is waited for any more. Their disk may have stalled.
+const ALL_LOGS_PATIENCE_MS: i64 = 100;
 
 impl ReplicaManager {
     pub(super) fn note_stalled_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
@@ -33,19 +33,15 @@ impl ReplicaManager {
         for (dir, since_ms) in &*self.context.stalled_dirs.lock() {
             list.add(Some(*since_ms), TroubleKind::DiskStalled { path: label_of(dir) });
         }
-        let mut busy_logs = 0;
+        let deadline_ms = self.context.now_ms() + ALL_LOGS_PATIENCE_MS;
         for partition in self
             .online_partitions()
             .iter()
             .filter(|partition| partition.is_leader())
         {
             add_moves(list, partition);
-            let patience = LOG_PATIENCE * u32::from(busy_logs < BUSY_LOGS_MAX);
-            let Some(oldest) = partition.log().oldest_open_transaction(patience) else {
-                busy_logs += 1;
-                continue;
-            };
-            if let Some(producer) = oldest
+            let patience = LOG_PATIENCE * u32::from(self.context.now_ms() < deadline_ms);
+            if let Some(Some(producer)) = partition.log().oldest_open_transaction(patience)
                 && let Some(first_offset) = producer.current_txn_first_offset()
             {
                 let kind = TroubleKind::OpenTransaction {

@@ -85,7 +85,11 @@ fn advice_for_a_drained_disk_leaves_a_broker_whose_configs_can_change() {
         node.terminate();
         node.configure(&[("log.dirs", &dirs[..last].join(","))]);
         node.start_again();
-        tool(&node, &advice.strip_prefix("kavka ").unwrap().replace('\'', ""));
+        assert_eq!(
+            crate::diagnosis::Operator::at(&node).shell(advice).0,
+            0,
+            "{advice}"
+        );
         let mut client = Client::connect(node.address());
         let change = [("log.cleaner.threads", SET, "2")];
         assert_eq!(alter(&mut client, BROKER, "1", &change), altered());

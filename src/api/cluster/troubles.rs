@@ -11,6 +11,7 @@ use crate::common::node_report::{NodeReport, TroubleKind};
 use crate::common::trouble_list::TroubleList;
 use crate::config::value::split_list;
 use crate::metadata::{ConfigResource, MetadataImage};
+use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use crate::security::acl::{AclOperation, ResourceType};
 
 const COORDINATOR_PATIENCE: Duration = Duration::from_millis(250);
@@ -26,7 +27,13 @@ pub(in crate::api) async fn broker_report(context: &RequestContext) -> Option<No
     if !context.has_cluster_permission(AclOperation::Describe) {
         return None;
     }
-    Some(report(context, of_node(&context.broker).await))
+    let broker = &context.broker;
+    let mut report = report(context, of_node(broker).await);
+    let image = broker.metadata.image();
+    let topic = image.topics.by_name(TRANSACTION_STATE_TOPIC);
+    report.transaction_partitions = topic.map_or(0, |topic| topic.partitions.len());
+    report.loaded_transaction_partitions = broker.transaction_coordinator.active_partitions();
+    Some(report)
 }
 
 /// The caller has authorized the request. A node with both roles reports what they share as a broker.
@@ -37,7 +44,8 @@ pub(in crate::api) async fn controller_report(context: &RequestContext) -> NodeR
         false => known_at_once(broker),
     };
     if let Some(controller) = &broker.controller {
-        controller.add_troubles(&mut list).await;
+        // A busy controller must not make a sound quorum look lost.
+        let _ = tokio::time::timeout(COORDINATOR_PATIENCE, controller.add_troubles(&mut list)).await;
     }
     report(context, list)
 }

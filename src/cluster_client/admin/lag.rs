@@ -142,8 +142,41 @@ impl Cluster {
             .iter()
             .map(|(id, group)| group.lag(id, &starts, &ends))
             .collect();
+        self.confirm_positions_before_start(&mut lags).await;
         lags.stable_sort_by_key(|group| std::cmp::Reverse(group.lag));
         Ok(lags)
+    }
+
+    /// The offsets of a group were read before the starts of its logs. In between, Kafka Streams may have
+    /// committed newer ones and deleted the records before them.
+    async fn confirm_positions_before_start(&self, lags: &mut [GroupLag]) {
+        let is_before_start = |position: &Position| position.committed < position.log_start;
+        let doubtful = lags
+            .iter_mut()
+            .filter(|group| group.state != "Empty" && group.positions.iter().any(is_before_start));
+        let doubtful = Vec::from_iter(doubtful);
+        if doubtful.is_empty() {
+            return;
+        }
+        let ids = Vec::from_iter(doubtful.iter().map(|group| group.group_id.clone()));
+        let newer = self.offsets_of_groups(&ids).await;
+        for group in doubtful {
+            let Some(Ok(offsets)) = newer.get(&group.group_id) else {
+                continue;
+            };
+            for position in group
+                .positions
+                .iter_mut()
+                .filter(|position| is_before_start(position))
+            {
+                if let Some((_, Ok(newer))) = offsets
+                    .iter()
+                    .find(|(partition, _)| *partition == position.partition)
+                {
+                    position.committed = newer.offset.min(position.log_end);
+                }
+            }
+        }
     }
 }
 

@@ -135,6 +135,15 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         self.partitions.lock().keys().copied().collect()
     }
 
+    /// Those that have loaded, and serve requests.
+    pub(crate) fn active_partition_ids(&self) -> Vec<i32> {
+        let partitions = self.partitions.lock();
+        let active = partitions
+            .iter()
+            .filter(|(_, handle)| handle.control.check_active().is_ok());
+        active.map(|(index, _)| *index).collect()
+    }
+
     pub(crate) fn partition_states(&self) -> BTreeMap<i32, &'static str> {
         let partitions = self.partitions.lock();
         partitions

@@ -348,6 +348,10 @@ impl TransactionCoordinatorService {
         self.runtime.read_all(list).await
     }
 
+    pub(crate) fn active_partitions(&self) -> Vec<i32> {
+        self.runtime.active_partition_ids()
+    }
+
     /// Checks all partitions concurrently and with a timeout, so that a stalled one holds up no other.
     async fn abort_timed_out(self: &Arc<Self>) {
         let timeout = Duration::from_millis(u64::try_from(self.config.write_timeout_ms).unwrap_or(0));

@@ -92,6 +92,7 @@ impl LogManager {
                         partition: log.topic_partition().into(),
                         first_offset,
                         end_offset: range.offsets.end,
+                        is_gap: range.bytes.is_empty(),
                     };
                     list.add(None, kind);
                 }

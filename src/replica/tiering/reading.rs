@@ -217,7 +217,7 @@ impl RemotePart<'_> {
                 StoreError::Missing(_) => offsets.start,
                 _ => piece.offsets.start,
             };
-            tiering.note_loss(self.key, offsets, failed_offset);
+            tiering.note_loss(self.key, offsets, failed_offset, error.to_string());
         } else {
             // A read can fail although its downloads succeed, as it does without the key of the objects.
             tiering
@@ -240,7 +240,8 @@ impl RemotePart<'_> {
         if offset < local_start {
             let next = self.remote.pieces(offset..local_start, &self.epochs).next();
             let end = next.map_or(local_start, |piece| piece.offsets.start);
-            self.tiering.note_loss(self.key, offset..end, offset);
+            self.tiering
+                .note_loss(self.key, offset..end, offset, TierError::NoSegment.to_string());
             return Err(TierError::NoSegment);
         }
         let mut found = self

@@ -47,6 +47,7 @@ struct Loss {
     /// Only a read that gets past this offset disproves the loss, because a damaged object may be readable up
     /// to there.
     failed_offset: i64,
+    cause: String,
     since_ms: i64,
 }
 
@@ -79,12 +80,19 @@ impl Tiering {
     }
 
     /// A read has shown that the store lacks the records at `offsets`.
-    pub(super) fn note_loss(&self, key: PartitionKey, offsets: Range<i64>, failed_offset: i64) {
+    pub(super) fn note_loss(
+        &self,
+        key: PartitionKey,
+        offsets: Range<i64>,
+        failed_offset: i64,
+        cause: String,
+    ) {
         let mut losses = self.troubles.losses.lock();
         if losses.len() < TROUBLES_OF_A_KIND_MAX {
             losses.entry((key, offsets.end)).or_insert(Loss {
                 first_offset: offsets.start,
                 failed_offset,
+                cause,
                 since_ms: self.parts.clock.monotonic_ms(),
             });
         }
@@ -137,6 +145,7 @@ impl Tiering {
                     partition: partition.topic_partition().into(),
                     first_offset: loss.first_offset.max(partition.log().log_start_offset()),
                     end_offset: *end_offset,
+                    cause: loss.cause.clone(),
                 };
                 list.add(Some(loss.since_ms), kind);
             }

@@ -343,7 +343,7 @@ impl ListenerTls {
                 "new connections use the new key store and trust store"
             );
         }
-        *self.certificate_end.lock() = stores.earliest_end_ms().map(|expires_ms| CertificateEnd {
+        *self.certificate_end.lock() = stores.last_end_ms().map(|expires_ms| CertificateEnd {
             expires_ms,
             file: state.settings.key_store_file(),
         });

@@ -4,6 +4,7 @@
 //! status              the tool
 //! survey              asks all parts of the cluster side by side
 //! open_transactions   asks the coordinators about the transactions that are open in partitions
+//! large_topics        asks how the topics that fill a disk can be shortened
 //! overview            makes one value of the answers
 //! diagnosis/          says what is wrong, and what helps
 //! screen, json        show both
@@ -13,6 +14,7 @@
 
 pub(crate) mod diagnosis;
 mod json;
+mod large_topics;
 mod open_transactions;
 pub(crate) mod overview;
 pub(crate) mod restart_check;

@@ -13,7 +13,7 @@ use crate::cluster_client::admin::registrations::Registrations;
 use crate::cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Node};
 use crate::common::TopicPartition;
-use crate::common::node_report::NodeReport;
+use crate::common::node_report::{NodeReport, TroubleKind};
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::stable_sort::StableSort;
@@ -33,6 +33,8 @@ pub(crate) struct Answers {
     pub(crate) lags: ClusterResult<Vec<GroupLag>>,
     pub(crate) coordinator_failures: BTreeMap<i32, ClusterError>,
     pub(crate) transactions: Vec<OpenTransaction>,
+    /// Of the largest topics on the disks that run out of space.
+    pub(crate) retentions: BTreeMap<String, Retention>,
 }
 
 pub(crate) struct BrokerAnswers {
@@ -46,6 +48,15 @@ impl BrokerAnswers {
     pub(crate) fn has_described_disks(&self) -> bool {
         !matches!(self.log_dirs, Err(ClusterError::Unanswered(_)))
     }
+}
+
+/// How a topic's records leave a disk.
+#[derive(Debug)]
+pub(crate) struct Retention {
+    /// False if the topic is only compacted.
+    pub(crate) deletes: bool,
+    pub(crate) is_tiered: bool,
+    pub(crate) segment_bytes: i64,
 }
 
 /// The oldest transaction that is open in a partition.
@@ -96,6 +107,8 @@ pub(crate) struct Overview {
     pub(crate) moves: Option<BTreeMap<TopicPartition, Reassignment>>,
     pub(crate) groups: Option<Vec<GroupLag>>,
     pub(crate) transactions: Vec<OpenTransaction>,
+    /// Of the largest topics on the disks that run out of space.
+    pub(crate) retentions: BTreeMap<String, Retention>,
     /// What could not be read, and why.
     pub(crate) unread: Vec<(Part, String)>,
 }
@@ -167,7 +180,7 @@ impl Overview {
         let mut it = Self::default();
         it.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
         it.add_quorum(answers.quorum);
-        it.transactions = answers.transactions;
+        (it.transactions, it.retentions) = (answers.transactions, answers.retentions);
         let moves = it.ok_or_note(Part::Partitions, "the reassignments", answers.reassignments);
         let min_isrs = it
             .ok_or_note(Part::Partitions, "the min ISR", answers.min_isrs)
@@ -274,10 +287,18 @@ impl Overview {
     }
 
     fn add_quorum(&mut self, answer: ClusterResult<(Quorum, Option<NodeReport>)>) {
-        // A broker forwards the request, and holds it while it finds no active controller.
+        // A broker forwards the request, and holds it while it finds no active controller. That may be its
+        // own fault, so the quorum is not lost if another broker is in contact with it.
+        let mut reports = self.brokers.values().filter_map(|broker| broker.report.as_ref());
         self.is_quorum_lost = answer
             .as_ref()
-            .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut);
+            .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut)
+            && reports.all(|report| {
+                report
+                    .troubles
+                    .iter()
+                    .any(|trouble| matches!(trouble.kind, TroubleKind::NoQuorum { .. }))
+            });
         let voters = answer.and_then(|(quorum, report)| {
             self.controller_report = report;
             let now_ms = quorum.leader()?.last_fetch_timestamp;
@@ -326,7 +347,13 @@ impl Overview {
         };
         let trouble = |set: &ReplicaSet| match set.leader.is_some_and(is_silent) {
             true => Some(Trouble::Offline),
-            false => Trouble::of(set),
+            false => {
+                let state = set
+                    .partition
+                    .as_ref()
+                    .and_then(|partition| metadata.partition(partition).ok());
+                Trouble::of(set, state.map_or(0, |state| state.replicas.len()))
+            }
         };
         let mut in_trouble: Vec<_> = sets
             .into_iter()
@@ -412,11 +439,12 @@ fn voters_of(quorum: &Quorum) -> ClusterResult<Vec<Voter>> {
 }
 
 impl Trouble {
-    fn of(set: &ReplicaSet) -> Option<Self> {
+    /// `replicas` also counts those that a move is still filling, as a leader does for the min ISR.
+    fn of(set: &ReplicaSet, replicas: usize) -> Option<Self> {
         match set.in_sync.len() {
             _ if set.leader.is_none() => Some(Self::Offline),
             // A broker never asks for more replicas in sync than the partition has.
-            count if count < set.required.min(set.members.len()) => Some(Self::UnderMinIsr),
+            count if count < set.required.min(replicas) => Some(Self::UnderMinIsr),
             count if count < set.members.len() => Some(Self::UnderReplicated),
             _ => set.is_reassigning.then_some(Self::Reassigning),
         }

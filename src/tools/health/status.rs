@@ -2,25 +2,13 @@
 
 use clap::Command;
 
-use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS, flag};
+use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS};
 use super::overview::Overview;
 use super::survey::{self, Depth};
 use super::{impatient, json, screen, timeout_flag};
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
-
-/// The properties of a client whose values are no secrets.
-const PLAIN_PROPERTIES: [&str; 8] = [
-    "bootstrap.servers",
-    "client.id",
-    "sasl.mechanism",
-    "security.protocol",
-    "ssl.keystore.location",
-    "ssl.keystore.type",
-    "ssl.truststore.location",
-    "ssl.truststore.type",
-];
 
 pub(super) const TOOL: Tool = Tool {
     name: "status",
@@ -52,7 +40,7 @@ fn flags(command: Command) -> Command {
 async fn run(call: &Call) -> ToolResult {
     let patience = call.flags.number::<u32>("patience")?;
     let circumstances = Circumstances {
-        connection: connection_flags(call),
+        connection: call.connection_flags(),
         patience_ms: patience.map_or(PATIENCE_MS, |seconds| i64::from(seconds) * 1000),
     };
     // This client has short timeouts, because the tool is run when nodes are gone.
@@ -74,22 +62,4 @@ async fn run(call: &Call) -> ToolResult {
         Some(Level::Unread) => Err(ToolError::Exit(1)),
         _ => Ok(()),
     }
-}
-
-/// The flags with which this call has reached the cluster, for the commands of the advice.
-fn connection_flags(call: &Call) -> Vec<String> {
-    let mut flags = Vec::new();
-    for name in ["bootstrap-server", "profile", "command-config"] {
-        flags.extend(call.flags.texts(name).iter().map(|value| flag(name, value)));
-    }
-    for (key, value) in call.flags.key_values("command-property") {
-        // People paste this output into chats and tickets, so only values that are known to be harmless show.
-        let value = if PLAIN_PROPERTIES.contains(&key) {
-            value
-        } else {
-            "..."
-        };
-        flags.push(flag("command-property", &format!("{key}={value}")));
-    }
-    flags
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all, join5};
 
-use super::open_transactions;
 use super::overview::{Answers, BrokerAnswers};
+use super::{large_topics, open_transactions};
 use crate::cluster_client::admin::registrations::Registrations;
 use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use crate::common::node_report::NodeReport;
@@ -36,7 +36,7 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
         cluster.commits_of_all_groups(if depth.lags { &nodes } else { &[] }),
     )
     .await;
-    let brokers = BTreeMap::from_iter(brokers);
+    let mut brokers = BTreeMap::from_iter(brokers);
     // A leader that has just lost its majority still describes the quorum for some seconds. The moves show
     // it, because the controller lists them only when all its changes are committed.
     let quorum = match (quorum, &reassignments) {
@@ -45,6 +45,12 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
         }
         (quorum, _) => quorum,
     };
+    if quorum
+        .as_ref()
+        .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut)
+    {
+        join_all(brokers.values_mut().map(|broker| renew_report(cluster, broker))).await;
+    }
     // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
     let has_answered = |id| brokers.get(&id).is_some_and(BrokerAnswers::has_described_disks);
     let of_topics = async {
@@ -63,13 +69,14 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
     };
     let of_transactions = async {
         match depth.transactions {
-            true => open_transactions::ask(cluster, &brokers, &registrations, &metadata).await,
+            true => open_transactions::ask(cluster, &brokers, &metadata).await,
             false => Vec::new(),
         }
     };
-    let ((min_isrs, hidden_topics, lags), transactions, reports_of_fenced) = tokio::join!(
+    let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
         of_topics,
         of_transactions,
+        large_topics::retentions(cluster, &brokers),
         ask_fenced_brokers(cluster, &registrations)
     );
     Ok(Answers {
@@ -84,6 +91,7 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
         lags,
         coordinator_failures: commits.failures,
         transactions,
+        retentions,
     })
 }
 
@@ -98,6 +106,13 @@ async fn ask_broker(cluster: &Cluster, node: &Node) -> (i32, BrokerAnswers) {
             report,
         },
     )
+}
+
+/// While the quorum was waited for, each broker has had time to notice whether it is lost.
+async fn renew_report(cluster: &Cluster, broker: &mut BrokerAnswers) {
+    if matches!(broker.report, Ok(Some(_))) {
+        broker.report = cluster.only_at(broker.node.address.clone()).node_report().await;
+    }
 }
 
 /// A fenced broker that reports is still running, and may know why it is fenced.

@@ -63,6 +63,17 @@ async fn run(call: &Call) -> ToolResult {
             counted(factor, "replica")
         );
     }
+    // A new replica of such a partition would be empty, and an unclean election could make it the leader.
+    if let Some(offline) = found
+        .partitions
+        .iter()
+        .find(|partition| partition.leader.is_none())
+    {
+        fail!(
+            "{topic}-{} has no leader to copy from. Bring its brokers back first.",
+            offline.index
+        );
+    }
     let brokers = uncordoned(&cluster, &metadata.brokers).await?;
     let Some(plan) = plan(&metadata, &found.partitions, &brokers, factor) else {
         fail!(

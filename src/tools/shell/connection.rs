@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Arg, Command};
 
 use super::flags::{file, value};
+use super::quoting::flag;
 use super::{
     Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, client_keys, files, output, profiles,
 };
@@ -19,6 +20,17 @@ const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const BROKERS: &str = "bootstrap.servers";
 const CONTROLLERS: &str = "bootstrap.controllers";
 const SECURITY_PREFIXES: [&str; 3] = ["sasl.", "security.", "ssl."];
+/// The properties of a client whose values are no secrets.
+const PLAIN_PROPERTIES: [&str; 8] = [
+    "bootstrap.servers",
+    "client.id",
+    "sasl.mechanism",
+    "security.protocol",
+    "ssl.keystore.location",
+    "ssl.keystore.type",
+    "ssl.truststore.location",
+    "ssl.truststore.type",
+];
 const HEADING: &str = "Connection";
 
 /// The flags of every tool that talks to brokers. They may stand before or after a subcommand.
@@ -94,6 +106,24 @@ pub(super) fn has_address(properties: &Properties) -> bool {
 }
 
 impl Call {
+    /// The flags with which this call has reached the cluster, for the commands that it suggests.
+    pub(crate) fn connection_flags(&self) -> Vec<String> {
+        let mut flags = Vec::new();
+        for name in ["bootstrap-server", "profile", "command-config"] {
+            flags.extend(self.flags.texts(name).iter().map(|value| flag(name, value)));
+        }
+        for (key, value) in self.flags.key_values("command-property") {
+            // People paste output into tickets, so only the values that are known to be harmless show.
+            let value = if PLAIN_PROPERTIES.contains(&key) {
+                value
+            } else {
+                "..."
+            };
+            flags.push(flag("command-property", &format!("{key}={value}")));
+        }
+        flags
+    }
+
     /// The client that the command line describes. It connects at its first call.
     pub(crate) fn cluster(&self) -> ToolResult<Cluster> {
         self.cluster_with(&self.client_properties()?)

@@ -12,6 +12,7 @@
 //! files         reads the files that flags name
 //! encoding      decodes those files and stdin
 //! time          reads a point in time
+//! quoting       values in the commands that tools suggest
 //! java_style    orders and formats values as Java does
 //! table, units  columns of text; amounts of bytes, durations and counts
 //! ```
@@ -25,6 +26,7 @@ pub(crate) mod java_style;
 mod output;
 mod profiles;
 pub(crate) mod property_keys;
+pub(crate) mod quoting;
 mod syntax;
 pub(crate) mod table;
 pub(crate) mod time;

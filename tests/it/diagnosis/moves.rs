@@ -134,3 +134,16 @@ fn internal_topic_of_a_cluster_that_has_grown_gets_more_replicas() {
     follows_advice(&operator, "internal_topic_underprotected", "more replicas");
     cluster.wait_for_isr("__consumer_offsets", 1, &[1, 2, 3]);
 }
+
+#[test]
+fn move_is_not_taken_back_if_only_its_new_replica_has_the_records() {
+    let mut cluster = Cluster::with_own_controller(3, &[]);
+    cluster.create_topic("orders", &[&[1]], &[]);
+    cluster.node(3).terminate();
+    cluster.reassign("orders", 0, &[2, 3]);
+    cluster.wait_for_isr("orders", 0, &[1, 2]);
+    cluster.node(1).terminate();
+    cluster.wait_for_isr("orders", 0, &[2]);
+    let finding = Operator::at(cluster.node(2)).sees("stuck_move", "waits for broker 3");
+    assert!(!finding.json.to_string().contains("--cancel"), "{finding:?}");
+}

@@ -1,7 +1,8 @@
 //! Brokers and controllers that are gone or cut off, and the partitions that suffer from it.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Operator, kinds};
 use crate::last_copy::{SHORT_SESSIONS, kill_all, lose_page_cache};
@@ -113,21 +114,49 @@ fn broker_that_advertises_a_wrong_address_is_told_from_a_dead_one() {
     operator.sees_it_go("broker_silent");
 }
 
-#[test]
-fn broker_whose_heartbeats_are_too_rare_is_told_from_a_dead_one() {
-    let mut cluster = Cluster::with_own_controller(2, &SHORT_SESSIONS);
-    let operator = Operator::at(cluster.node(1));
-    let restart_with_interval = |node: &mut Node, interval_ms: &str| {
-        node.terminate();
-        node.configure(&[
-            ("broker.heartbeat.interval.ms", interval_ms),
-            ("broker.session.timeout.ms", "600000"),
-        ]);
-        node.start_again();
+/// Passes connections on to `target`, but breaks them while `is_cut` is set.
+fn relay(port: &Port, target: SocketAddr, is_cut: &'static AtomicBool) {
+    let listener = TcpListener::bind(("127.0.0.1", port.number())).unwrap();
+    let pass = move |mut from: TcpStream, mut to: TcpStream| {
+        let mut buffer = [0; 4096];
+        while let Ok(count @ 1..) = from.read(&mut buffer) {
+            if is_cut.load(Ordering::SeqCst) || to.write_all(&buffer[..count]).is_err() {
+                break;
+            }
+        }
+        let _ = to.shutdown(Shutdown::Both);
     };
-    restart_with_interval(cluster.node(2), "200000");
-    operator.sees("broker_fenced", "broker.heartbeat.interval.ms");
-    restart_with_interval(cluster.node(2), "200");
+    std::thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(target) else {
+                continue;
+            };
+            for (from, to) in [(&near, &far), (&far, &near)] {
+                let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                std::thread::spawn(move || pass(from, to));
+            }
+        }
+    });
+}
+
+#[test]
+fn broker_that_is_cut_off_from_the_quorum_is_told_from_a_dead_one() {
+    static IS_CUT: AtomicBool = AtomicBool::new(false);
+    let roles = [(1, "broker,controller"), (2, "broker")];
+    let (mut cluster, port) = (Cluster::formatted(&roles, &SHORT_SESSIONS), Port::free());
+    relay(&port, cluster.node(1).controller_address(), &IS_CUT);
+    let address = format!("127.0.0.1:{}", port.number());
+    cluster
+        .node(2)
+        .configure(&[("controller.quorum.voters", &format!("1@{address}"))]);
+    // The leader names its advertised address in its responses.
+    let advertised = format!("PLAINTEXT://{},CONTROLLER://{address}", cluster.node(1).address());
+    cluster.node(1).configure(&[("advertised.listeners", &advertised)]);
+    let mut cluster = cluster.started();
+    let operator = Operator::at(cluster.node(1));
+    IS_CUT.store(true, Ordering::SeqCst);
+    operator.sees("broker_fenced", &format!("knows as: 1 at {address}"));
+    IS_CUT.store(false, Ordering::SeqCst);
     operator.sees_it_go("broker_fenced");
 }
 

@@ -6,6 +6,7 @@ use kavka::record::{BatchBuilder, BatchOptions};
 use super::{Operator, kinds};
 use crate::groups::{OFFSET_COMMIT, commit_request, find_coordinator, join_alone, text};
 use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
 use crate::support::topic;
 
@@ -17,6 +18,11 @@ fn node_with_reader() -> (Node, Client) {
     let node = Node::start(&[
         ("transaction.partition.verification.enable", "false"),
         ("transaction.state.log.num.partitions", "2"),
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        ("allow.everyone.if.no.acl.found", "true"),
     ]);
     let mut client = Client::connect(node.address());
     topic::create(&mut client, "topic", 1, &[]);
@@ -44,6 +50,23 @@ fn write_old_record(client: &mut Client, version: i16, (producer_id, producer_ep
     });
 }
 
+/// Returns the id and the epoch of a producer with the transactional id "pay".
+fn new_producer(client: &mut Client) -> (i64, i16) {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(TransactionalId(text("pay"))))
+        .with_transaction_timeout_ms(600_000);
+    let producer = client.call(4, &request);
+    assert_eq!(producer.error_code, 0);
+    (producer.producer_id.0, producer.producer_epoch)
+}
+
+fn begin_transaction(operator: &Operator, client: &mut Client) {
+    // This makes the coordinator's topic.
+    operator.run("transactions", "forceTerminateTransaction --transactionalId pay");
+    let producer = new_producer(client);
+    write_old_record(client, PRODUCE_THAT_ADDS, producer);
+}
+
 #[test]
 fn hanging_transaction_is_trouble_and_names_the_groups_that_it_blocks() {
     let (node, mut client) = node_with_reader();
@@ -62,18 +85,7 @@ fn hanging_transaction_is_trouble_and_names_the_groups_that_it_blocks() {
 fn transaction_is_as_old_as_its_coordinator_says_whatever_its_timestamps() {
     let (node, mut client) = node_with_reader();
     let operator = Operator::at(&node);
-    // This makes the coordinator's topic.
-    operator.run("transactions", "forceTerminateTransaction --transactionalId pay");
-    let request = InitProducerIdRequest::default()
-        .with_transactional_id(Some(TransactionalId(text("pay"))))
-        .with_transaction_timeout_ms(600_000);
-    let producer = client.call(4, &request);
-    assert_eq!(producer.error_code, 0);
-    write_old_record(
-        &mut client,
-        PRODUCE_THAT_ADDS,
-        (producer.producer_id.0, producer.producer_epoch),
-    );
+    begin_transaction(&operator, &mut client);
     let (code, stdout, _) = operator.status("--output json");
     assert!(
         code == 0
@@ -88,4 +100,42 @@ fn transaction_is_as_old_as_its_coordinator_says_whatever_its_timestamps() {
     assert_eq!(finding.exit_code, 2);
     operator.follows(&finding, "abort it now");
     operator.sees_it_go("old_transaction");
+}
+
+#[test]
+fn transaction_that_a_user_cannot_see_whole_is_not_taken_for_hanging() {
+    let (node, mut client) = node_with_reader();
+    let operator = Operator::at(&node);
+    begin_transaction(&operator, &mut client);
+    for resource in ["--topic topic", "--transactional-id pay"] {
+        operator.run(
+            "acls",
+            &format!("--add --deny-principal User:ANONYMOUS --operation Describe {resource}"),
+        );
+        let (_, stdout, _) = operator.status("--output json");
+        assert!(
+            !kinds(&serde_json::from_str(&stdout).unwrap()).contains(&"hanging_transaction"),
+            "{stdout}"
+        );
+    }
+    operator.sees("old_transaction", "cannot be told");
+}
+
+#[test]
+fn transaction_whose_coordinator_is_down_is_not_taken_for_hanging() {
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    cluster.create_topic("__transaction_state", &[&[2]], &[]);
+    cluster.create_topic("topic", &[&[1]], &[]);
+    let operator = Operator::at(cluster.node(1));
+    operator.run("transactions", "forceTerminateTransaction --transactionalId pay");
+    let producer = new_producer(&mut cluster.client(2));
+    write_old_record(&mut cluster.client(1), PRODUCE_THAT_ADDS, producer);
+    cluster.node(2).terminate();
+    operator.sees("old_transaction", "coordinator is down");
+    // A new replica would be empty.
+    let add = format!(
+        "kavka add-replicas {} --topic __transaction_state --replication-factor 2",
+        operator.connection
+    );
+    assert!(operator.shell(&add).2.contains("no leader to copy from"));
 }

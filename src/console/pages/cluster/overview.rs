@@ -13,9 +13,10 @@ use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
-use crate::tools::health::diagnosis::{self, Circumstances, PATIENCE_MS, flag};
+use crate::tools::health::diagnosis::{self, Circumstances, PATIENCE_MS};
 use crate::tools::health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
 use crate::tools::health::survey::{self, Depth};
+use crate::tools::shell::quoting::flag;
 
 /// With more groups, the lag of all of them is too much to ask for every few seconds.
 const GROUPS_MAX: usize = 500;

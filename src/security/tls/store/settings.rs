@@ -37,12 +37,13 @@ impl Stores {
         }
     }
 
-    /// The earliest end of a certificate in the chains of the keys.
-    pub fn earliest_end_ms(&self) -> Option<i64> {
-        let certificates = self.keys.iter().flat_map(|key| &key.cert);
+    /// When the certificate of the last key ends. An expired key beside a valid one is not presented, and
+    /// clients may well do without an expired certificate further up a chain.
+    pub(crate) fn last_end_ms(&self) -> Option<i64> {
+        let certificates = self.keys.iter().filter_map(|key| key.cert.first());
         let parsed = certificates.filter_map(|encoded| der::certificate(encoded));
         let ends = parsed.map(|certificate| certificate.validity().not_after.timestamp());
-        ends.min().map(|seconds| seconds.saturating_mul(1000))
+        ends.max().map(|seconds| seconds.saturating_mul(1000))
     }
 
     fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {

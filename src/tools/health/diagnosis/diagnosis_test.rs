@@ -4,15 +4,16 @@
 use std::process::Command;
 
 use super::finding::Kind;
+use super::wording::flag;
 use super::*;
 use crate::client::Address;
 use crate::cluster_client::Node;
-use crate::cluster_client::admin::log_dirs::LogDir;
+use crate::cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use crate::cluster_client::admin::replica_sets::ReplicaSet;
 use crate::common::TopicPartition;
 use crate::common::node_report::{NodeReport, NodeTrouble, StoreRequest};
 use crate::tools::health::overview::{
-    Broker, BrokerState, OpenTransaction, Partitions, TransactionOwner, Trouble, Voter,
+    Broker, BrokerState, OpenTransaction, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
 
 fn diagnosis_of(overview: &Overview) -> Vec<Finding> {
@@ -30,6 +31,13 @@ fn kinds_of(overview: &Overview) -> Vec<Kind> {
         .iter()
         .map(|finding| finding.kind)
         .collect()
+}
+
+fn commands_of(overview: &Overview) -> String {
+    let steps = diagnosis_of(overview)
+        .into_iter()
+        .flat_map(|finding| finding.advice);
+    steps.flat_map(|step| step.commands).collect()
 }
 
 fn broker(troubles: Vec<TroubleKind>) -> Broker {
@@ -140,6 +148,58 @@ fn transaction_is_not_aborted_while_its_coordinator_is_unknown() {
 }
 
 #[test]
+fn full_disk_takes_records_only_from_a_topic_whose_retention_is_known() {
+    let commands_with = |retention: Option<Retention>| {
+        let mut full = broker(vec![TroubleKind::DiskFull {
+            path: "/data".to_owned(),
+        }]);
+        let disk = &mut full.log_dirs.as_mut().unwrap()[0];
+        disk.usable_bytes = Some(0);
+        disk.replicas.push(StoredReplica {
+            partition: TopicPartition::new("t", 0),
+            size_bytes: 100,
+            offset_lag: 0,
+            is_future: false,
+        });
+        let mut overview = cluster_of([full]);
+        overview
+            .retentions
+            .extend(retention.map(|retention| ("t".to_owned(), retention)));
+        commands_of(&overview)
+    };
+    let retention = |deletes, is_tiered| {
+        Some(Retention {
+            deletes,
+            is_tiered,
+            segment_bytes: 10,
+        })
+    };
+    assert!(commands_with(retention(true, false)).ends_with(" retention.bytes=50"));
+    assert!(commands_with(retention(true, true)).ends_with(" local.retention.bytes=50"));
+    assert_eq!(
+        [commands_with(retention(false, false)), commands_with(None)],
+        ["", ""]
+    );
+}
+
+#[test]
+fn damage_is_not_given_up_if_it_is_a_gap_or_other_replicas_may_exist() {
+    for is_gap in [true, false] {
+        let partition = (&TopicPartition::new("hidden", 0)).into();
+        let overview = cluster_of([broker(vec![TroubleKind::DamagedRange {
+            partition,
+            first_offset: 1,
+            end_offset: 2,
+            is_gap,
+        }])]);
+        assert_eq!(
+            (kinds_of(&overview), commands_of(&overview)),
+            (vec![Kind::DamagedRange], String::new())
+        );
+    }
+}
+
+#[test]
 fn broker_of_a_small_rack_may_have_more_replicas() {
     let in_rack = |(rack, replicas): (&str, usize)| {
         let node = Node {
@@ -175,7 +235,7 @@ fn any_name_reaches_a_command_unchanged_and_on_one_line() {
         "\"!~#",
     ];
     for name in names {
-        let word = wording::shell_word(name);
+        let word = shell_word(name);
         assert!(!word.contains(['\n', '\u{202e}', '\u{1b}']), "{word}");
         let output = Command::new("bash")
             .args(["-c", &format!("printf %s {word}")])
@@ -183,6 +243,7 @@ fn any_name_reaches_a_command_unchanged_and_on_one_line() {
             .unwrap();
         assert_eq!(output.stdout, name.as_bytes());
     }
+    assert!(!shell_word("billing\0x").contains("x00"));
     assert_eq!(
         [flag("group", "--all"), flag("group", "")],
         ["--group=--all", "--group=''"]

@@ -1,7 +1,5 @@
 //! Findings about log directories that have failed, stall, fill up or hold damaged records. Pure.
 
-use std::collections::HashMap;
-
 use serde_json::json;
 
 use super::finding::{Finding, Kind, Level};
@@ -10,13 +8,12 @@ use super::{Case, Reported};
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::common::TopicPartition;
 use crate::common::node_report::TroubleKind;
-use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use crate::tools::health::large_topics;
 use crate::tools::health::overview::{Broker, stored_bytes};
 use crate::tools::shell::units::bytes;
 
 /// The balancer keeps disks below the same share.
 pub(crate) const DISK_SHARE_MAX: f64 = 0.85;
-const DEFAULT_SEGMENT_BYTES: i64 = 1 << 30;
 /// A disk with this much room is full only because of a setting.
 const AMPLE_BYTES: u64 = 64 << 20;
 
@@ -41,7 +38,11 @@ fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
             partition,
             first_offset,
             end_offset,
-        } => damaged(case, id, &partition.into(), *first_offset, *end_offset),
+            is_gap,
+        } => match is_gap {
+            true => gap(id, &partition.into(), *first_offset, *end_offset),
+            false => damaged(case, id, &partition.into(), *first_offset, *end_offset),
+        },
         _ => return None,
     };
     Some(finding.since(reported.age_ms))
@@ -165,58 +166,65 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
             .step("Or move replicas to the disks that have room:")
             .run(case.command("balance", "--execute"));
     }
-    match largest_topic(case, directory) {
-        Some((topic, size)) => with_ways_to_give_up(case, finding, directory, topic, size),
+    let mut large = large_topics::on_disk(directory).into_iter();
+    match large.find_map(|(topic, size)| way_to_shorten(case, directory, topic, size)) {
+        Some((step, command)) => finding.step(step).run(command),
         None => finding,
     }
 }
 
-fn with_ways_to_give_up(
-    case: &Case<'_>,
-    finding: Finding,
-    directory: &LogDir,
-    topic: &str,
-    size: u64,
-) -> Finding {
+/// A step and its command that take records of `topic`, which has `size` bytes there, off this disk.
+fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -> Option<(String, String)> {
+    let retention = case
+        .overview
+        .retentions
+        .get(topic)
+        .filter(|retention| retention.deletes)?;
     let replicas = directory
         .replicas
         .iter()
         .filter(|replica| &*replica.partition.topic == topic);
-    let limit = replicas.map(|replica| replica.size_bytes).max().unwrap_or(0) / 2;
-    let step = format!(
-        "Or give up the oldest records of the largest topic, {topic} with {}. By default that frees space \
-         within six minutes. It deletes only whole segments, and spares a topic that is only compacted. For a \
-         tiered topic set local.retention.bytes instead, because this would delete from the store too:",
-        bytes(size)
+    let limit = replicas.map(|replica| replica.size_bytes).max()? / 2;
+    let (subject, topic) = (
+        format!("{topic}, which takes {} here", bytes(size)),
+        flag("topic", topic),
     );
-    let topic = flag("topic", topic);
-    let change = format!("--alter {topic} --add-config retention.bytes={limit}");
-    let finding = finding.step(step).run(case.command("configs", &change));
-    if limit >= DEFAULT_SEGMENT_BYTES {
-        return finding;
+    let set = |key| case.command("configs", &format!("--alter {topic} --add-config {key}={limit}"));
+    // Retention deletes only whole segments.
+    match (retention.is_tiered, limit >= retention.segment_bytes) {
+        (true, true) => Some((
+            format!(
+                "Or keep less of the tiered topic {subject}, on the disks. Only records that are in the store leave them:"
+            ),
+            set("local.retention.bytes"),
+        )),
+        (true, false) => None,
+        (false, true) => Some((
+            format!(
+                "Or give up the oldest records of the topic {subject}. This cuts each of its partitions, on all \
+                 brokers, to {}. By default that frees space within six minutes:",
+                bytes(limit.cast_unsigned())
+            ),
+            set("retention.bytes"),
+        )),
+        (false, false) => Some((
+            format!(
+                "Or, if you can give up ALL its records, delete the topic {subject}. A shorter retention would \
+                 not help, because its partitions have too few segments. By default space is free within a minute:"
+            ),
+            case.command("topics", &format!("--delete {topic}")),
+        )),
     }
-    let step = "That frees nothing unless the topic's segment.bytes is far below the default of 1 GiB. If it \
-                is not, and you can give up all of its records, delete the topic. That frees space within a minute:";
-    finding
-        .step(step)
-        .run(case.command("topics", &format!("--delete {topic}")))
 }
 
-/// The cluster's own topics are left out, because their records must not be given up. So are those that wait
-/// for the store, which will take their records off the disk.
-fn largest_topic<'a>(case: &Case<'_>, directory: &'a LogDir) -> Option<(&'a str, u64)> {
-    let mut sizes = HashMap::<&str, u64>::new();
-    for replica in &directory.replicas {
-        let size = sizes.entry(&replica.partition.topic).or_default();
-        *size = size.saturating_add(replica.size_bytes.max(0).cast_unsigned());
-    }
-    sizes.retain(|topic, _| !is_internal(topic) && *topic != REMOTE_LOG_METADATA_TOPIC);
-    for reported in case.reported() {
-        if let TroubleKind::StoreLags { partition, .. } = reported.kind {
-            sizes.remove(partition.0.as_str());
-        }
-    }
-    sizes.into_iter().max_by_key(|(topic, size)| (*size, *topic))
+/// A start has found offsets missing between two segments.
+fn gap(id: i32, partition: &TopicPartition, first_offset: i64, end_offset: i64) -> Finding {
+    let title = format!(
+        "Broker {id} lacks the offsets {first_offset} to {} of {partition}.",
+        end_offset.saturating_sub(1)
+    );
+    Finding::new(Kind::DamagedRange, Level::Advice, title, "Consumers skip them. Compaction or a power loss has removed them.")
+        .step("If another replica is in sync, this one fetches its log anew by itself. Otherwise nothing can be done.")
 }
 
 fn damaged(
@@ -230,14 +238,13 @@ fn damaged(
         "The offsets {first_offset} to {} of {partition} are damaged on broker {id}.",
         end_offset.saturating_sub(1)
     );
-    let state = case.overview.metadata.partition(partition).ok();
-    let others = Vec::from_iter(
-        state
-            .iter()
-            .flat_map(|state| &state.replicas)
-            .filter(|other| **other != id),
-    );
-    let (level, effect) = match state.is_some_and(|state| state.leader.is_some_and(|leader| leader != id)) {
+    let Ok(state) = case.overview.metadata.partition(partition) else {
+        let effect = "Consumers get CORRUPT_MESSAGE there if this replica leads.";
+        return Finding::new(Kind::DamagedRange, Level::Advice, title, effect)
+            .step("Its other replicas are not known. Ask again as a user who may describe the topic.");
+    };
+    let others = Vec::from_iter(state.replicas.iter().filter(|other| **other != id));
+    let (level, effect) = match state.leader.is_some_and(|leader| leader != id) {
         true => (
             Level::Advice,
             "Another replica leads, so consumers do not notice.",

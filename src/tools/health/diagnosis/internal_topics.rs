@@ -87,6 +87,7 @@ fn underprotected(case: &Case<'_>, topic: &str, dependants: &str, replicas: usiz
         flag("topic", topic)
     );
     Finding::new(Kind::InternalTopicUnderprotected, Level::Advice, title, effect)
-        .step("Give it more replicas:")
+        .step("Give it more replicas. If its min.insync.replicas is above their present number, writes fail until \
+             the copies are in sync, so choose a quiet moment:")
         .run(case.command("add-replicas", &arguments))
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! finding        what a finding consists of, and the order of its kinds
-//! wording        names in sentences, and commands for a shell
+//! wording        names and lists in sentences
 //! nodes, disks, store, certificates, partitions, internal_topics, transactions, groups, shares, moves,
 //! lopsided       one subject each
 //! gaps           what could not be read or seen
@@ -28,11 +28,11 @@ mod wording;
 
 pub(crate) use disks::DISK_SHARE_MAX;
 pub(crate) use finding::{Finding, Level};
-pub(crate) use wording::flag;
 
 use super::overview::Overview;
 use crate::common::node_report::TroubleKind;
 use crate::stable_sort::StableSort;
+use crate::tools::shell::quoting::shell_word;
 
 /// The default of [`Circumstances::patience_ms`].
 pub(crate) const PATIENCE_MS: i64 = 300_000;
@@ -126,7 +126,7 @@ impl<'a> Case<'a> {
         age_ms.is_some_and(|age_ms| age_ms >= self.circumstances.patience_ms)
     }
 
-    /// A command line for this cluster. Each name in `arguments` must have passed through [`flag`].
+    /// A command line for this cluster. Each name in `arguments` must have passed through `flag`.
     fn command(&self, tool: &str, arguments: &str) -> String {
         let connection = self.circumstances.connection.iter().map(String::as_str);
         Vec::from_iter(["kavka", tool].into_iter().chain(connection).chain([arguments])).join(" ")
@@ -142,7 +142,7 @@ impl<'a> Case<'a> {
         let file = serde_json::json!({ "version": 1, "partitions": partitions }).to_string();
         format!(
             "echo {} | {} /dev/stdin",
-            wording::shell_word(&file),
+            shell_word(&file),
             self.command(tool, arguments)
         )
     }

@@ -34,7 +34,12 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         findings.extend(to_absent_brokers(case, moves));
         findings.extend(slow(case, moves));
         let title = format!("{} being moved.", partitions_are(moves.len()));
-        let finding = Finding::new(Kind::Moving, Level::Note, title, "They go on serving clients.");
+        let finding = Finding::new(
+            Kind::Moving,
+            Level::Note,
+            title,
+            "The copies take a share of the disks and the network.",
+        );
         findings.push(
             finding
                 .step("List the moves:")
@@ -49,7 +54,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 
 fn stuck(partitions: &[&TopicPartition], problem: &str) -> Finding {
     let title = format!("The move of {} {problem}.", listed(partitions));
-    let effect = "The old replicas go on serving clients, and keep their space until the move ends.";
+    let effect = "The old replicas keep their space until the move ends.";
     Finding::new(Kind::StuckMove, Level::Advice, title, effect)
 }
 
@@ -59,14 +64,20 @@ fn with_cancellation(
     partitions: &[&TopicPartition],
     moves: &Moves,
 ) -> Finding {
-    let entries = partitions.iter().take(CANCELLED_MAX).filter_map(|partition| {
-        let replicas = &moves.get(*partition)?.replicas;
-        Some(json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": replicas }))
+    let entries = partitions.iter().filter_map(|partition| {
+        let (reassignment, state) = (moves.get(*partition)?, case.overview.metadata.partition(partition).ok()?);
+        // If only new replicas are in sync, going back to the old ones would lose records.
+        let is_safe = state.isr.iter().any(|id| !reassignment.adding.contains(id) && case.overview.is_running(*id));
+        is_safe.then(|| json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": reassignment.replicas }))
     });
+    let entries = Vec::from_iter(entries.take(CANCELLED_MAX));
+    if entries.is_empty() {
+        return finding;
+    }
     let arguments = "--cancel --preserve-throttles --reassignment-json-file";
     finding
         .step("Or take the move back:")
-        .run(case.command_with_partitions("reassign-partitions", arguments, entries.collect()))
+        .run(case.command_with_partitions("reassign-partitions", arguments, entries))
 }
 
 fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {

@@ -117,8 +117,7 @@ fn fenced_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
              knows as: {controllers}."
         )),
         None => finding.step(
-            "If it is starting or stopping, wait. Otherwise its heartbeats do not arrive in time: read its log, and \
-             see that its broker.heartbeat.interval.ms is well below the controllers' broker.session.timeout.ms.",
+            "If it is starting or stopping, wait. If this does not pass, its log says why its heartbeats fail.",
         ),
     }
 }
@@ -134,6 +133,11 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     .step("Start it again, and it catches up by itself. If it does not start, its log says why.");
     if case.overview.is_quorum_lost {
         return finding;
+    }
+    let mut moves = case.overview.moves.iter().flat_map(|moves| moves.values());
+    if moves.any(|reassignment| reassignment.adding.contains(&id)) {
+        return finding
+            .step("If it is gone for good, first take back the moves to it, as a finding below says.");
     }
     let drain = case.command("drain", &format!("--broker {id} --execute"));
     let partitions = case
@@ -155,7 +159,8 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
         .count();
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
         finding
-            .step("If it is gone for good, let the cluster forget it:")
+            .step("If it is gone for good, let the cluster forget it. Ask as a user who may describe all topics \
+             first, because this gives up any last copy that the broker has:")
             .run(case.command("cluster", &format!("unregister --id {id}")))
     } else if most_replicas > running {
         let step = format!(

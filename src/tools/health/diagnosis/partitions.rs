@@ -103,6 +103,9 @@ fn with_ways_to_replicas(case: &Case<'_>, mut finding: Finding, sets: &[&Replica
             named("broker", behind)
         ));
     }
+    if sets.iter().any(|set| set.is_reassigning) {
+        finding = finding.step("Wait until the moves of these partitions have filled their new replicas.");
+    }
     match finding.advice.is_empty() {
         true => finding
             .step("All their brokers run. If this does not pass, the active controller's log says why."),

@@ -21,7 +21,8 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 partition,
                 first_offset,
                 end_offset,
-            } => lost_object(case, &partition.into(), *first_offset, *end_offset),
+                cause,
+            } => lost_object(case, &partition.into(), *first_offset, *end_offset, cause),
             _ => return None,
         };
         Some(finding.since(reported.age_ms))
@@ -53,9 +54,15 @@ fn fails(id: i32, request: StoreRequest, cause: &str) -> Finding {
     )
 }
 
-fn lost_object(case: &Case<'_>, partition: &TopicPartition, first_offset: i64, end_offset: i64) -> Finding {
+fn lost_object(
+    case: &Case<'_>,
+    partition: &TopicPartition,
+    first_offset: i64,
+    end_offset: i64,
+    cause: &str,
+) -> Finding {
     let title = format!(
-        "The store has lost the offsets {first_offset} to {} of {partition}.",
+        "The store does not give the offsets {first_offset} to {} of {partition}: {cause}.",
         end_offset.saturating_sub(1)
     );
     let cut = json!({ "topic": &*partition.topic, "partition": partition.partition, "offset": end_offset });
@@ -67,12 +74,12 @@ fn lost_object(case: &Case<'_>, partition: &TopicPartition, first_offset: i64, e
     let effect = "Consumers that reach them wait for ever.";
     Finding::new(Kind::LostObject, Level::Trouble, title, effect)
         .step(
-            "See that the broker has the right store, that it is mounted, and that no lifecycle rule deletes \
-             objects. Restore the objects from a backup or from the bucket's old versions; the broker's log \
-             names them. Then read there, so that the broker notices:",
+            "See that the broker has the right store and keys, that the store is mounted, and that no lifecycle \
+             rule deletes objects. Restore the objects from a backup or from the bucket's old versions. Then \
+             read there, so that the broker notices:",
         )
         .run(case.command("console-consumer", &read))
-        .step("Or give up all records of the partition up to the end of the lost ones:")
+        .step("Only if they are lost for good, give up all records of the partition up to their end:")
         .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }
 

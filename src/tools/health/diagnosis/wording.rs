@@ -1,22 +1,14 @@
-//! Puts names that others have chosen into sentences and into commands, where they must stay text. Pure.
+//! Puts names that others have chosen into sentences, where they must stay text. Pure.
 
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 use std::time::Duration;
 
+pub(super) use crate::tools::shell::quoting::flag;
+use crate::tools::shell::quoting::is_plain;
 use crate::tools::shell::units::{counted, duration};
 
 const NAMES_LISTED_MAX: usize = 5;
 const DAY_MS: i64 = 86_400_000;
-
-fn is_plain(text: &str) -> bool {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-/:,@+=%".contains(letter);
-    !text.is_empty() && text.chars().all(is_plain)
-}
-
-/// True for what a screen does not show as itself, such as a line end or a change of direction.
-fn is_hidden(letter: char) -> bool {
-    !"\"'\\".contains(letter) && letter.escape_debug().len() > 1
-}
 
 /// A name within a sentence. An odd one is quoted, so that it is clear where it ends.
 pub(super) fn name(name: &str) -> String {
@@ -28,33 +20,6 @@ pub(super) fn name(name: &str) -> String {
 
 pub(super) fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
-}
-
-/// Text that a shell reads as one word, and does not expand.
-pub(super) fn shell_word(text: &str) -> String {
-    if is_plain(text) {
-        return text.to_owned();
-    }
-    if !text.contains(is_hidden) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-    // Each byte is spelled out, as bash and zsh read it.
-    let mut word = "$'".to_owned();
-    for byte in text.bytes() {
-        let _ = write!(word, "\\x{byte:02x}");
-    }
-    word + "'"
-}
-
-/// A flag with its value, for a shell.
-pub(crate) fn flag(name: &str, value: &str) -> String {
-    // A word of its own would be taken for the next flag if it is empty or begins with a dash.
-    let separator = if value.is_empty() || value.starts_with('-') {
-        '='
-    } else {
-        ' '
-    };
-    format!("--{name}{separator}{}", shell_word(value))
 }
 
 /// Writes "a", "a and b", or "a, b, c, d, e and 7 more".

@@ -1,0 +1,43 @@
+//! Writes values into the commands that tools suggest, so that a shell takes them as text. Pure.
+
+use std::fmt::Write;
+
+pub(crate) fn is_plain(text: &str) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-/:,@+=%".contains(letter);
+    // zsh expands a word that begins with an equals sign.
+    !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain)
+}
+
+/// True for what a screen does not show as itself, such as a line end or a change of direction.
+fn is_hidden(letter: char) -> bool {
+    !"\"'\\".contains(letter) && letter.escape_debug().len() > 1
+}
+
+/// Text that a shell reads as one word, and does not expand.
+pub(crate) fn shell_word(text: &str) -> String {
+    if is_plain(text) {
+        return text.to_owned();
+    }
+    if !text.contains(is_hidden) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    // An argument ends at a NUL, and what stands before it may name somebody else's group.
+    let text = text.replace('\0', "\u{fffd}");
+    // Each byte is spelled out, as bash and zsh read it.
+    let mut word = "$'".to_owned();
+    for byte in text.bytes() {
+        let _ = write!(word, "\\x{byte:02x}");
+    }
+    word + "'"
+}
+
+/// A flag with its value, for a shell.
+pub(crate) fn flag(name: &str, value: &str) -> String {
+    // A word of its own would be taken for the next flag if it is empty or begins with a dash.
+    let separator = if value.is_empty() || value.starts_with('-') {
+        '='
+    } else {
+        ' '
+    };
+    format!("--{name}{separator}{}", shell_word(value))
+}
