@@ -165,7 +165,8 @@ def drain_broker(cluster: Cluster) -> None:
         said = kavka(cluster, "drain", "--broker", 3, "--execute")
     if not HAS_CORDONS:
         said = kavka(cluster, "drain", "--broker", 3, "--execute")
-    assert "`kavka cluster unregister --id 3`" in said and "metadata-quorum remove-controller" in said
+    assert f"`kavka cluster unregister --id 3 --bootstrap-server {cluster[1].address}`" in said
+    assert "metadata-quorum remove-controller" in said
     expect("`kavka drain --broker 3 --cancel` undoes" in said, HAS_CORDONS, "the cordon")
     expect([name for name, on in placement(cluster).items() if 3 in on], [], "partitions on broker 3")
     expect(document(cluster, "drain", "--broker", 3)["changes"], [], "a second plan")

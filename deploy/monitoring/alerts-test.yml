@@ -457,3 +457,16 @@ tests:
           - exp_labels: {job: kavka, instance: a, kind: throttle, severity: warning}
             exp_annotations:
               summary: a throttles replication, although no partition is being reassigned.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="dead_letter_topic_unfit"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaDeadLetterTopicUnfit, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDeadLetterTopicUnfit
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, severity: warning}
+            exp_annotations:
+              summary: A share group of kavka names a dead-letter topic that takes no letters.

@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "A new replica has not caught up with {{ $labels.instance }} within six hours."
 
+      - alert: KavkaDeadLetterTopicUnfit
+        expr: max by (job) (kavka_node_troubles_present{kind="dead_letter_topic_unfit"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A share group of {{ $labels.job }} names a dead-letter topic that takes no letters."
+
       - alert: KavkaStaleCordon
         expr: kavka_node_troubles_present{kind="stale_cordon"} > 0
         for: 1h

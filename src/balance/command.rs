@@ -385,15 +385,17 @@ impl Run<'_> {
     /// Says how to remove what was drained.
     async fn tell_what_comes_next(&self, layout: &Layout) -> ToolResult {
         let drain = &self.wishes.drain;
+        let connection =
+            String::from_iter(self.call.connection_flags().iter().map(|flag| format!(" {flag}")));
         for &id in &drain.brokers {
-            let unregister = format!("remove it with `kavka cluster unregister --id {id}`");
+            let unregister = format!("remove it with `kavka cluster unregister --id {id}{connection}`");
             let next = match layout.is_live(id) {
                 _ if !drain.paths.is_empty() => {
-                    match cordon::command_to_drop(self.call, self.cluster, id, drain).await? {
+                    match cordon::command_to_drop(self.cluster, id, drain).await? {
                         // Dropping the cordon before the restart would let new replicas land on the disk.
                         Some(command) => format!(
-                            "{DISK_ADVICE}. Then run `{command}`, because a cordon of a missing disk blocks all \
-                         changes of the broker's configs"
+                            "{DISK_ADVICE}. Then run `{command}{connection}`, because a cordon of a missing disk \
+                         blocks all changes of the broker's configs"
                         ),
                         None => DISK_ADVICE.to_owned(),
                     }

@@ -131,7 +131,6 @@ pub(super) async fn set(
 /// The command that takes the drained directories out of the broker's cordons and keeps all others. It is
 /// `None` if they are not cordoned.
 pub(super) async fn command_to_drop(
-    call: &Call,
     cluster: &Cluster,
     broker: i32,
     drain: &Drain,
@@ -147,9 +146,7 @@ pub(super) async fn command_to_drop(
             &format!("{CORDONED_LOG_DIRS}=[{}]", listed(&others)),
         ),
     };
-    let connection = String::from_iter(call.connection_flags().iter().map(|flag| format!(" {flag}")));
-    Ok((others != cordons.cordoned)
-        .then(|| format!("kavka configs{connection} --broker {broker} --alter {change}")))
+    Ok((others != cordons.cordoned).then(|| format!("kavka configs --broker {broker} --alter {change}")))
 }
 
 /// Lifts those cordons of the drained directories that are in the journal, and tells the user of any that

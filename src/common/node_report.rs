@@ -111,6 +111,12 @@ pub(crate) enum TroubleKind {
         topic: String,
         obstacle: DeadLetterObstacle,
     },
+    /// The group's letters would wait, if it had any.
+    DeadLetterTopicUnfit {
+        group: String,
+        topic: String,
+        obstacle: DeadLetterObstacle,
+    },
     /// Clients need this internal topic, but it cannot be created. `settings` are the keys that ask for more
     /// replicas than there are brokers, with their values. It is empty if the cause is another.
     InternalTopicMissing {

@@ -7,7 +7,7 @@ use crate::io::clock::Clock;
 use crate::stable_sort::StableSort;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
-const MEASURED_KINDS: [&str; 17] = [
+const MEASURED_KINDS: [&str; 18] = [
     "no_quorum",
     "disk_full",
     "disk_stalled",
@@ -20,6 +20,7 @@ const MEASURED_KINDS: [&str; 17] = [
     "group_rebalances",
     "share_gives_up",
     "dead_letters_wait",
+    "dead_letter_topic_unfit",
     "internal_topic_missing",
     "move",
     "throttle",
@@ -42,6 +43,7 @@ fn name_of(kind: &TroubleKind) -> &'static str {
         TroubleKind::GroupRebalances { .. } => "group_rebalances",
         TroubleKind::ShareGivesUp { .. } => "share_gives_up",
         TroubleKind::DeadLettersWait { .. } => "dead_letters_wait",
+        TroubleKind::DeadLetterTopicUnfit { .. } => "dead_letter_topic_unfit",
         TroubleKind::InternalTopicMissing { .. } => "internal_topic_missing",
         TroubleKind::Move { .. } => "move",
         TroubleKind::Throttle { .. } => "throttle",

@@ -18,6 +18,7 @@ use super::service::SharePartitionService;
 use super::share_partition::SharePartition;
 use super::window::{Cause, DeadLetter};
 use crate::common::node_report::DeadLetterObstacle;
+use crate::config::KafkaConfig;
 use crate::log::FetchIsolation;
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -42,9 +43,9 @@ const ATTEMPTS_BEFORE_WARNING: u32 = 6;
 type Copies = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
 
 /// Why an attempt to write letters has failed, for the log and for the broker's report.
-struct FailedAttempt {
+pub(super) struct FailedAttempt {
     error: ApiError,
-    obstacle: DeadLetterObstacle,
+    pub(super) obstacle: DeadLetterObstacle,
 }
 
 impl From<ApiError> for FailedAttempt {
@@ -55,6 +56,40 @@ impl From<ApiError> for FailedAttempt {
             obstacle: DeadLetterObstacle::Other(cause),
         }
     }
+}
+
+fn unfit(topic: &str, why: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, format!("Topic {topic} {why}."))
+}
+
+/// Passes if the topic takes dead letters, or if it is missing and the broker may create it.
+pub(super) fn check_topic(
+    config: &KafkaConfig,
+    image: &MetadataImage,
+    name: &str,
+) -> Result<(), FailedAttempt> {
+    let prefix: String = config
+        .get("errors.deadletterqueue.topic.name.prefix")
+        .unwrap_or_default();
+    if !name.starts_with(&prefix) || name.starts_with("__") {
+        return Err(unfit(name, &format!("must begin with '{prefix}' and not with '__'")).into());
+    }
+    let overrides = image.configs.topic_overrides(name);
+    let is_enabled = overrides
+        .get(TOPIC_SWITCH)
+        .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
+    let may_create: bool = config
+        .get("errors.deadletterqueue.auto.create.topics.enable")
+        .unwrap_or_default();
+    let (error, obstacle) = match image.topics.by_name(name) {
+        None if !may_create => (unfit(name, "does not exist"), DeadLetterObstacle::TopicMissing),
+        Some(_) if !is_enabled => (
+            unfit(name, &format!("needs {TOPIC_SWITCH}=true")),
+            DeadLetterObstacle::TopicNotEnabled,
+        ),
+        _ => return Ok(()),
+    };
+    Err(FailedAttempt { error, obstacle })
 }
 
 /// The task that writes the letters of `source` until none is left.
@@ -175,32 +210,13 @@ impl LetterWriter {
         name: &str,
     ) -> Result<(TopicIdPartition, usize), FailedAttempt> {
         let config = self.service.parts.config.load();
-        let unfit = |why: &str| ApiError::new(ErrorCode::InvalidConfig, format!("Topic {name} {why}."));
-        let prefix: String = config
-            .get("errors.deadletterqueue.topic.name.prefix")
-            .unwrap_or_default();
-        if !name.starts_with(&prefix) || name.starts_with("__") {
-            return Err(unfit(&format!("must begin with '{prefix}' and not with '__'")).into());
-        }
+        check_topic(&config, image, name)?;
         let Some(topic) = image.topics.by_name(name) else {
-            if !config
-                .get::<bool>("errors.deadletterqueue.auto.create.topics.enable")
-                .unwrap_or_default()
-            {
-                let (error, obstacle) = (unfit("does not exist"), DeadLetterObstacle::TopicMissing);
-                return Err(FailedAttempt { error, obstacle });
-            }
             self.create_topic(name, config.request_timeout_ms).await?;
-            return Err(unfit("is being created").into());
+            return Err(unfit(name, "is being created").into());
         };
         let overrides = image.configs.topic_overrides(name);
         let own = |key| overrides.get(key).map(|text: &String| text.trim());
-        if !own(TOPIC_SWITCH).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
-            return Err(FailedAttempt {
-                error: unfit(&format!("needs {TOPIC_SWITCH}=true")),
-                obstacle: DeadLetterObstacle::TopicNotEnabled,
-            });
-        }
         let size_max = own("max.message.bytes").and_then(|text| text.parse().ok());
         let size_max = size_max.unwrap_or(config.log_config.max_message_bytes.max(0) as usize);
         let index = self.source.key.partition % topic.partitions.len().max(1) as i32;

@@ -10,8 +10,10 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
+use super::dead_letters::check_topic;
 use super::service::SharePartitionService;
 use super::window::{GiveUpReason, GivenUp};
+use crate::common::ConfigResourceType;
 use crate::common::node_report::{TROUBLES_OF_A_KIND_MAX, TroubleKind};
 use crate::common::trouble_list::TroubleList;
 use crate::coordinator::share::{SharePartitionKey, StateOperation};
@@ -80,6 +82,7 @@ impl SharePartitionService {
     /// It waits at most for `patience`.
     pub(crate) async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
         self.add_waiting_letters(list);
+        self.add_unfit_topics(list);
         self.forget_losses_of_reset_groups(patience).await;
         let image = self.parts.metadata.image();
         self.recent_losses.lock().retain(|(group_id, topic_id), losses| {
@@ -123,6 +126,27 @@ impl SharePartitionService {
             });
         }
         join_all(checks).await;
+    }
+
+    /// A group may name any topic, so its first letter would be the first sign that the topic is unfit.
+    fn add_unfit_topics(&self, list: &mut TroubleList) {
+        let (config, image) = (self.parts.config.load(), self.parts.metadata.image());
+        let resources = image.configs.iter().map(|(resource, _)| resource);
+        for group in resources.filter(|resource| resource.resource_type == ConfigResourceType::Group) {
+            if let Some(topic) = self.settings_of(&group.name).dead_letter_topic()
+                && let Err(failure) = check_topic(&config, &image, topic)
+            {
+                let (group, topic, obstacle) = (group.name.to_string(), topic.to_owned(), failure.obstacle);
+                list.add(
+                    None,
+                    TroubleKind::DeadLetterTopicUnfit {
+                        group,
+                        topic,
+                        obstacle,
+                    },
+                );
+            }
+        }
     }
 
     /// Adds one trouble for each group, which is that of the partition that has waited longest.

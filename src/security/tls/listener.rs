@@ -97,7 +97,7 @@ struct ListenerState {
     start_failure: Option<ConfigError>,
 }
 
-/// When the first of the certificates that a listener presents ends.
+/// When a listener has no valid certificate any more.
 #[derive(Debug, Clone)]
 pub(crate) struct CertificateEnd {
     pub(crate) expires_ms: i64,

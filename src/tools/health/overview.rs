@@ -379,6 +379,12 @@ impl Overview {
 }
 
 impl Broker {
+    /// True if it runs, and is not known to have cordoned all its disks.
+    pub(crate) fn takes_replicas(&self) -> bool {
+        let has_open_disk = |log_dirs: &Vec<LogDir>| log_dirs.iter().any(|directory| !directory.is_cordoned);
+        self.state == BrokerState::Running && self.log_dirs.as_ref().is_none_or(has_open_disk)
+    }
+
     pub(crate) fn state_name(&self) -> String {
         format!("{:?}", self.state).to_lowercase()
     }

@@ -77,8 +77,9 @@ async fn run(call: &Call) -> ToolResult {
     let brokers = uncordoned(&cluster, &metadata.brokers).await?;
     let Some(plan) = plan(&metadata, &found.partitions, &brokers, factor) else {
         fail!(
-            "{factor} replicas need more brokers than the {} that run and are not cordoned.",
-            brokers.len()
+            "{factor} replicas need more brokers than the {} that run and are not cordoned: {}.",
+            brokers.len(),
+            listed(brokers.iter().map(|broker| broker.id))
         );
     };
     let entries = plan

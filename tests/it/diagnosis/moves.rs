@@ -25,6 +25,16 @@ fn move_to_a_dead_broker_is_taken_back() {
         &operator.sees("stuck_move", "waits for broker 2"),
         "take the move back",
     );
+    cluster.reassign("orders", 0, &[2]);
+    operator.run(
+        "configs",
+        "--alter --broker 1 --add-config leader.replication.throttled.rate=1",
+    );
+    operator.sees("throttle", "no move is copying");
+    operator.follows(
+        &operator.sees("broker_down", "take back the moves"),
+        "gone for good",
+    );
     operator.follows(&operator.sees("broker_down", "unregister"), "gone for good");
     operator.sees_it_go("stuck_move");
 }

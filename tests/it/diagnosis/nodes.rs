@@ -151,7 +151,9 @@ fn broker_that_is_cut_off_from_the_quorum_is_told_from_a_dead_one() {
         .configure(&[("controller.quorum.voters", &format!("1@{address}"))]);
     // The leader names its advertised address in its responses.
     let advertised = format!("PLAINTEXT://{},CONTROLLER://{address}", cluster.node(1).address());
-    cluster.node(1).configure(&[("advertised.listeners", &advertised)]);
+    cluster
+        .node(1)
+        .configure(&[("advertised.listeners", &advertised)]);
     let mut cluster = cluster.started();
     let operator = Operator::at(cluster.node(1));
     IS_CUT.store(true, Ordering::SeqCst);

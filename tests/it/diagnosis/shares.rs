@@ -92,3 +92,17 @@ fn dead_letters_that_wait_are_written_or_given_up() {
         assert_eq!(first_letter(&operator, topic), "null\n");
     }
 }
+
+#[test]
+fn unfit_dead_letter_topic_is_named_before_any_letter_waits() {
+    let (_node, gauges, operator) = queue();
+    operator.run(
+        "configs",
+        &format!("--alter --group workers --add-config {TOPIC_KEY}=dlq.jobs"),
+    );
+    let finding = operator.sees("dead_letter_topic_unfit", "workers");
+    assert_eq!(finding.exit_code, 0);
+    gauges.count("dead_letter_topic_unfit", 1);
+    operator.follows(&finding, "Create the topic");
+    operator.sees_it_go("dead_letter_topic_unfit");
+}

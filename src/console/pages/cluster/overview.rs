@@ -149,7 +149,7 @@ fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
             "Partitions",
             text::or_unknown(partitions.map(|it| text::number(it.total))),
             html! {
-                @if troubled > 0 { (text::number(troubled)) " in trouble" } @else { "none in trouble" }
+                @if troubled > 0 { (text::number(troubled)) " in trouble" } @else { "all online and in sync" }
             },
         ),
         (

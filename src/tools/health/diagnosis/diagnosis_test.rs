@@ -57,6 +57,7 @@ fn broker(troubles: Vec<TroubleKind>) -> Broker {
         state: BrokerState::Running,
         log_dirs: Some(vec![disk]),
         report: Some(NodeReport {
+            node_id: 1,
             troubles,
             ..NodeReport::default()
         }),

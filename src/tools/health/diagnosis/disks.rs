@@ -77,10 +77,21 @@ fn of_description(case: &Case<'_>, id: i32, broker: &Broker) -> Vec<Finding> {
 fn failed(case: &Case<'_>, id: i32, path: &str, cause: &str) -> Finding {
     let title = format!("The disk {} of broker {id} has failed{cause}.", name(path));
     let drain = format!("--broker {id} {} --execute", flag("log-dir", path));
-    Finding::new(Kind::DiskFailed, Level::Trouble, title, "Its replicas are offline until the broker starts again.")
-        .step("Mend the disk, and restart the broker. The broker's log has the error. A new disk must be formatted first, as docs/cluster.md says.")
-        .step("Or copy its replicas from their leaders to other brokers, and then restart the broker without it in log.dirs:")
-        .run(case.command("drain", &drain))
+    Finding::new(
+        Kind::DiskFailed,
+        Level::Trouble,
+        title,
+        "Its replicas are offline until the broker starts again.",
+    )
+    .step(
+        "Mend the disk, and restart the broker. The broker's log has the error. A new disk must \
+               be formatted first, as docs/cluster.md says.",
+    )
+    .step(
+        "Or copy its replicas from their leaders to other brokers, and then restart the broker \
+               without it in log.dirs:",
+    )
+    .run(case.command("drain", &drain))
 }
 
 fn stalled(title: String) -> Finding {
@@ -147,8 +158,8 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
         .saturating_sub(directory.usable_bytes.unwrap_or(0));
     let stored = stored_bytes(directory);
     let mut finding = finding.step(format!(
-        "Enlarge its file system, or delete other files on it. Replicas take {} of the {} that are used. Never \
-         delete files of a replica by hand.",
+        "Enlarge its file system, or delete other files on it. Replicas take {} of the {} that are used. \
+         Records that were just deleted keep their space for a minute. Never delete files of a replica by hand.",
         bytes(stored),
         bytes(used)
     ));
@@ -194,7 +205,8 @@ fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -
     match (retention.is_tiered, limit >= retention.segment_bytes) {
         (true, true) => Some((
             format!(
-                "Or keep less of the tiered topic {subject}, on the disks. Only records that are in the store leave them:"
+                "Or keep less of the tiered topic {subject}, on the disks. Only records that are in the \
+                 store leave them:"
             ),
             set("local.retention.bytes"),
         )),
@@ -223,8 +235,16 @@ fn gap(id: i32, partition: &TopicPartition, first_offset: i64, end_offset: i64) 
         "Broker {id} lacks the offsets {first_offset} to {} of {partition}.",
         end_offset.saturating_sub(1)
     );
-    Finding::new(Kind::DamagedRange, Level::Advice, title, "Consumers skip them. Compaction or a power loss has removed them.")
-        .step("If another replica is in sync, this one fetches its log anew by itself. Otherwise nothing can be done.")
+    Finding::new(
+        Kind::DamagedRange,
+        Level::Advice,
+        title,
+        "Consumers skip them. Compaction or a power loss has removed them.",
+    )
+    .step(
+        "If another replica is in sync, this one fetches its log anew by itself. Otherwise \
+               nothing can be done.",
+    )
 }
 
 fn damaged(
@@ -265,6 +285,8 @@ fn damaged(
         .step(format!(
             "No other copy exists. To keep the earlier records, let consumers seek to offset {end_offset}."
         ))
-        .step("Or give up all records of the partition up to the end of the damage:")
+        .step(format!(
+            "Or give up the partition's records below offset {end_offset}:"
+        ))
         .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }

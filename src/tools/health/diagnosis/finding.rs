@@ -71,6 +71,7 @@ pub(super) enum Kind {
     CertificateExpires,
     InternalTopicUnderprotected,
     GroupRebalances,
+    DeadLetterTopicUnfit,
     ShareGivesUp,
     OffsetOutsideLog,
     StuckMove,

@@ -47,19 +47,17 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
         .map(|position| position.log_start.saturating_sub(position.committed));
     let missed = usize::try_from(missed.reduce(i64::saturating_add)?).unwrap_or(usize::MAX);
     let title = format!(
-        "The group {} stands before the start of {}.",
+        "The group {} has an offset that is older than all records of {}.",
         name(&group.group_id),
         partitions(&outside)
     );
     let effect = format!(
-        "It has missed up to {}, which were deleted. Its consumers jump by auto.offset.reset, which by default \
-         also skips all that is left.",
+        "It has missed up to {}, which were deleted, although Kafka's tools still count them as lag. Its \
+         consumers jump by auto.offset.reset, which by default also skips all that is left.",
         counted(missed, "record")
     );
     let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
-        .step(
-            "Stop its consumers, and let it go on with the oldest record. A longer retention prevents this:",
-        )
+        .step("Stop its consumers, and let it go on with the oldest record that is left:")
         .run(reset(case, group, &outside, "--to-earliest"));
     Some(finding)
 }
@@ -75,7 +73,7 @@ fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
         return None;
     }
     let title = format!(
-        "The group {} stands beyond the end of {}.",
+        "The group {} has an offset beyond the end of {}.",
         name(&group.group_id),
         partitions(&outside)
     );

@@ -29,6 +29,12 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         .keys()
         .filter(|id| case.overview.is_running(**id))
         .count();
+    let open = case
+        .overview
+        .brokers
+        .values()
+        .filter(|broker| broker.takes_replicas())
+        .count();
     let findings =
         TOPICS
             .into_iter()
@@ -39,7 +45,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                         .iter()
                         .map(|partition| partition.replicas.len())
                         .min()?;
-                    (replicas < SAFE_REPLICAS && running >= SAFE_REPLICAS)
+                    (replicas < SAFE_REPLICAS && open >= SAFE_REPLICAS)
                         .then(|| underprotected(case, topic, dependants, replicas))
                 }
                 Err(_) => missing(case, topic, dependants, running),

@@ -77,14 +77,12 @@ fn uneven(
     what: &str,
     count_of: &dyn Fn(i32, &Broker) -> usize,
 ) -> Option<Finding> {
-    let is_open = |broker: &Broker| {
-        broker
-            .log_dirs
+    let open = Vec::from_iter(
+        case.overview
+            .brokers
             .iter()
-            .flatten()
-            .any(|directory| !directory.is_cordoned)
-    };
-    let open = Vec::from_iter(case.overview.brokers.iter().filter(|(_, broker)| is_open(broker)));
+            .filter(|(_, broker)| broker.takes_replicas()),
+    );
     let mut by_rack_size = BTreeMap::<usize, Vec<(usize, i32)>>::new();
     for (id, broker) in &open {
         let rack_size = open

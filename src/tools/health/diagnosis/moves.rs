@@ -45,7 +45,11 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 .step("List the moves:")
                 .run(case.command("reassign-partitions", "--list")),
         );
-    } else if !moves_between_disks {
+    }
+    // A move to a broker that is down copies nothing, so it explains neither a throttle nor a cordon.
+    let is_copying =
+        |reassignment: &Reassignment| reassignment.adding.iter().all(|id| case.overview.is_running(*id));
+    if !moves_between_disks && !moves.values().any(is_copying) {
         findings.extend(forgotten_throttle(case));
         findings.extend(cordons(case));
     }
@@ -58,26 +62,26 @@ fn stuck(partitions: &[&TopicPartition], problem: &str) -> Finding {
     Finding::new(Kind::StuckMove, Level::Advice, title, effect)
 }
 
-fn with_cancellation(
-    case: &Case<'_>,
-    finding: Finding,
-    partitions: &[&TopicPartition],
-    moves: &Moves,
-) -> Finding {
+/// The command that takes back those of these moves for which that is safe.
+pub(super) fn cancellation(case: &Case<'_>, partitions: &[&TopicPartition]) -> Option<String> {
+    let overview = case.overview;
     let entries = partitions.iter().filter_map(|partition| {
-        let (reassignment, state) = (moves.get(*partition)?, case.overview.metadata.partition(partition).ok()?);
+        let Reassignment { replicas, adding, .. } = overview.moves.as_ref()?.get(*partition)?;
         // If only new replicas are in sync, going back to the old ones would lose records.
-        let is_safe = state.isr.iter().any(|id| !reassignment.adding.contains(id) && case.overview.is_running(*id));
-        is_safe.then(|| json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": reassignment.replicas }))
+        let mut isr = overview.metadata.partition(partition).ok()?.isr.iter();
+        isr.find(|id| !adding.contains(id) && overview.is_running(**id))?;
+        Some(json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": replicas }))
     });
     let entries = Vec::from_iter(entries.take(CANCELLED_MAX));
-    if entries.is_empty() {
-        return finding;
-    }
     let arguments = "--cancel --preserve-throttles --reassignment-json-file";
-    finding
-        .step("Or take the move back:")
-        .run(case.command_with_partitions("reassign-partitions", arguments, entries))
+    (!entries.is_empty()).then(|| case.command_with_partitions("reassign-partitions", arguments, entries))
+}
+
+fn with_cancellation(case: &Case<'_>, finding: Finding, partitions: &[&TopicPartition]) -> Finding {
+    match cancellation(case, partitions) {
+        Some(command) => finding.step("Or take the move back:").run(command),
+        None => finding,
+    }
 }
 
 fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
@@ -97,7 +101,7 @@ fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
     }
     let absent = named("broker", absent);
     let finding = stuck(&partitions, &format!("waits for {absent}")).step(format!("Bring back {absent}."));
-    Some(with_cancellation(case, finding, &partitions, moves))
+    Some(with_cancellation(case, finding, &partitions))
 }
 
 fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
@@ -135,7 +139,7 @@ fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
             removals.into_iter().fold(finding.step(step), Finding::run)
         }
     };
-    Some(with_cancellation(case, finding, &partitions, moves))
+    Some(with_cancellation(case, finding, &partitions))
 }
 
 fn throttle_removals(case: &Case<'_>) -> Vec<String> {
@@ -166,7 +170,7 @@ fn forgotten_throttle(case: &Case<'_>) -> Option<Finding> {
     let finding = Finding::new(
         Kind::Throttle,
         Level::Advice,
-        "Replication is throttled, although nothing is being moved.",
+        "Replication is throttled, although no move is copying records.",
         effect,
     );
     Some(removals.into_iter().fold(
@@ -184,13 +188,19 @@ fn lift_cordon(case: &Case<'_>, id: i32) -> String {
 
 fn cordons(case: &Case<'_>) -> Vec<Finding> {
     let findings = case.overview.brokers.iter().filter_map(|(id, broker)| {
-        let cordoned = broker.log_dirs.iter().flatten().filter(|directory| directory.is_cordoned);
+        let cordoned = broker
+            .log_dirs
+            .iter()
+            .flatten()
+            .filter(|directory| directory.is_cordoned);
         let paths = Vec::from_iter(cordoned.map(|directory| name(&directory.path)));
         (!paths.is_empty()).then(|| {
             let title = format!("Broker {id} has cordoned the {}.", named("disk", paths));
-            Finding::new(Kind::Cordon, Level::Advice, title, "No new replica is placed there, so the other disks fill up faster.")
-                .step("Unless you are about to remove it, lift the cordon. One that stands in the broker's file must be deleted there:")
+            let effect = "New replicas go to other disks or brokers, which fill up faster.";
+            Finding::new(Kind::Cordon, Level::Advice, title, effect)
+                .step("Unless you are about to remove what is cordoned, lift the cordon:")
                 .run(lift_cordon(case, *id))
+                .step("If the broker's properties file sets cordoned.log.dirs, delete it there and restart.")
         })
     });
     findings.collect()

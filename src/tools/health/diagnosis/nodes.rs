@@ -2,6 +2,7 @@
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
+use super::moves::cancellation;
 use super::wording::{flag, listed};
 use crate::common::ids::directory_id_text;
 use crate::common::node_report::TroubleKind;
@@ -77,7 +78,7 @@ fn silent_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     let (title, address) = (format!("Broker {id} does not answer."), address_of(broker));
     let effect = format!(
         "The cluster still counts it as running, so it keeps the {} that it leads. Clients that cannot reach \
-         it cannot use them.",
+         it cannot use them. If it is dead, producers with acks=all also wait wherever it is still in the ISR.",
         counted(broker.leaders, "partition")
     );
     let finding = Finding::new(Kind::BrokerSilent, Level::Trouble, title, effect);
@@ -134,10 +135,12 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     if case.overview.is_quorum_lost {
         return finding;
     }
-    let mut moves = case.overview.moves.iter().flat_map(|moves| moves.values());
-    if moves.any(|reassignment| reassignment.adding.contains(&id)) {
+    let moves = case.overview.moves.iter().flatten();
+    let coming = moves.filter(|(_, reassignment)| reassignment.adding.contains(&id));
+    if let Some(command) = cancellation(case, &Vec::from_iter(coming.map(|(partition, _)| partition))) {
         return finding
-            .step("If it is gone for good, first take back the moves to it, as a finding below says.");
+            .step("If it is gone for good, take back the moves to it, and ask again:")
+            .run(command);
     }
     let drain = case.command("drain", &format!("--broker {id} --execute"));
     let partitions = case
@@ -151,21 +154,20 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
             .filter(|set| set.members.contains(&id)),
     );
     let most_replicas = own.iter().map(|set| set.members.len()).max().unwrap_or(0);
-    let running = case
+    let open = case
         .overview
         .brokers
-        .keys()
-        .filter(|id| case.overview.is_running(**id))
+        .values()
+        .filter(|broker| broker.takes_replicas())
         .count();
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
         finding
-            .step("If it is gone for good, let the cluster forget it. Ask as a user who may describe all topics \
-             first, because this gives up any last copy that the broker has:")
+            .step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
             .run(case.command("cluster", &format!("unregister --id {id}")))
-    } else if most_replicas > running {
+    } else if most_replicas > open {
         let step = format!(
             "If it is gone for good, start another broker in its place first, because some partitions need \
-             {most_replicas} brokers. Then move its replicas there:"
+             {most_replicas} brokers that run and are not cordoned. Then move its replicas there:"
         );
         finding.step(step).run(drain)
     } else {
@@ -201,7 +203,8 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
         return finding
             .step(
                 "It runs with a new disk, which has no vote. Remove its old disk from the quorum. Then run \
-                 `kavka metadata-quorum add-controller` on its machine, with its server.properties as --command-config:",
+                 `kavka metadata-quorum add-controller` on its machine, with its server.properties as \
+                 --command-config:",
             )
             .run(remove);
     }

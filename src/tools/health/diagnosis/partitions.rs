@@ -53,7 +53,10 @@ fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
     let finding = Finding::new(Kind::AwaitsReplicas, Level::Trouble, title, effect)
         .since(oldest_ms)
         .step(format!("Start {awaited} with all disks. Then no record is lost."))
-        .step("Only if that is impossible, elect the best replica that runs. This LOSES the records that it lacks:");
+        .step(
+            "Only if that is impossible, elect the best replica that runs. This LOSES the records \
+               that it lacks:",
+        );
     Some(
         partitions
             .iter()
@@ -159,10 +162,12 @@ fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
 
 fn under_replicated(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
     let title = format!("{} under-replicated.", partitions_are(sets.len()));
-    let effect = format!(
-        "Clients do not notice, but there are fewer copies of {}.",
-        names(sets)
-    );
+    let mut in_sync = sets.iter().flat_map(|set| &set.in_sync);
+    let for_clients = match in_sync.all(|id| case.overview.is_running(*id)) {
+        true => "Clients do not notice.",
+        false => "Where a dead broker is still in the ISR, producers with acks=all wait.",
+    };
+    let effect = format!("There are fewer copies of {}. {for_clients}", names(sets));
     with_ways_to_replicas(
         case,
         Finding::new(Kind::UnderReplicated, Level::Trouble, title, effect),

@@ -1,5 +1,7 @@
 //! Findings about share groups that give up records, or cannot write their dead letters. Pure.
 
+use std::collections::BTreeSet;
+
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name};
@@ -27,6 +29,33 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             _ => return None,
         };
         Some(finding.since(reported.age_ms))
+    });
+    findings.chain(unfit_topics(case)).collect()
+}
+
+fn unfit_topics(case: &Case<'_>) -> Vec<Finding> {
+    // Each broker reports each such group, and a group whose letters wait already has a finding.
+    let mut named = BTreeSet::new();
+    named.extend(case.reported().filter_map(|reported| match reported.kind {
+        TroubleKind::DeadLettersWait { group, .. } => Some(group),
+        _ => None,
+    }));
+    let findings = case.reported().filter_map(|reported| match reported.kind {
+        TroubleKind::DeadLetterTopicUnfit {
+            group,
+            topic,
+            obstacle,
+        } if named.insert(group) => {
+            let title = format!(
+                "The share group {} could not write dead letters to {}.",
+                name(group),
+                name(topic)
+            );
+            let effect = "Soon after it rejects a record, it would get no more records of that partition.";
+            let finding = Finding::new(Kind::DeadLetterTopicUnfit, Level::Advice, title, effect);
+            Some(with_ways_to_letters(case, finding, group, topic, obstacle))
+        }
+        _ => None,
     });
     findings.collect()
 }
@@ -56,7 +85,10 @@ fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) ->
         flag("add-config", &format!("{TOPIC_KEY}={letters},{WITH_RECORDS}"))
     );
     Finding::new(Kind::ShareGivesUp, Level::Advice, title, effect)
-        .step("Find out why the members fail. To keep such records from now on, give the group a dead-letter topic:")
+        .step(
+            "Find out why the members fail. To keep such records from now on, give the group a \
+               dead-letter topic:",
+        )
         .run(create_topic(case, &letters))
         .run(case.command("configs", &change))
 }
@@ -73,8 +105,22 @@ fn letters_wait(
         name(group),
         name(topic)
     );
-    let effect = "Their records stay unfinished, so the group stops in a partition once its window is full.";
+    let effect =
+        "Their records stay unfinished, and soon the group gets no more records of their partitions.";
     let finding = Finding::new(Kind::DeadLettersWait, Level::Trouble, title, effect);
+    with_ways_to_letters(case, finding, group, topic, obstacle)
+}
+
+fn with_ways_to_letters(
+    case: &Case<'_>,
+    mut finding: Finding,
+    group: &str,
+    topic: &str,
+    obstacle: &DeadLetterObstacle,
+) -> Finding {
+    finding.effect.push_str(&format!(
+        " A letter holds the record itself only if the group has {WITH_RECORDS}."
+    ));
     let finding = match obstacle {
         DeadLetterObstacle::TopicMissing => finding.step("Create the topic:").run(create_topic(case, topic)),
         DeadLetterObstacle::TopicNotEnabled => {

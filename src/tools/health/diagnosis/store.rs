@@ -50,7 +50,8 @@ fn fails(id: i32, request: StoreRequest, cause: &str) -> Finding {
     };
     let title = format!("Broker {id} cannot {verb} the store of tiered storage: {cause}.");
     Finding::new(Kind::StoreFails, level, title, effect).step(
-        "Mend the store, the broker's way to it, or its credentials. The broker keeps trying, and goes on by itself.",
+        "Mend the store, the broker's way to it, or its credentials. The broker keeps trying, and goes \
+         on by itself.",
     )
 }
 
@@ -62,7 +63,7 @@ fn lost_object(
     cause: &str,
 ) -> Finding {
     let title = format!(
-        "The store does not give the offsets {first_offset} to {} of {partition}: {cause}.",
+        "Tiered storage does not give the offsets {first_offset} to {} of {partition}: {cause}.",
         end_offset.saturating_sub(1)
     );
     let cut = json!({ "topic": &*partition.topic, "partition": partition.partition, "offset": end_offset });
@@ -79,7 +80,7 @@ fn lost_object(
              read there, so that the broker notices:",
         )
         .run(case.command("console-consumer", &read))
-        .step("Only if they are lost for good, give up all records of the partition up to their end:")
+        .step(format!("Only if they are lost for good, give up the partition's records below offset {end_offset}:"))
         .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }
 
