@@ -87,6 +87,9 @@ def on_a_sound_cluster(it: Comparison) -> None:
     assert sum(each["leaders"] for each in status["brokers"]) == status["partitions"]["total"]
     assert all(each["bytes"] > 0 and len(each["log_dirs"]) == 2 for each in status["brokers"])
     assert status["quorum"]["leader_id"] == it.cluster.active_controller()
+    # Apache Kafka ignores the question for a report, which must not pass for a report without troubles.
+    kinds = [finding["kind"] for finding in status["findings"]]
+    assert ("unseen" in kinds) == (it.cluster[1].kind != KAVKA), kinds
     says(it, "status @ALICE", 1, "3 of 3 running", "Cannot read the disks of broker 1", "Quorum: unknown")
     says(it, "restart-check @B --node 1 --accept-no-spare", 0, "Node 1 can stop now.")
     says(it, "restart-check @B --node 99 --wait", 1, "knows no node with this id")
