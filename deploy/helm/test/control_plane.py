@@ -17,6 +17,8 @@ from certificates import Authority
 
 SERVER = f"https://{NODE_ADDRESS}:6443"
 POD_NETWORK = "10.201.0.0/16"
+# Pods reach the API server at the first address of the Services' network.
+SERVICE_NETWORK, SERVER_FOR_PODS = "10.202.0.0/24", "10.202.0.1"
 RUNTIME = "/run/containerd/containerd.sock"
 VOLUMES = 30
 # Without CAP_SYS_RESOURCE, no process may lower its OOM score.
@@ -53,7 +55,8 @@ class ControlPlane:
         )
         flags = [f"--kubeconfig={self._kubeconfig}", "--leader-elect=false", "--secure-port=0"]
         volume_plugins = f"--flex-volume-plugin-dir={self.directory}/plugins"
-        self._spawn("kube-controller-manager", *flags, volume_plugins, "--pvclaimbinder-sync-period=2s")
+        root = f"--root-ca-file={self._authority.certificate}"
+        self._spawn("kube-controller-manager", *flags, volume_plugins, root, "--pvclaimbinder-sync-period=2s")
         self._spawn("kube-scheduler", *flags)
         self._start_node()
         self._make_volumes()
@@ -94,7 +97,7 @@ class ControlPlane:
 
     def _start_api_server(self) -> None:
         self._spawn("etcd", "--data-dir=/run/etcd")
-        identity = self._authority.issue("kube-apiserver", f"IP:{NODE_ADDRESS}")
+        identity = self._authority.issue("kube-apiserver", f"IP:{NODE_ADDRESS},IP:{SERVER_FOR_PODS}")
         self._spawn(
             "kube-apiserver",
             "--etcd-servers=http://127.0.0.1:2379",
@@ -105,7 +108,8 @@ class ControlPlane:
             f"--service-account-key-file={identity.certificate}",
             f"--service-account-signing-key-file={identity.key}",
             f"--service-account-issuer={SERVER}",
-            "--service-cluster-ip-range=10.202.0.0/24",
+            "--authorization-mode=RBAC",
+            f"--service-cluster-ip-range={SERVICE_NETWORK}",
             "--service-node-port-range=30000-32800",
             "--kubelet-preferred-address-types=InternalIP",
             "--enable-priority-and-fairness=false",
