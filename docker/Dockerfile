@@ -2,6 +2,7 @@
 #
 #     docker build -f docker/Dockerfile -t kavka .                            stands in for apache/kafka and cp-kafka
 #     docker build -f docker/Dockerfile -t kavka-bitnami --target bitnami .   stands in for bitnami/kafka
+#     docker build -f docker/Dockerfile -t kavka-strimzi --target strimzi .   runs under Strimzi (docs/strimzi.md)
 #     docker build -f docker/Dockerfile -t kavka-bare --target bare .         has no shell
 #
 # --platform linux/amd64,linux/arm64 builds for both. The compiler always runs on this machine's processor, and only the
@@ -53,6 +54,11 @@ RUN rm -r /layer
 COPY docker/image/bitnami /layer
 RUN /source/assemble bitnami
 
+FROM bare-layer AS strimzi-layer
+RUN rm -r /layer
+COPY docker/image/strimzi /layer
+RUN /source/assemble strimzi
+
 FROM bare-layer AS default-layer
 RUN rm -r /layer
 COPY docker/image/default /layer
@@ -79,6 +85,16 @@ USER 1001:0
 ENV PATH=/opt/bitnami/kafka/bin:/usr/local/bin:/usr/bin:/bin KAVKA_STANDS_IN_FOR=bitnami
 ENTRYPOINT ["/opt/bitnami/scripts/kafka/entrypoint.sh"]
 CMD ["/opt/bitnami/scripts/kafka/run.sh"]
+
+# The operator's pods name no user and no working directory, and give the start script as an argument.
+FROM base AS strimzi
+COPY --from=shell-layer /layer /
+COPY --from=strimzi-layer /layer /
+USER 1001:0
+ENV PATH=/opt/kafka/bin:/usr/local/bin:/usr/bin:/bin KAFKA_HOME=/opt/kafka
+WORKDIR /opt/kafka
+HEALTHCHECK CMD ["/opt/kafka/kafka_readiness.sh"]
+CMD ["/opt/kafka/kafka_run.sh"]
 
 # Compose hands an anonymous volume on to the next container only if the new image declares it too.
 FROM base AS default

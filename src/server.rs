@@ -18,6 +18,7 @@ mod monitoring;
 mod node;
 mod observation;
 mod peer_names;
+mod progress;
 mod quota_publisher;
 mod registration;
 pub(crate) mod sasl;
@@ -50,6 +51,7 @@ use crate::remote::store::Bucket;
 use fatal::Fatal;
 use node::Node;
 use observation::Observation;
+pub(crate) use progress::NodeProgress;
 
 /// The reason why a node does not start or ends by itself.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +108,7 @@ struct NodeEnvironment {
     /// Any part of the node can end it through this, with a reason.
     fatal: Fatal,
     broker_incarnation: Uuid,
+    progress: Arc<NodeProgress>,
     /// The Prometheus JMX agents for which the node stands in.
     jmx_agents: Vec<monitoring::AgentOption>,
     /// The simulation's remote storage, in place of the one that the settings name.
@@ -131,6 +134,7 @@ impl NodeEnvironment {
             bulk,
             fatal: Fatal::new(),
             broker_incarnation: Uuid::from_u128(fastrand::u128(..)),
+            progress: Arc::default(),
             jmx_agents: Vec::new(),
             bucket: None,
         })
@@ -139,13 +143,18 @@ impl NodeEnvironment {
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    run_observed(config, None)
+    run_observed(config, None, Arc::default())
 }
 
 /// Like [`run`]. With an `observer`, the node measures its requests.
-pub(crate) fn run_observed(config: KafkaConfig, observer: Option<Observer>) -> Result<(), ServerError> {
+pub(crate) fn run_observed(
+    config: KafkaConfig,
+    observer: Option<Observer>,
+    progress: Arc<NodeProgress>,
+) -> Result<(), ServerError> {
     let _trimming = crate::io::platform::start_trimming();
     run_on_own_threads(config, async |mut environment| {
+        environment.progress = progress;
         environment.jmx_agents = monitoring::agents_of_process();
         // This comes first, because a signal during the start must not be lost.
         let mut signals =

@@ -235,6 +235,14 @@ pub fn change(changes: &[(&str, Option<&str>)]) {
     (loggers.reload)(levels.filter());
 }
 
+/// Replaces all levels, as log4j does when its file has changed.
+pub(crate) fn replace(new: LogLevels) {
+    let Some(loggers) = LOGGERS.get() else { return };
+    let mut levels = loggers.levels.lock();
+    *levels = new;
+    (loggers.reload)(levels.filter());
+}
+
 #[cfg(test)]
 mod telemetry_test {
     use super::*;

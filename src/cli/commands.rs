@@ -3,7 +3,7 @@
 use clap::Command;
 
 use super::basic_command::{BasicCommand, titled};
-use super::{check, daemon, docker, dump_log, node_scripts, setup, storage};
+use super::{check, daemon, docker, dump_log, node_scripts, setup, storage, strimzi};
 use crate::tools::shell::{Manner, Tool};
 use crate::tools::{cluster, configs, consume, groups, health, partitions, produce, security, topics};
 use crate::{balance, console};
@@ -21,8 +21,9 @@ pub(super) enum Entry {
 
 static LAUNCHERS: [daemon::Launcher; 2] = [daemon::SERVER_START, daemon::RUN_CLASS];
 
-static BASIC_COMMANDS: [BasicCommand; 9] = [
+static BASIC_COMMANDS: [BasicCommand; 10] = [
     docker::COMMAND,
+    strimzi::COMMAND,
     super::health::COMMAND,
     check::COMMAND,
     storage::FORMAT,

@@ -81,8 +81,16 @@ pub(super) fn prepare_log_dirs(
     if is_new && config.is_controller() && ensemble.unformatted.contains(&config.metadata_log_dir) {
         founding::complete(config, &mut options)?;
     }
+    format_and_log(disk, config, &options)
+}
+
+pub(super) fn format_and_log(
+    disk: &Arc<dyn Disk>,
+    config: &KafkaConfig,
+    options: &FormatOptions,
+) -> Result<(), CliError> {
     let (now_ms, mut output) = (SystemClock::new().now_ms(), Vec::new());
-    formatting::format(disk, config, &options, now_ms, crate::io::random, &mut output)?;
+    formatting::format(disk, config, options, now_ms, crate::io::random, &mut output)?;
     // The line about the bootstrap metadata is left out, because it may hold SCRAM keys.
     let output = String::from_utf8_lossy(&output);
     for line in output.lines().filter(|line| line.starts_with("Formatting")) {
@@ -107,7 +115,7 @@ fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliErr
 }
 
 /// The only voter cannot fetch a lost metadata log from anywhere, and would take all partitions for strays.
-fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
+pub(super) fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
     let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
     if sole_voter(config).is_err() || disk.exists(&metadata_log) {
         return Ok(());

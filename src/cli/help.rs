@@ -35,7 +35,10 @@ const SUBJECTS: [(&str, &str); 7] = [
         "console status balance drain add-replicas restart-check reassign-partitions leader-election log-dirs metadata-quorum \
          cluster features broker-api-versions",
     ),
-    ("A node", "server-start server-stop docker-run health check"),
+    (
+        "A node",
+        "server-start server-stop docker-run strimzi-run health check",
+    ),
     (
         "Log directories",
         "format info random-uuid version-mapping feature-dependencies storage dump-log",

@@ -34,6 +34,7 @@ mod scram;
 mod setup;
 mod start;
 mod storage;
+mod strimzi;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -77,6 +78,7 @@ impl CliError {
 pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> ExitCode {
     // If Java's property names another `krb5.conf`, this replaces the process by one that uses that file.
     crate::security::sasl::gssapi::restart_with_java_krb5_conf();
+    crate::config::secrets::set_reader(crate::security::kubernetes::read_secret);
     let process = Process {
         program,
         executable: &std::env::current_exe().unwrap_or_default(),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::Pid;
 
 use super::invocation::{Invocation, Process};
-use super::{CliError, docker, node_config, start};
+use super::{CliError, docker, node_config, start, strimzi};
 use crate::config::properties;
 use crate::io::platform::{self, OtherProcess};
 use crate::stable_sort::CollectByInsert;
@@ -66,6 +66,9 @@ fn as_node(other: OtherProcess) -> Option<RunningNode> {
         Invocation::Refusal(_) if has_log_thread => Err(CliError::new("its file is gone")),
         Invocation::Basic(command, arguments) if command.name == docker::COMMAND.name => {
             docker::described_properties(environment.clone(), &arguments, process.working_directory)
+        }
+        Invocation::Basic(command, arguments) if command.name == strimzi::COMMAND.name => {
+            strimzi::properties_of(&arguments, process.working_directory)
         }
         _ => return None,
     };

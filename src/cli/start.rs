@@ -13,6 +13,7 @@ use crate::security::pattern_warnings;
 use super::first_start::{self, Launch};
 use super::{CliError, basic_command, help, node_config};
 use crate::console::NodeConsole;
+use crate::server::NodeProgress;
 use crate::telemetry::logging;
 use crate::tools::shell::Flags;
 use crate::tools::shell::flags::value;
@@ -28,7 +29,11 @@ pub(super) fn run(arguments: &[OsString]) -> Result<(), CliError> {
     let file = arguments.file.as_deref();
     logging::init();
     let launch = file.map_or(Launch::WithoutFile, |_| Launch::WithFile);
-    run_node(node_config::load(file, &arguments.overrides)?, launch)
+    run_node(
+        node_config::load(file, &arguments.overrides)?,
+        launch,
+        Arc::default(),
+    )
 }
 
 /// Fails if [`run`] would refuse the arguments or the configuration.
@@ -38,7 +43,11 @@ pub(super) fn check(arguments: &[OsString]) -> Result<(), CliError> {
 }
 
 /// Returns when the node has shut down.
-pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliError> {
+pub(super) fn run_node(
+    config: KafkaConfig,
+    launch: Launch,
+    progress: Arc<NodeProgress>,
+) -> Result<(), CliError> {
     tracing::info!("{} is starting", help::VERSION);
     for warning in config.warnings().into_iter().chain(pattern_warnings::of(&config)) {
         tracing::warn!("{warning}");
@@ -49,7 +58,7 @@ pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliErr
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
     let observer = console.map(NodeConsole::start).transpose()?;
-    crate::server::run_observed(config, observer).map_err(CliError::new)
+    crate::server::run_observed(config, observer, progress).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

@@ -209,6 +209,11 @@ fn described_key(name: &str) -> Option<&'static ConfigKey> {
     support::base_key(name).or_else(|| ConfigDefinition::broker_dynamic_only().get(name))
 }
 
+/// True if the value of this key of a node is never described. An unknown key may hold a secret.
+pub(crate) fn is_sensitive(name: &str) -> bool {
+    described_key(name).is_none_or(|key| key.config_type == ConfigType::Password)
+}
+
 /// Describes one key of a node. `key` is its definition if it has one, and `is_shown` picks its synonyms.
 fn broker_config(
     config: &KafkaConfig,
@@ -217,8 +222,7 @@ fn broker_config(
     value: Option<String>,
     is_shown: impl Fn(&ConfigSynonym) -> bool,
 ) -> DescribedConfig {
-    // An unknown key may hold a secret.
-    let is_sensitive = key.is_none_or(|key| key.config_type == ConfigType::Password);
+    let is_sensitive = is_sensitive(name);
     let mut synonyms = synonyms_of(config, name, is_sensitive);
     synonyms.retain(is_shown);
     DescribedConfig {

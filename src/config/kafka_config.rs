@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::listeners::{self, Endpoint, QuorumVoter, SecurityProtocol, SecurityProtocolMap};
 use super::providers::ConfigProviders;
+use super::secrets;
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigDefinition, ConfigError, LogConfig, listener_changes, properties, support};
 use crate::stable_sort::CollectByInsert;
@@ -310,10 +311,19 @@ impl KafkaConfig {
 
     /// Checks `properties` as Kafka does at start.
     pub fn from_properties(properties: BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        let providers = ConfigProviders::declared_in(&properties)?;
+        let with_secrets = providers.keys_with_secrets(&properties);
+        with_secrets
+            .iter()
+            .try_for_each(|key| secrets::check_hidden(key))?;
         // Variables such as `${file:path:key}` are replaced in the values of all keys.
-        let properties = ConfigProviders::declared_in(&properties)?.resolve(&properties, |_| true)?;
-        // If an error names a key whose value has a shell's quotes or comment in it, a hint says so.
+        let properties = providers.resolve(&properties, |_| true)?;
         Self::from_file_properties(&properties).map_err(|error| {
+            let of_secrets = properties.iter().filter(|(key, _)| with_secrets.contains(key));
+            if let Some(discreet) = secrets::without_values(&error, of_secrets) {
+                return discreet;
+            }
+            // If the error names a key whose value has a shell's quotes or comment in it, a hint says so.
             let message = error.to_string();
             let mut named = properties.iter().filter(|(key, _)| message.contains(*key));
             match named.find_map(|(key, value)| properties::syntax_hint(key, value)) {
@@ -353,6 +363,13 @@ impl KafkaConfig {
     ) -> Result<Self, ConfigError> {
         // Only passwords are resolved. Otherwise a client could read the node's files with DescribeConfigs.
         let providers = ConfigProviders::declared_in(&self.sources.file)?;
+        // A pod may read the Secrets of all nodes, and a client must not choose among them.
+        let with_secrets = providers.keys_with_secrets(dynamic_broker);
+        if let Some(key) = with_secrets.iter().find(|key| support::is_password(key)) {
+            return Err(ConfigError::rule(format!(
+                "Secrets are read only when a node starts, so {key} can name one only in the node's file."
+            )));
+        }
         Self::from_sources(Sources {
             file: self.sources.file.clone(),
             dynamic_default: dynamic_default.clone(),

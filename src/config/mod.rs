@@ -22,6 +22,7 @@ mod listener_settings;
 pub mod listeners;
 pub mod properties;
 pub mod providers;
+pub(crate) mod secrets;
 pub(crate) mod store_settings;
 pub mod support;
 pub(crate) mod tiering;

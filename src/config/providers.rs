@@ -1,7 +1,7 @@
 //! Replaces `${provider:[path:]key}` in values, so that secrets stay out of the file (`config.providers`).
 //!
-//! The three providers that come with Kafka are built in. As in Kafka, a variable that has no value stays as
-//! it is written, but in a password that is an error.
+//! The three providers that come with Kafka are built in, and so is Strimzi's for Secrets. As in Kafka, a
+//! variable that has no value stays as it is written, but in a password that is an error.
 
 use std::collections::BTreeMap;
 use std::fs::canonicalize;
@@ -10,6 +10,7 @@ use std::path::Path;
 use regex::bytes::Regex;
 
 use super::java::java_pattern;
+use super::secrets::{self, ReadSecrets};
 use super::{ConfigError, properties, support, value};
 
 pub const KEY: &str = "config.providers";
@@ -22,6 +23,8 @@ enum Provider {
     Directory(AllowedPaths),
     /// The key names a variable of the environment, which must match the pattern if there is one.
     Environment(Option<Regex>),
+    /// The path names a Secret of Kubernetes. If the key matches several, the separator joins their values.
+    Secrets { separator: String },
 }
 
 impl Provider {
@@ -47,11 +50,15 @@ impl Provider {
                 });
                 Ok(Self::Environment(pattern.transpose()?))
             }
-            _ if class.starts_with("io.strimzi.kafka.Kubernetes") => Err(ConfigError::invalid(
+            _ if class == secrets::PROVIDER_CLASS => Ok(Self::Secrets {
+                separator: (settings.get(&key("param.separator")).cloned())
+                    .unwrap_or_else(|| "\n".to_owned()),
+            }),
+            _ if class == "io.strimzi.kafka.KubernetesConfigMapConfigProvider" => Err(ConfigError::invalid(
                 &key("class"),
                 class,
                 format!(
-                    "kavka cannot load Strimzi's Java class, which asks Kubernetes. Mount the Secret or ConfigMap as a \
+                    "kavka has only Strimzi's provider of Secrets. Mount the ConfigMap as a \
                      volume, name {PACKAGE}DirectoryConfigProvider here, and write ${{{name}:FOLDER:KEY}} for \
                      ${{{name}:NAMESPACE/NAME:KEY}}"
                 ),
@@ -67,8 +74,9 @@ impl Provider {
         }
     }
 
-    fn look_up(&self, path: &str, key: &str) -> Result<Option<String>, ConfigError> {
+    fn look_up(&self, path: &str, key: &str, read: &mut ReadSecrets) -> Result<Option<String>, ConfigError> {
         match self {
+            Self::Secrets { separator } => read.look_up(path, key, separator).map(Some),
             Self::File(allowed) if allowed.contain(path) => {
                 // A dynamic config may name a device or a pipe, which need never end.
                 if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
@@ -136,9 +144,12 @@ impl ConfigProviders {
         settings: &BTreeMap<String, String>,
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, String>, ConfigError> {
-        let mut resolved = settings.clone();
+        let (mut resolved, mut read) = (settings.clone(), ReadSecrets::default());
         for (key, text) in resolved.iter_mut().filter(|(key, _)| is_chosen(key)) {
-            *text = self.replace_variables(text)?;
+            *text = replace_variables(text, |name, path, key| match self.0.get(name) {
+                Some(provider) => provider.look_up(path, key, &mut read),
+                None => Ok(None),
+            })?;
             // A variable that is left would itself be the password, which anyone could guess.
             if support::is_password(key) && self.0.keys().any(|name| text.contains(&format!("${{{name}:"))) {
                 return Err(ConfigError::rule(format!(
@@ -149,22 +160,37 @@ impl ConfigProviders {
         Ok(resolved)
     }
 
-    fn replace_variables(&self, text: &str) -> Result<String, ConfigError> {
-        let mut replaced = String::new();
-        for piece in text.split_inclusive('}') {
-            if let Some((before, variable)) = piece.strip_suffix('}').and_then(|piece| piece.split_once("${"))
-                && let Some((name, rest)) = variable.split_once(':')
-                && let Some(provider) = self.0.get(name)
-                && let (path, key) = rest.split_once(':').unwrap_or(("", rest))
-                && let Some(value) = provider.look_up(path, key)?
-            {
-                replaced.extend([before, &value]);
-            } else {
-                replaced.push_str(piece);
-            }
-        }
-        Ok(replaced)
+    /// The keys whose values have a variable that names a Secret.
+    pub(crate) fn keys_with_secrets(&self, settings: &BTreeMap<String, String>) -> Vec<String> {
+        let of_secrets = self
+            .0
+            .iter()
+            .filter(|(_, it)| matches!(it, Provider::Secrets { .. }));
+        let marks = Vec::from_iter(of_secrets.map(|(name, _)| format!("${{{name}:")));
+        let has_mark = |text: &str| marks.iter().any(|mark| text.contains(mark));
+        let found = settings.iter().filter(|(_, text)| has_mark(text));
+        found.map(|(key, _)| key.clone()).collect()
     }
+}
+
+/// `look_up` gets the provider's name, the path and the key of each variable.
+pub(crate) fn replace_variables(
+    text: &str,
+    mut look_up: impl FnMut(&str, &str, &str) -> Result<Option<String>, ConfigError>,
+) -> Result<String, ConfigError> {
+    let mut replaced = String::new();
+    for piece in text.split_inclusive('}') {
+        if let Some((before, variable)) = piece.strip_suffix('}').and_then(|piece| piece.split_once("${"))
+            && let Some((name, rest)) = variable.split_once(':')
+            && let (path, key) = rest.split_once(':').unwrap_or(("", rest))
+            && let Some(value) = look_up(name, path, key)?
+        {
+            replaced.extend([before, &value]);
+        } else {
+            replaced.push_str(piece);
+        }
+    }
+    Ok(replaced)
 }
 
 /// A client that could declare a provider could escape the paths that the file allows.
@@ -191,7 +217,7 @@ pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
         .collect()
 }
 
-fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+pub(crate) fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     settings
         .get(KEY)
         .into_iter()

@@ -17,6 +17,7 @@
 //! nothing of replicas, requests or error codes. `docs/durability.md` says what it promises.
 
 pub mod meta_properties;
+pub(crate) mod metadata_move;
 pub mod validator;
 
 pub mod checkpoint;
@@ -44,6 +45,7 @@ pub use manager::scrub::LogScrubConfig;
 pub(crate) use manager::strays::LogStanding;
 pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};
 pub use producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
+pub(crate) use recovery::progress::RecoveryProgress;
 pub(crate) use segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, ScanError};
 pub(crate) use segment::transaction_index::AbortedTxn;
 pub use types::{

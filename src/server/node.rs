@@ -17,7 +17,7 @@ use super::cordons::CordonPublisher;
 use super::dynamic_config::DynamicConfigPublisher;
 use super::listeners::NodeListeners;
 use super::log_tasks::LogTasks;
-use super::monitoring::{self, BrokerStatus, Monitoring};
+use super::monitoring::{self, Monitoring};
 use super::peer_names::PeerNames;
 use super::quota_publisher::QuotaPublisher;
 use super::storage::{self, Storage};
@@ -51,7 +51,6 @@ pub(super) struct Node {
     lifecycle: Option<BrokerLifecycleManager>,
     log_tasks: Option<LogTasks>,
     metrics: Option<Monitoring>,
-    broker_status: BrokerStatus,
     began: Instant,
 }
 
@@ -99,7 +98,6 @@ impl Node {
             lifecycle: None,
             log_tasks: None,
             metrics: None,
-            broker_status: BrokerStatus::default(),
             began,
         })
     }
@@ -145,14 +143,8 @@ impl Node {
         let control = &self.environment.control.clone();
         self.sockets.connection_limits().update(&self.broker.config)?;
         self.metrics = Monitoring::start(&self.environment, self.listeners.metrics.take(), || {
-            let (listeners, status) = (self.broker_listeners.clone(), self.broker_status.clone());
-            monitoring::registry(
-                &self.environment,
-                self.broker.clone(),
-                &self.sockets,
-                listeners,
-                status,
-            )
+            let listeners = self.broker_listeners.clone();
+            monitoring::registry(&self.environment, self.broker.clone(), &self.sockets, listeners)
         })?;
         self.start_controller_listeners().await?;
         let advertised = if self.broker.config.is_broker() {
@@ -169,6 +161,7 @@ impl Node {
         };
         let (config, replicas) = (self.broker.current_config.load(), &self.broker.replica_manager);
         self.log_tasks = Some(LogTasks::start(&config, &self.storage.logs, replicas, control));
+        self.environment.progress.mark_started();
         tracing::info!(
             node_id = self.broker.node_id,
             cluster_id = self.broker.cluster_id,
@@ -222,7 +215,7 @@ impl Node {
         let claims_clean_shutdown = logs.previous_broker_epoch() >= 0;
         let lifecycle = self.register();
         self.lifecycle = Some(lifecycle.clone());
-        self.broker_status.get_or_init(|| lifecycle.status());
+        self.environment.progress.follow_broker(&lifecycle, logs);
         let cordons = Arc::new(CordonPublisher {
             current: broker.current_config.clone(),
             directory_ids: self.storage.identities.directory_ids.clone(),

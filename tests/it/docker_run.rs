@@ -213,7 +213,7 @@ fn settings_that_need_java_get_a_message_that_says_what_to_do() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("server.properties");
     let strimzi =
-        "config.providers=s\nconfig.providers.s.class=io.strimzi.kafka.KubernetesSecretConfigProvider";
+        "config.providers=s\nconfig.providers.s.class=io.strimzi.kafka.KubernetesConfigMapConfigProvider";
     for (text, advice) in [
         (
             "broker.id=-1\nzookeeper.connect=localhost:2181",

@@ -44,6 +44,7 @@ mod roles;
 mod sasl;
 mod share;
 mod streams_groups;
+mod strimzi;
 mod support;
 mod takeover;
 mod tidy;

@@ -24,14 +24,14 @@ use crate::support::topic;
 /// The listener of a test node is named PLAINTEXT, whatever its protocol is.
 const KEY_STORE_OF_LISTENER: &str = "listener.name.plaintext.ssl.keystore.location";
 
-struct Authority {
-    issuer: CertifiedIssuer<'static, KeyPair>,
+pub struct Authority {
+    pub issuer: CertifiedIssuer<'static, KeyPair>,
     directory: tempfile::TempDir,
 }
 
-struct Identity {
-    key: KeyPair,
-    certificate: Certificate,
+pub struct Identity {
+    pub key: KeyPair,
+    pub certificate: Certificate,
     path: String,
 }
 
@@ -42,7 +42,7 @@ fn params_of(name: &str) -> CertificateParams {
 }
 
 impl Authority {
-    fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let mut params = params_of(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self {
@@ -55,7 +55,7 @@ impl Authority {
         self.directory.path().join(fastrand::u64(..).to_string())
     }
 
-    fn issue(&self, name: &str) -> Identity {
+    pub fn issue(&self, name: &str) -> Identity {
         let key = KeyPair::generate().unwrap();
         let certificate = params_of(name).signed_by(&key, &self.issuer).unwrap();
         let path = self.new_path().display().to_string();
@@ -92,6 +92,10 @@ impl Authority {
     }
 
     fn client(&self, node: &Node, identity: Option<&Identity>) -> Client {
+        Client::connect(node.address()).with_tls(self.client_config(identity))
+    }
+
+    pub fn client_config(&self, identity: Option<&Identity>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone()).unwrap();
         let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
@@ -108,7 +112,7 @@ impl Authority {
             }
             None => builder.with_no_client_auth(),
         };
-        Client::connect(node.address()).with_tls(Arc::new(config))
+        Arc::new(config)
     }
 
     fn is_presented(&self, node: &Node, identity: &Identity) -> bool {

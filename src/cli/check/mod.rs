@@ -3,9 +3,11 @@
 //! `settings`, `security` and `directories` look at the node. `survey` asks the running cluster, and `usage`,
 //! `topics`, `requests` and `replication` judge its answers. `tiering` reads a remote segment. All of them
 //! write to one `report`. There an *obstacle* forbids the takeover, unless `--accept` names its subject, and
-//! *unseen* is what the check could not look at.
+//! *unseen* is what the check could not look at. `pod` replaces the looks at the node if the file is that of
+//! one of Strimzi's pods, and the check runs elsewhere.
 
 mod directories;
+mod pod;
 mod replication;
 mod report;
 mod requests;
@@ -52,6 +54,17 @@ struct CheckArguments {
     wait_in_sync: Option<Duration>,
 }
 
+/// What the check has of the node beside its file.
+enum NodeAccess {
+    Here {
+        /// The one in the node's directories.
+        cluster_id: Option<String>,
+        store: Option<SegmentStore>,
+    },
+    /// The values of these keys are known only in the pod.
+    Elsewhere { unseen_keys: Vec<String> },
+}
+
 fn run(arguments: CheckArguments) -> Result<(), CliError> {
     let Some(file) = &arguments.file else {
         refuse!("kavka check needs the node's server.properties; see `kavka check --help`");
@@ -64,6 +77,9 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
     let connector = Connector::new("kavka-check", survey::TIMEOUT);
     let connector = command_config::apply(arguments.command_config.as_deref(), connector)?;
     if let Some(patience) = arguments.wait_in_sync {
+        if pod::is_elsewhere(&properties) {
+            pod::check_without_secrets(&mut properties, &mut Report::default());
+        }
         let config = KafkaConfig::from_properties(properties)?;
         return runtime.block_on(wait_in_sync(&config, &connector, &arguments, patience));
     }
@@ -73,20 +89,26 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
         let text = std::fs::read_to_string(path).map_err(|error| CliError::in_file(path, error))?;
         requests::check_counted(&path.to_string_lossy(), &text, &mut report);
     }
+    let is_elsewhere = pod::is_elsewhere(&properties);
+    let unseen_keys = is_elsewhere.then(|| pod::check_without_secrets(&mut properties, &mut report));
     if let Some(config) = settings::check_file(properties, &mut report) {
         // The file is all that is known so far. `check_cluster` adds the dynamic configs.
         let mut in_force = SettingsInForce {
             config: config.clone(),
             hidden: Vec::new(),
         };
-        let cluster_id = directories::check(&config, &mut report);
-        let store = runtime.block_on(async { tiering::open_store(&config, &mut report) });
+        let node = match unseen_keys {
+            Some(unseen_keys) => NodeAccess::Elsewhere { unseen_keys },
+            None => NodeAccess::Here {
+                cluster_id: directories::check(&config, &mut report),
+                store: runtime.block_on(async { tiering::open_store(&config, &mut report) }),
+            },
+        };
         if let Err(error) = runtime.block_on(check_cluster(
             &config,
             &mut in_force,
             &connector,
-            cluster_id,
-            store.as_ref(),
+            &node,
             &arguments,
             &mut report,
         )) {
@@ -97,7 +119,9 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
                 advice,
             );
         }
-        security::check_stores_and_logins(&config, &in_force, &mut report);
+        if !is_elsewhere {
+            security::check_stores_and_logins(&config, &in_force, &mut report);
+        }
     }
     // A thread that waits for a stalled store must not hold up the end.
     runtime.shutdown_background();
@@ -110,13 +134,12 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
 }
 
 /// Makes the checks that need the running cluster. If the node is a running broker, this also adds its
-/// dynamic configs to `in_force`. `cluster_id` is the one in the node's directories.
+/// dynamic configs to `in_force`.
 async fn check_cluster(
     config: &KafkaConfig,
     in_force: &mut SettingsInForce,
     connector: &Connector,
-    cluster_id: Option<String>,
-    store: Option<&SegmentStore>,
+    node: &NodeAccess,
     arguments: &CheckArguments,
     report: &mut Report,
 ) -> Result<(), CliError> {
@@ -128,7 +151,12 @@ async fn check_cluster(
         return Ok(());
     }
     let survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
-    if let Some(stored) = cluster_id.filter(|stored| *stored != survey.cluster_id) {
+    if let NodeAccess::Here {
+        cluster_id: Some(stored),
+        ..
+    } = node
+        && *stored != survey.cluster_id
+    {
         let fact = format!(
             "The node belongs to cluster {stored}, but {} answered.",
             survey.cluster_id
@@ -141,15 +169,29 @@ async fn check_cluster(
         return Ok(());
     }
     if survey.lists_node() {
-        *in_force = settings::check_running(config, &survey.broker_configs().await?, report);
+        let mut running = survey.broker_configs().await?;
+        if let NodeAccess::Elsewhere { unseen_keys } = node {
+            running.retain(|entry| !unseen_keys.iter().any(|key| key == entry.name.as_str()));
+        }
+        *in_force = settings::check_running(config, &running, report);
     } else {
         let fact = "The node is not a running broker, so its settings were read from the file alone.";
         report.unseen(Subject::Settings, fact);
     }
-    security::check_peers(&in_force.config, survey.lists_node(), report).await;
     let topic_configs = survey.topic_configs().await?;
     topics::check(&topic_configs, report);
-    tiering::check(&in_force.config, &survey, &topic_configs, store, report).await;
+    match node {
+        NodeAccess::Here { store, .. } => {
+            security::check_peers(&in_force.config, survey.lists_node(), report).await;
+            tiering::check(&in_force.config, &survey, &topic_configs, store.as_ref(), report).await;
+        }
+        NodeAccess::Elsewhere { .. } => {
+            report.unseen(
+                Subject::Peers,
+                "Only the pod can connect to other nodes and to a remote store as this node.",
+            );
+        }
+    }
     usage::check(config, &survey.usage().await?, report);
     if config.is_broker() {
         requests::check_offered(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
+use crate::cli::strimzi::plug_ins;
 use crate::config::authorizer_config::STANDARD_AUTHORIZER;
 use crate::config::describe::ConfigSource;
 use crate::config::group_config::built_in_assignor;
@@ -23,8 +24,7 @@ pub(super) fn check_file(
         let Some(reason) = objection(key, text, &file) else {
             return true;
         };
-        let advice = "Remove the key if the cluster can do without it. Otherwise keep Apache Kafka.";
-        report.obstacle(Subject::Settings, format!("{key} is set, but {reason}."), advice);
+        report_plug_in(key, text, &reason, report);
         false
     });
     match KafkaConfig::from_properties(properties) {
@@ -40,6 +40,25 @@ pub(super) fn check_file(
             None
         }
     }
+}
+
+/// Reports a refused key of the file, with the classes in `text` that are not Kafka's own.
+pub(super) fn report_plug_in(key: &str, text: &str, reason: &str, report: &mut Report) {
+    let is_foreign_class = |entry: &String| {
+        let simple_name = entry.rsplit('.').next().unwrap_or_default();
+        simple_name.starts_with(char::is_uppercase) && !entry.starts_with("org.apache.kafka.")
+    };
+    let classes = some_of(value::split_list(text).into_iter().filter(is_foreign_class));
+    let classes = classes
+        .map(|names| format!(" It names {names}."))
+        .unwrap_or_default();
+    let usual = "Remove the key if the cluster can do without it. Otherwise keep Apache Kafka.";
+    let fact = format!("{key} is set, but {reason}.{classes}");
+    report.obstacle(
+        Subject::Settings,
+        fact,
+        plug_ins::advice_for(text).as_deref().unwrap_or(usual),
+    );
 }
 
 /// Says why kavka would refuse a setting, or would start with it but serve clients differently.

@@ -144,7 +144,7 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
         Some(path) => write_config(&path, &node),
         None => {
             let options = format_options(arguments.format, &node, &config)?;
-            start::run_node(config, Launch::Image(options))
+            start::run_node(config, Launch::Image(options), Default::default())
         }
     }
 }

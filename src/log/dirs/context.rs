@@ -12,7 +12,7 @@ use super::open_file_cache::OpenFileCache;
 use crate::config::tiering::TierPolicy;
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
-use crate::log::{LogConfig, LogError, LogManagerConfig, Reserve, TopicPartition};
+use crate::log::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, Reserve, TopicPartition};
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 /// How many different configurations are remembered for sharing.
@@ -35,6 +35,7 @@ pub(crate) struct LogContext {
     pub reserve: OnceLock<Reserve>,
     /// It is set before the logs are loaded, if the node has tiered storage.
     pub tier_policies: OnceLock<TierPolicies>,
+    pub recovery: Arc<RecoveryProgress>,
     checkpointer: Checkpointer,
     recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
     random_state: AtomicU64,
@@ -66,6 +67,7 @@ impl LogContext {
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
             reserve: OnceLock::new(),
             tier_policies: OnceLock::new(),
+            recovery: Arc::default(),
             checkpointer,
             recent_configs: Mutex::default(),
         })

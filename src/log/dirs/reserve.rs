@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::partition_files::remove_if_exists;
 use crate::io::disk::{Disk, OpenMode};
 
-const FILE_NAME: &str = ".kavka_reserve";
+pub(in crate::log) const FILE_NAME: &str = ".kavka_reserve";
 const CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone)]

@@ -24,7 +24,7 @@ use crate::log::dirs::folder::{Folder, FolderKind};
 use crate::log::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
 use crate::log::error::unless_disk_full;
 use crate::log::recovery::{CheckpointedOffsets, LogLoader};
-use crate::log::{LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::log::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
 use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 
 impl LogManager {
@@ -105,6 +105,10 @@ impl LogManager {
         self.context.tier_policies.get_or_init(|| policies);
     }
 
+    pub(crate) fn recovery_progress(&self) -> Arc<RecoveryProgress> {
+        Arc::clone(&self.context.recovery)
+    }
+
     /// Makes [`Self::load_logs`] fail as soon as it has finished the logs that it is working on.
     pub fn stop_loading(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -151,6 +155,7 @@ impl LogManager {
                     .write_checkpoint(RECOVERY_POINT_CHECKPOINT, &recovery_points),
             )?;
         }
+        let remaining = self.context.recovery.logs.add(folders.len());
         in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
             dir.dir.check_online()?;
             if self.is_stopping.load(Ordering::Acquire) {
@@ -170,6 +175,7 @@ impl LogManager {
                 is_intact: dir.dir.boot_marker.was_found() && folder.kind == FolderKind::Current,
             };
             self.load_folder(dir, folder, offsets, config_of(&tp.topic), standing_of, loaded)
+                .inspect(|()| remaining.finish_one())
         })?;
         dir.dir.sync_deletions()?;
         let mut checkpointed: Vec<_> = dir.dir.read_checkpoint(CLEANER_CHECKPOINT)?.into_keys().collect();

@@ -49,7 +49,7 @@ use crate::shared_map::SharedMap;
 /// Is called once when a log directory goes offline, on the thread that met the error. It must not block.
 pub type LogDirFailureListener = Arc<dyn Fn(&Path, &LogError) + Send + Sync>;
 
-const LOCK_FILE: &str = ".lock";
+pub(super) const LOCK_FILE: &str = ".lock";
 
 #[derive(Clone)]
 pub struct LogManagerConfig {

@@ -9,6 +9,7 @@
 //! After a clean shutdown only the tail of the active segment is read.
 
 mod listing;
+pub(super) mod progress;
 mod replay;
 mod split;
 mod unsound;

@@ -32,6 +32,8 @@ impl LogLoader {
             true => self.segments.len(),
             false => floor_segment(&self.segments, self.checkpointed.recovery_point).unwrap_or(0),
         };
+        let progress = Arc::clone(&self.files.context.recovery);
+        let unflushed = progress.segments.add(self.segments.len() - first_unflushed);
         for (index, segment) in self.segments.clone().iter().enumerate() {
             let is_durable = index < first_unflushed;
             // An old segment that cannot be opened must not fail the start. Its first read reports it.
@@ -40,6 +42,9 @@ impl LogLoader {
                 continue;
             }
             let end_offset = self.recover_segment(index, is_durable)?;
+            if !is_durable {
+                unflushed.finish_one();
+            }
             if !is_durable && let Some(next) = self.segments.get(index + 1) {
                 self.handle_hole(index, end_offset..next.base_offset())?;
             }

@@ -1,30 +1,23 @@
 //! Asks each part of the node for its metrics, and adds those of the node as a whole.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 
 use super::group_lag;
 use super::request_threads::RequestThreads;
 use crate::api::Broker;
 use crate::api::cluster::troubles;
-use crate::metadata::lifecycle::broker_lifecycle::BrokerState;
-use crate::metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleStatus;
 use crate::metrics::{Page, Registry, lower_priority, process};
 use crate::network::{SocketServer, login};
 use crate::server::NodeEnvironment;
 use crate::server::broker_listeners::BrokerListeners;
-
-/// It is set when the broker begins to register.
-pub(in crate::server) type BrokerStatus = Arc<OnceLock<watch::Receiver<BrokerLifecycleStatus>>>;
 
 pub(in crate::server) fn registry(
     node: &NodeEnvironment,
     broker: Arc<Broker>,
     sockets: &SocketServer,
     listeners: Arc<BrokerListeners>,
-    status: BrokerStatus,
 ) -> Registry {
     let (requests, connections) = (sockets.request_metrics(), sockets.connection_limits());
     // `data` is the runtime on which the lag of groups asks other leaders for their offsets. One of its
@@ -36,7 +29,7 @@ pub(in crate::server) fn registry(
     } else {
         "ControllerServer"
     };
-    let mut registry = Registry::default();
+    let (progress, mut registry) = (node.progress.clone(), Registry::default());
     registry.add(move |page| {
         process::collect_metrics(server_type, page);
         page.text_value(
@@ -64,12 +57,9 @@ pub(in crate::server) fn registry(
             controller.collect_metrics(page);
         }
         if is_broker {
-            let state = status
-                .get()
-                .map_or(BrokerState::Starting, |status| status.borrow().state);
             page.value(
                 ("kafka.server", server_type, "BrokerState"),
-                f64::from(state as u8),
+                f64::from(progress.broker_state() as u8),
             );
             broker.group_coordinator.collect_metrics(page);
             group_lag::collect_metrics(&broker, &data, page);

@@ -23,7 +23,7 @@ use crate::io::http::HttpServer;
 use crate::metrics::{MetricsServer, Registry};
 
 pub(super) use agent::{AgentOption, agents_of_process};
-pub(super) use collectors::{BrokerStatus, registry};
+pub(super) use collectors::registry;
 
 /// The ports close when this is dropped.
 pub(super) struct Monitoring {

@@ -21,6 +21,7 @@ mod holes;
 mod invariants;
 mod log_files;
 mod machine;
+mod metadata_moves_test;
 mod process;
 mod rolls_test;
 mod scenarios_test;

@@ -1,0 +1,49 @@
+//! Makes the pod's volumes ready for the node.
+//!
+//! Strimzi's script deletes the metadata log when its volume changes, and `quorum-state` at every other
+//! start. The one may be the last copy, and the other holds the node's vote, so both are kept here.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::cli::{CliError, first_start};
+use crate::config::KafkaConfig;
+use crate::io::disk::{Disk, SystemDisk};
+use crate::log::metadata_move::MetadataMove;
+use crate::server::formatting::FormatOptions;
+use crate::tools::cluster::feature_levels::parse_release;
+
+/// `folder` has the operator's files.
+pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliError> {
+    let read = |name: &str| match std::fs::read_to_string(folder.join(name)) {
+        Ok(text) if !text.trim().is_empty() => Ok(text.trim().to_owned()),
+        Ok(_) => Err(CliError::in_file(&folder.join(name), "the file is empty")),
+        Err(error) => Err(CliError::in_file(&folder.join(name), error)),
+    };
+    let options = FormatOptions {
+        cluster_id: read("cluster.id")?,
+        release_version: Some(parse_release(&read("metadata.version")?)?),
+        ignore_formatted: true,
+        ..FormatOptions::default()
+    };
+    let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
+    let metadata_move = MetadataMove::new(&*disk, &config.log_dirs, &config.metadata_log_dir);
+    // The volumes are formatted as if the log stayed where it is. Otherwise its new one would get the first
+    // records of a new cluster.
+    let mut before_move = config.clone();
+    match metadata_move.current_dir()? {
+        Some(dir) => dir.clone_into(&mut before_move.metadata_log_dir),
+        None => first_start::check_metadata_log_exists(&*disk, config)?,
+    }
+    let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
+    if is_dynamic_voter && before_move.metadata_log_dir != config.metadata_log_dir {
+        refuse!(
+            "The metadata log is in {}, and cannot be moved, because a dynamic quorum knows a voter by the id of \
+             that directory. Set kraftMetadata on the former volume again.",
+            before_move.metadata_log_dir.display()
+        );
+    }
+    // This also fails if a volume belongs to another cluster or node.
+    first_start::format_and_log(&disk, &before_move, &options)?;
+    Ok(metadata_move.run()?)
+}
