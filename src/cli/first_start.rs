@@ -115,7 +115,7 @@ fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliErr
 }
 
 /// The only voter cannot fetch a lost metadata log from anywhere, and would take all partitions for strays.
-pub(super) fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
+fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
     let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
     if sole_voter(config).is_err() || disk.exists(&metadata_log) {
         return Ok(());

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use regex::Regex;
 
-use super::{ConfigError, describe};
+use super::{ConfigError, authorizer_config, describe, providers};
 
 pub(crate) const PROVIDER_CLASS: &str = "io.strimzi.kafka.KubernetesSecretConfigProvider";
 
@@ -117,12 +117,14 @@ fn compile_glob(glob: &str) -> Option<Regex> {
 
 /// Fails if a node shows the value of `key`, so that it must not come from a Secret.
 pub(crate) fn check_hidden(key: &str) -> Result<(), ConfigError> {
-    if describe::is_sensitive(key) {
+    // Principals and the settings of providers appear in log lines.
+    let is_logged = authorizer_config::KEYS.contains(&key) || key.starts_with(providers::KEY);
+    if describe::is_sensitive(key) && !is_logged {
         return Ok(());
     }
     Err(ConfigError::rule(format!(
-        "{key} takes its value from a Secret, but clients can read this key with DescribeConfigs. If the value \
-         is not secret, write it into the file, or take it from a variable of the environment."
+        "{key} takes its value from a Secret, but a node shows this key in DescribeConfigs or in its log. Write the \
+         value itself."
     )))
 }
 

@@ -34,7 +34,7 @@ pub(crate) enum MetadataMoveError {
     #[error("Cannot move the metadata log, because another process has locked {}.", .0.display())]
     Locked(PathBuf),
     #[error(
-        "Both {} and {} hold a metadata log. Move the one that the node has not used last out of the volume.",
+        "Both {} and {} hold a metadata log. Keep the one that has the cluster's topics, and move the other away.",
         .0.display(), .1.display()
     )]
     TwoLogs(PathBuf, PathBuf),
@@ -114,6 +114,9 @@ impl<'a> MetadataMove<'a> {
             destination.display()
         );
         let (copy, set_aside) = (beside(self.target, SCRAP), beside(dir, SET_ASIDE));
+        if folder != set_aside && self.disk.exists(&set_aside) {
+            return Err(MetadataMoveError::TwoLogs(folder, set_aside));
+        }
         // A part of the copy must not keep a full volume full.
         self.copy(&folder, &copy)
             .inspect_err(|_| drop(self.disk.remove_dir_all(&copy)))?;

@@ -124,4 +124,7 @@ fn log_that_was_set_aside_is_kept_if_apache_kafka_has_begun_another() {
     move_to(&disk, 1).unwrap();
     assert!(is_whole(&disk, &set_aside));
     assert_eq!(disk.file_len(&log_in(&dirs()[1]).join("0.log")).unwrap(), 10);
+    move_to(&disk, 0).unwrap();
+    assert!(matches!(move_to(&disk, 1), Err(MetadataMoveError::TwoLogs(..))));
+    assert!(is_whole(&disk, &set_aside));
 }

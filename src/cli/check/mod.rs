@@ -119,8 +119,9 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
                 advice,
             );
         }
-        if !is_elsewhere {
-            security::check_stores_and_logins(&config, &in_force, &mut report);
+        match is_elsewhere {
+            true => pod::check_listeners(&in_force.config, &mut report),
+            false => security::check_stores_and_logins(&config, &in_force, &mut report),
         }
     }
     // A thread that waits for a stalled store must not hold up the end.

@@ -7,10 +7,13 @@ use std::path::Path;
 use super::report::{Report, Subject};
 use super::settings::report_plug_in;
 use crate::config::providers::{self, ConfigProviders};
-use crate::config::{describe, secrets, support, value};
+use crate::config::{KafkaConfig, ListenerSettings, describe, secrets, support, value};
+use crate::security::sasl::oauthbearer;
+use crate::security::tls;
 
 /// It takes the place of each variable.
 const STAND_IN: &str = "unseen";
+const CHANGE_RESOURCE: &str = "Change this in the Kafka resource.";
 
 /// True if the file has Strimzi's provider of Secrets, and none of its log directories is here.
 pub(super) fn is_elsewhere(file: &BTreeMap<String, String>) -> bool {
@@ -25,17 +28,20 @@ pub(super) fn check_without_secrets(file: &mut BTreeMap<String, String>, report:
     let fact =
         "This is the file of a pod. Its volumes, its Secrets and the values of its variables are not here.";
     report.unseen(Subject::Directories, fact);
-    let advice = "Change this in the Kafka resource.";
     match ConfigProviders::declared_in(file) {
         Ok(providers) => {
             let keys = providers.keys_with_secrets(file);
             for error in keys.iter().filter_map(|key| secrets::check_hidden(key).err()) {
-                report.obstacle(Subject::Settings, error, advice);
+                report.obstacle(Subject::Settings, error, CHANGE_RESOURCE);
             }
         }
-        Err(error) => report.obstacle(Subject::Settings, error, advice),
+        Err(error) => report.obstacle(Subject::Settings, error, CHANGE_RESOURCE),
     }
     for (key, text) in &*file {
+        if key.ends_with(".credentials.provider.class") && !text.trim().starts_with("software.amazon.awssdk.")
+        {
+            report_plug_in(key, text, "kavka cannot load this Java class", report);
+        }
         if let Some(class) = foreign_sasl_class(key, text) {
             report_plug_in(
                 key,
@@ -63,6 +69,36 @@ pub(super) fn check_without_secrets(file: &mut BTreeMap<String, String>, report:
     });
     unseen.push(providers::KEY.to_owned());
     unseen
+}
+
+/// Checks those settings of TLS and OAuth that need neither a key nor the network.
+pub(super) fn check_listeners(config: &KafkaConfig, report: &mut Report) {
+    for (name, protocol) in config
+        .listeners
+        .iter()
+        .map(|it| (&it.listener_name, it.security_protocol))
+    {
+        let settings = ListenerSettings::new(config, name);
+        let lacking = protocol
+            .uses_tls()
+            .then(|| tls::lacking_suites(&settings))
+            .transpose();
+        if let Ok(Some(Some(suites))) = &lacking {
+            let fact = format!("On the listener {name}, {suites}.");
+            report.obstacle(Subject::Tls, fact, "Make sure that no client depends on this.");
+        }
+        let claims = protocol
+            .uses_sasl()
+            .then(|| oauthbearer::check_claim_rules(&settings))
+            .transpose();
+        for error in lacking.err().into_iter().chain(claims.err()) {
+            report.obstacle(
+                Subject::Security,
+                format!("kavka would not start: {error}"),
+                CHANGE_RESOURCE,
+            );
+        }
+    }
 }
 
 /// A JAAS text begins with the class of its login module. The rest of it may hold a password.

@@ -123,6 +123,12 @@ pub(super) fn check_running(
     for replaced in from(ConfigSource::DynamicBrokerConfig) {
         started_with.remove(replaced.name.as_str());
     }
+    // Strimzi writes a dynamic change into the file too, and does not restart the broker for it.
+    for (key, text) in values_from(ConfigSource::DynamicDefaultBrokerConfig) {
+        if file.original(&key).is_some() && !differs(&key, &text, file) {
+            started_with.remove(&key);
+        }
+    }
     check_started_with(file, started_with, report);
     let hidden_from = |source| {
         from(source)

@@ -23,8 +23,9 @@ const PLUG_INS: [(&str, &str); 7] = [
     ),
     (
         "io.strimzi.kafka.oauth.",
-        "In the listener's listenerConfig, use Kafka's own OAuthBearerValidatorCallbackHandler with \
-         sasl.oauthbearer.jwks.endpoint.url.",
+        "In the listener's listenerConfig, use Kafka's own OAuthBearerValidatorCallbackHandler, with \
+         sasl.oauthbearer.jwks.endpoint.url, .expected.issuer and .expected.audience. Apache Kafka also needs the URL \
+         in the system property org.apache.kafka.sasl.oauthbearer.allowed.urls.",
     ),
 ];
 

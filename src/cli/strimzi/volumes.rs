@@ -9,8 +9,9 @@ use std::sync::Arc;
 use crate::cli::{CliError, first_start};
 use crate::config::KafkaConfig;
 use crate::io::disk::{Disk, SystemDisk};
+use crate::log::meta_properties::MetaPropertiesEnsemble;
 use crate::log::metadata_move::MetadataMove;
-use crate::server::formatting::FormatOptions;
+use crate::server::formatting::{FormatOptions, is_unused};
 use crate::tools::cluster::feature_levels::parse_release;
 
 /// `folder` has the operator's files.
@@ -33,7 +34,7 @@ pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliErro
     let mut before_move = config.clone();
     match metadata_move.current_dir()? {
         Some(dir) => dir.clone_into(&mut before_move.metadata_log_dir),
-        None => first_start::check_metadata_log_exists(&*disk, config)?,
+        None => check_start_without_log(&*disk, config)?,
     }
     let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
     if is_dynamic_voter && before_move.metadata_log_dir != config.metadata_log_dir {
@@ -46,4 +47,28 @@ pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliErro
     // This also fails if a volume belongs to another cluster or node.
     first_start::format_and_log(&disk, &before_move, &options)?;
     Ok(metadata_move.run()?)
+}
+
+/// A broker fetches the metadata log again. A controller may do so only if there are others, and if its own
+/// log and vote are surely gone.
+fn check_start_without_log(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
+    if !config.is_controller() {
+        return Ok(());
+    }
+    let dirs = MetaPropertiesEnsemble::load(disk, &config.log_dirs, &config.metadata_log_dir);
+    if let Some((dir, reason)) = dirs.failed.first_key_value() {
+        refuse!(
+            "The metadata log may be in {}, which cannot be read: {reason}. Repair that volume, or remove it from \
+             the node pool.",
+            dir.display()
+        );
+    }
+    match dirs.formatted.keys().find(|dir| !is_unused(disk, dir)) {
+        Some(dir) if config.controller_quorum_voters.len() == 1 => refuse!(
+            "No volume has the metadata log, but this node has run before, as {} shows. It is the only controller, \
+             and would begin an empty cluster. Add the volume that had the metadata again.",
+            dir.display()
+        ),
+        _ => Ok(()),
+    }
 }

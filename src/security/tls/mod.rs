@@ -54,6 +54,7 @@ pub(crate) use https_trust::HttpsTrust;
 pub use listener::{ListenerTls, TlsClient};
 pub use node::NodeTls;
 pub use options::crypto_provider;
+pub(crate) use options::lacking_suites;
 pub(crate) use principal_mapper::pattern_warnings;
 pub use session::TlsSession;
 pub use store::pem_private_key;

@@ -35,6 +35,11 @@ pub fn crypto_provider() -> CryptoProvider {
     }
 }
 
+/// Checks a listener's settings apart from its stores, and names the configured suites that kavka lacks.
+pub(crate) fn lacking_suites(settings: &ListenerSettings<'_>) -> Result<Option<String>, ConfigError> {
+    Ok(TlsOptions::new(settings, false)?.lacking_suites)
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClientAuth {
     None,

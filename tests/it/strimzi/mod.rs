@@ -155,7 +155,7 @@ fn controller_is_ready_without_a_quorum_and_has_no_broker_state() {
 #[test]
 fn only_voter_keeps_its_topics_when_its_metadata_moves_to_a_new_volume() {
     let mut pod = Pod::new("broker,controller");
-    let [old, new, third] = [0, 1, 2].map(|number| pod.volume(number).display().to_string());
+    let [old, new] = [0, 1].map(|number| pod.volume(number).display().to_string());
     let produce = |pod: &Pod| {
         topic::produce(
             &mut pod.client(&pod.broker),
@@ -177,8 +177,6 @@ fn only_voter_keeps_its_topics_when_its_metadata_moves_to_a_new_volume() {
     assert_eq!(fs::read_dir(pod.volume(0).parent().unwrap()).unwrap().count(), 1);
     pod.kill();
 
-    pod.set(&format!("log.dirs={old},{third}\nmetadata.log.dir={third}"));
-    assert!(pod.refusal().contains("is missing, but"));
     pod.set(&format!("log.dirs={old},{new}\nmetadata.log.dir={old}"));
     pod.write("cluster.id", "4L6g3nShT-eMCtK--X86sw");
     assert!(pod.refusal().contains("Invalid cluster.id"));
@@ -186,8 +184,22 @@ fn only_voter_keeps_its_topics_when_its_metadata_moves_to_a_new_volume() {
 }
 
 #[test]
+fn only_controller_begins_no_empty_cluster_when_the_volume_of_its_metadata_fails_or_is_removed() {
+    let mut pod = Pod::new("controller");
+    let [old, new] = [0, 1].map(|number| pod.volume(number).display().to_string());
+    pod.set(&format!("log.dirs={old},{new}"));
+    pod.start();
+    pod.kill();
+    fs::remove_dir_all(&old).unwrap();
+    fs::write(&old, "").unwrap();
+    pod.set(&format!("metadata.log.dir={new}"));
+    assert!(pod.refusal().contains("which cannot be read"));
+    pod.set(&format!("log.dirs={new}"));
+    assert!(pod.refusal().contains("would begin an empty cluster"));
+}
+
+#[test]
 fn refusal_is_one_line_that_names_the_cause_and_no_value() {
-    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     for (lines, expected) in [
         (
             "a=${strimzisecrets:kafka/absent:name}",
@@ -199,11 +211,15 @@ fn refusal_is_one_line_that_names_the_cause_and_no_value() {
         ),
         (
             "broker.rack=${strimzisecrets:users:name}",
-            "clients can read this key",
+            "a node shows this key",
         ),
         (
-            &format!("{authorizer}\nsuper.users=User:a;${{strimzisecrets:users:name}}"),
-            "The value that super.users takes",
+            "super.users=${strimzisecrets:users:name}",
+            "a node shows this key",
+        ),
+        (
+            "remote.log.storage.system.enable=true\nkavka.remote.storage.url=s3://b\nrsm.config.chunk.size=${strimzisecrets:users:name}",
+            "The value that rsm.config.chunk.size takes",
         ),
         (
             "metric.reporters=com.linkedin.kafka.cruisecontrol.Reporter",
@@ -233,11 +249,12 @@ fn check_judges_the_file_away_from_the_pod_and_names_each_plug_in() {
          client.quota.callback.class=io.strimzi.kafka.quotas.StaticQuotaCallback\n\
          authorizer.class.name=com.example.Authorizer\nnum.partitions=${strimzisecrets:users:name}\n\
          listener.name.a.oauthbearer.sasl.server.callback.handler.class=io.strimzi.kafka.oauth.server.Handler\n\
-         listener.name.a.plain.sasl.jaas.config=com.example.LoginModule required password=\"hush\";",
+         listener.name.a.plain.sasl.jaas.config=com.example.LoginModule required password=\"hush\";\n\
+         ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA\nrsm.config.storage.aws.credentials.provider.class=a.Keys",
     );
     let (passes, text) = check(&pod, &[]);
     assert!(
-        !passes && text.contains("6 obstacle(s)") && !text.contains("hush"),
+        !passes && text.contains("9 obstacle(s)") && !text.contains("hush"),
         "{text}"
     );
     for expected in [
@@ -248,7 +265,25 @@ fn check_judges_the_file_away_from_the_pod_and_names_each_plug_in() {
         "num.partitions takes its value from a Secret",
         "OAuthBearerValidatorCallbackHandler",
         "It names com.example.LoginModule.",
+        "It names a.Keys.",
+        "ssl.cipher.suites",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in:\n{text}");
     }
+}
+
+#[test]
+fn check_away_from_the_pod_finds_oauth_without_an_audience() {
+    let mut pod = Pod::new("broker,controller");
+    pod.set(
+        "listener.security.protocol.map=CONTROLPLANE-9090:SSL,REPLICATION-9091:SSL,A:SASL_SSL\n\
+         listeners=CONTROLPLANE-9090://:1,REPLICATION-9091://:2,A://:3\n\
+         listener.name.a.sasl.enabled.mechanisms=OAUTHBEARER\n\
+         listener.name.a.sasl.oauthbearer.jwks.endpoint.url=https://localhost:1/keys",
+    );
+    let (passes, text) = check(&pod, &[]);
+    assert!(
+        !passes && text.contains("needs sasl.oauthbearer.expected.audience"),
+        "{text}"
+    );
 }

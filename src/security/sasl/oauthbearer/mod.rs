@@ -22,6 +22,7 @@ mod token_request;
 mod unsecured;
 
 pub use client::client;
+pub(crate) use server::check_claim_rules;
 pub use server::server;
 
 use super::mechanism::LoginModule;

@@ -43,6 +43,16 @@ pub fn server(
     })))
 }
 
+/// The part of the checks of [`server`] that needs no network, for a listener that has a JWKS.
+pub(crate) fn check_claim_rules(listener: &ListenerSettings) -> Result<(), ConfigError> {
+    let settings = listener.for_mechanism("OAUTHBEARER");
+    let mechanisms: Vec<String> = listener.get("sasl.enabled.mechanisms")?;
+    if mechanisms.iter().any(|name| name == "OAUTHBEARER") && settings.text(JWKS_URL).is_some() {
+        ClaimRules::new(&settings)?;
+    }
+    Ok(())
+}
+
 enum TokenValidator {
     Signed(ClaimRules, KeySource),
     Unsecured(UnsecuredValidator),

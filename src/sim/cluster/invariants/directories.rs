@@ -8,7 +8,7 @@ use super::super::world::World;
 use super::registration;
 use crate::io::disk::Disk;
 use crate::log::FolderKind;
-use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties};
 
 /// Describes a folder that should not be where it is.
 pub(super) fn disorder(world: &World) -> Option<String> {
@@ -18,7 +18,10 @@ pub(super) fn disorder(world: &World) -> Option<String> {
         for dir in world.setup.log_dirs() {
             let bytes = disk.read(&Path::new(dir).join(META_PROPERTIES_NAME)).unwrap();
             let properties = MetaProperties::parse(str::from_utf8(&bytes).unwrap()).unwrap();
-            for folder in log_files::folders_in(disk, dir) {
+            let has_metadata_log = world.machines[id].config.metadata_log_dir == Path::new(dir);
+            let mut folders = log_files::folders_in(disk, dir);
+            folders.retain(|folder| !(has_metadata_log && folder.name == CLUSTER_METADATA_DIR_NAME));
+            for folder in folders {
                 let registration = registration(&image, &folder.topic_partition);
                 let assigned = registration.and_then(|registration| registration.directory_of(*id));
                 let is_misplaced = folder.kind == FolderKind::Current && assigned != properties.directory_id;
