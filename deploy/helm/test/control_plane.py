@@ -20,7 +20,7 @@ POD_NETWORK = "10.201.0.0/16"
 # Pods reach the API server at the first address of the Services' network.
 SERVICE_NETWORK, SERVER_FOR_PODS = "10.202.0.0/24", "10.202.0.1"
 RUNTIME = "/run/containerd/containerd.sock"
-VOLUMES = 30
+VOLUMES = 50
 # Without CAP_SYS_RESOURCE, no process may lower its OOM score.
 CONTAINERD = """\
 version = 2

@@ -14,8 +14,8 @@ PARTITIONS = 6
 class Ledger:
     """The acknowledged records of one topic."""
 
-    def __init__(self, topic: str, client: dict[str, Any]) -> None:
-        self.topic = topic
+    def __init__(self, topic: str, client: dict[str, Any], record_bytes: int = 0) -> None:
+        self.topic, self._record_bytes = topic, record_bytes
         self.client = client | {"log_level": 0, "reconnect.backoff.max.ms": 500}
         self.acknowledged: dict[tuple[int, int], bytes] = {}
         self._failures: list[str] = []
@@ -34,7 +34,7 @@ class Ledger:
                 self._failures.append(f"offset {record.offset()} was acknowledged twice")
 
         self._sent += 1
-        value = str(self._sent).encode()
+        value = str(self._sent).encode().ljust(self._record_bytes)
         producer.produce(self.topic, value, partition=self._sent % PARTITIONS, on_delivery=note)
         producer.poll(0)
 

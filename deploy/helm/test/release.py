@@ -1,6 +1,5 @@
 """A release of the chart in a namespace of its own, and what an operator does with it."""
 
-import base64
 import contextlib
 import json
 import subprocess
@@ -8,34 +7,19 @@ from collections.abc import Iterator
 from typing import Any
 
 from control_plane import ControlPlane
+from namespace import Namespace, is_pod_ready
 from tools import CHART, attempt, run, wait_until
 
-# What OpenShift's restricted-v2 gives to a pod: a user that the image does not know, in group 0.
-OPENSHIFT_IDS = {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}
 
-
-class Release:
+class Release(Namespace):
     def __init__(self, kubernetes: ControlPlane, namespace: str) -> None:
-        self.kubernetes, self.namespace = kubernetes, namespace
+        super().__init__(kubernetes, namespace, "restricted")
         self.values: dict[str, Any] = {"image": kubernetes.image, "restarts": {"settleSeconds": 1}}
         self.bootstrap_host = f"kavka.{namespace}.svc.cluster.local"
         self.domain = f"kavka-nodes.{namespace}.svc.cluster.local"
-        metadata = {"name": namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
-        kubernetes.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
-
-    def kubectl(self, *arguments: object) -> str:
-        return run("kubectl", "-n", self.namespace, *arguments)
 
     def kavka(self, *arguments: object, pod: str = "kavka-0") -> str:
         return self.kubectl("exec", pod, "--", "kavka", *arguments)
-
-    def attempt_in(self, pod: str, *command: object) -> subprocess.CompletedProcess[str]:
-        return attempt("kubectl", "-n", self.namespace, "exec", pod, "--", *command)
-
-    def put_secret(self, name: str, content: dict[str, str]) -> None:
-        data = {key: base64.b64encode(text.encode()).decode() for key, text in content.items()}
-        metadata = {"name": name, "namespace": self.namespace}
-        self.kubernetes.apply({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data})
 
     def _helm(self, changes: dict[str, Any]) -> subprocess.CompletedProcess[str]:
         command = ["helm", "-n", self.namespace, "upgrade", "--install", "kavka", CHART, "-f", "-"]
@@ -79,7 +63,7 @@ class Release:
                 )
                 and all(each["status"].get("updatedReplicas", 0) == each["spec"]["replicas"] for each in sets)
                 and len(pods) == sum(each["spec"]["replicas"] for each in sets)
-                and all(map(_is_ready, pods))
+                and all(map(is_pod_ready, pods))
             )
 
         wait_until("all pods are ready", is_ready, seconds=300)
@@ -126,8 +110,3 @@ class Release:
         script = f"{profile} && kavka metadata-quorum {flags} describe --replication"
         rows = [line.split() for line in self.kubectl("exec", pod, "--", "bash", "-c", script).splitlines()]
         return {int(row[0]): row[1] for row in rows if row[-1] in ("Leader", "Follower")}
-
-
-def _is_ready(pod: Any) -> bool:
-    conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", [])}
-    return "deletionTimestamp" not in pod["metadata"] and conditions.get("Ready") == "True"

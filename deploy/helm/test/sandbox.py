@@ -93,7 +93,8 @@ def furnish(directory: Path) -> None:
         path = Path("/proc/sys") / setting
         if path.exists():
             _cover(path, path.read_text(), directory)
-    _cover(Path("/etc/resolv.conf"), f"nameserver {NODE_ADDRESS}\n", directory)
+    # Strimzi's nodes advertise their names without the cluster's domain.
+    _cover(Path("/etc/resolv.conf"), f"nameserver {NODE_ADDRESS}\nsearch cluster.local\n", directory)
     tools.run("mount", "--make-rshared", "/")
     tools.run("ip", "link", "set", "lo", "up")
     tools.run("ip", "link", "add", "node", "type", "bridge")

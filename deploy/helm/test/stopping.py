@@ -5,8 +5,9 @@ from typing import Any
 
 from control_plane import ControlPlane
 from name_server import OUTSIDE
+from namespace import OPENSHIFT_IDS
 from operating import install
-from release import OPENSHIFT_IDS, Release
+from release import Release
 from tools import wait_until
 
 WAITING = "/run/kavka/waiting"

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from control_plane import ControlPlane
+from namespace import OPENSHIFT_IDS
 from operating import install
-from release import OPENSHIFT_IDS
 from sandbox import NODE_ADDRESS
 from tools import wait_until
 

@@ -31,6 +31,10 @@ def fetch(name: str, *packages: str) -> None:
     os.environ["PATH"] = f"{prefix / 'bin'}:{os.environ['PATH']}"
 
 
+def fetch_kubernetes() -> None:
+    fetch("kubernetes", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16")
+
+
 def attempt(*command: object, stdin: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True, check=False)
 
