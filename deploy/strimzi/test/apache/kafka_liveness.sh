@@ -1,0 +1,3 @@
+#!/bin/sh
+# Strimzi's probe never fails either.
+exit 0
