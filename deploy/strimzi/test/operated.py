@@ -20,6 +20,9 @@ from load import PARTITIONS
 
 USER, PASSWORD = "app", "app-secret"
 FETCH_TIMEOUT_MS = 2000
+# Unlike kavka, Apache Kafka keeps uncommitted records through a clean stop. The next pod cannot know that
+# they were uncommitted, so it sets them aside. That is the only error that a clean roll may log.
+SET_ASIDE = re.compile(r"unknown whether they were committed\. They were set aside in \S+/(\S+-stray),")
 
 
 class Authorities:
@@ -36,7 +39,9 @@ class OperatedCluster(Namespace):
         self.resource = shapes.Resource(namespace, image)
         self.bootstrap_host = f"{shapes.BOOTSTRAP}.{namespace}.svc"
         self._secret_lines: set[str] = set()
-        self._on_kavka: set[Node] = set()
+        # For each pod that a node has had, whether it ran kavka.
+        self._ran_kavka: dict[Node, list[bool]] = {node: [] for node in NODES}
+        self._excused_strays: set[str] = set()
         self.authorities = Authorities(kubernetes.directory / namespace)
         self.trust(self.authorities)
         self.certify(self.authorities)
@@ -190,12 +195,11 @@ class OperatedCluster(Namespace):
         with self.log_files(node)[-1].open() as log:
             self.kubectl("delete", "pod", node.name)
             self._judge_log(node, log.read())
-        if node in BROKERS and node in self._on_kavka:
+        if node in BROKERS and self._ran_kavka[node][-1]:
             assert (self.log_dir(node, 0) / ".kafka_cleanshutdown").exists(), f"{node.name} was killed."
 
     def start(self, node: Node) -> None:
-        is_kavka = self.resource.image == self.kubernetes.image
-        self._on_kavka = self._on_kavka | {node} if is_kavka else self._on_kavka - {node}
+        self._ran_kavka[node].append(self.resource.image == self.kubernetes.image)
         self.kubernetes.apply(shapes.pod(self.resource, node))
 
     def pod(self, node: Node) -> Any:
@@ -225,15 +229,20 @@ class OperatedCluster(Namespace):
 
     def _judge_log(self, node: Node, log: str) -> None:
         assert log, f"{node.name} has logged nothing."
-        if node in self._on_kavka:
-            self.assert_no_secret_in(log)
-            errors = [line for line in log.splitlines() if re.search(r"\bERROR\b", line)]
-            assert not errors, f"{node.name} has logged {errors}"
+        if not self._ran_kavka[node][-1]:
+            return
+        self.assert_no_secret_in(log)
+        follows_apache = self._ran_kavka[node][-2:] == [False, True]
+        for error in re.findall(r"\bERROR\b.*", log):
+            match = SET_ASIDE.search(error)
+            assert match and follows_apache, f"{node.name} has logged {error}"
+            self._excused_strays.add(match[1])
 
     def remove(self) -> None:
         """Judges the logs of the last pods and the volumes, and ends the pods."""
         for node in NODES:
             self._judge_log(node, "".join(path.read_text() for path in self.log_files(node)))
             for volume in range(self.resource.volumes):
-                assert not (strays := list(self.log_dir(node, volume).glob("*-stray"))), strays
+                strays = {path.name for path in self.log_dir(node, volume).glob("*-stray")}
+                assert strays <= self._excused_strays, f"{node.name} has {strays}."
         self.kubectl("delete", "pods", "--all", "--now")

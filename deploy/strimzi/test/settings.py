@@ -19,8 +19,6 @@ DYNAMIC = {
     "log.cleaner.min.cleanable.ratio": "0.40",
     "max.connections": "900",
 }
-# The value in Apache Kafka 4.3, and that in 4.4, which kavka follows.
-NEW_DEFAULTS: dict[str, tuple[str, str]] = {}
 
 # The value and the source of each key, by the moment and the node.
 Survey = dict[tuple[str, str], dict[str, tuple[str | None, int]]]
@@ -77,10 +75,11 @@ def survey(cluster: OperatedCluster) -> Survey:
 
 
 def assert_alike(apache: Survey, kavka: Survey) -> None:
-    expected = {key: tuple((value, DEFAULT_SOURCE) for value in pair) for key, pair in NEW_DEFAULTS.items()}
+    """kavka follows Apache Kafka 4.4, but no key that 4.3 knows too needs an exception."""
     for place, theirs in apache.items():
         ours = kavka[place]
         common = theirs.keys() & ours.keys()
         assert len(common) > 300, f"{place}: Only {len(common)} keys are common."
         different = {key: (theirs[key], ours[key]) for key in common if theirs[key] != ours[key]}
-        assert different == expected, f"{place}: {different}"
+        assert not different, f"{place}: {different}"
+    print(f"  {len(common)} keys are common, and alike.")
