@@ -1,0 +1,153 @@
+//! Prints an Avro schema as Java's `Schema.toString` does, with the types of dependencies as names. Pure.
+
+use std::collections::HashSet;
+
+use super::super::simple_name;
+use super::super::value::{quote, write_key, write_list, write_members};
+use super::{Avro, Field, PRIMITIVES, Shape, Type, namespace_of};
+
+impl Avro {
+    /// To normalize is to sort the properties and the aliases.
+    pub(in super::super) fn print(&self, normalize: bool) -> String {
+        let mut out = String::new();
+        let mut printer = Printer {
+            schema: self,
+            normalize,
+            printed: HashSet::new(),
+        };
+        printer.schema(&mut out, self.root, "");
+        out
+    }
+}
+
+struct Printer<'a> {
+    schema: &'a Avro,
+    normalize: bool,
+    printed: HashSet<usize>,
+}
+
+impl Printer<'_> {
+    /// A type is defined where the text defined it, so the recursion is no deeper than the text was.
+    fn schema(&mut self, out: &mut String, index: usize, outer: &str) {
+        let Ok(own) = self.schema.get(index) else { return };
+        let is_named = !own.name.is_empty();
+        if is_named && (index < self.schema.first_own || !self.printed.insert(index)) {
+            return quote(out, relative(&own.name, outer));
+        }
+        match &own.shape {
+            Shape::Primitive if own.properties.is_empty() => return quote(out, own.kind),
+            Shape::Union(branches) => {
+                return write_list(out, branches, |out, branch| self.schema(out, *branch, outer));
+            }
+            _ => out.push('{'),
+        }
+        let namespace = namespace_of(&own.name);
+        member(out, "type", Some(own.kind));
+        if is_named {
+            member(out, "name", Some(simple_name(&own.name)));
+            member(out, "namespace", (namespace != outer).then_some(namespace));
+            member(out, "doc", own.doc.as_deref());
+        }
+        self.content(out, own, if is_named { namespace } else { outer });
+        write_members(out, &own.properties, self.normalize, java_number);
+        self.aliases(out, own.aliases.iter(), Some(namespace));
+        out.push('}');
+    }
+
+    fn content(&mut self, out: &mut String, own: &Type, namespace: &str) {
+        match &own.shape {
+            Shape::Primitive | Shape::Union(_) => {}
+            Shape::Collection(key, element) => {
+                write_key(out, key);
+                self.schema(out, *element, namespace);
+            }
+            Shape::Fixed(size) => {
+                write_key(out, "size");
+                out.push_str(&size.to_string());
+            }
+            Shape::Enum(symbols, default) => {
+                write_key(out, "symbols");
+                write_list(out, symbols, |out, symbol| quote(out, symbol));
+                member(out, "default", default.as_deref());
+            }
+            Shape::Record(fields) => {
+                write_key(out, "fields");
+                write_list(out, fields, |out, (name, field)| {
+                    self.field(out, name, field, namespace)
+                });
+            }
+        }
+    }
+
+    fn field(&mut self, out: &mut String, name: &str, field: &Field, namespace: &str) {
+        out.push('{');
+        member(out, "name", Some(name));
+        write_key(out, "type");
+        self.schema(out, field.of, namespace);
+        member(out, "doc", field.doc.as_deref());
+        if let Some(default) = &field.default {
+            write_key(out, "default");
+            default.write(out, self.normalize, java_number);
+        }
+        member(out, "order", field.order.as_deref());
+        self.aliases(out, field.aliases.iter(), None);
+        write_members(out, &field.properties, self.normalize, java_number);
+        out.push('}');
+    }
+
+    fn aliases<'a>(&self, out: &mut String, all: impl Iterator<Item = &'a String>, namespace: Option<&str>) {
+        let mut aliases = Vec::from_iter(all);
+        if self.normalize {
+            aliases.sort_unstable();
+        }
+        if !aliases.is_empty() {
+            write_key(out, "aliases");
+            write_list(out, aliases, |out, alias| match namespace {
+                // Without the dot, the alias would move into the namespace when the text is read again.
+                Some(namespace) if !namespace.is_empty() && !alias.contains('.') => {
+                    quote(out, &format!(".{alias}"));
+                }
+                Some(namespace) => quote(out, relative(alias, namespace)),
+                None => quote(out, alias),
+            });
+        }
+    }
+}
+
+fn member(out: &mut String, key: &str, text: Option<&str>) {
+    if let Some(text) = text {
+        write_key(out, key);
+        quote(out, text);
+    }
+}
+
+fn relative<'a>(name: &'a str, namespace: &str) -> &'a str {
+    let simple = simple_name(name);
+    let is_a_kind = PRIMITIVES.contains(&simple)
+        || ["record", "enum", "array", "map", "union", "fixed"].contains(&simple);
+    if namespace_of(name) == namespace && !is_a_kind {
+        simple
+    } else {
+        name
+    }
+}
+
+/// Leaves an integer as it is, and spells any other number as Java's `Double.toString` does.
+fn java_number(text: &str) -> String {
+    let Some(number) = text
+        .parse::<f64>()
+        .ok()
+        .filter(|_| text.contains(['.', 'e', 'E']))
+    else {
+        return if text == "-0" { "0" } else { text }.to_owned();
+    };
+    if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
+        return format!("{number:?}");
+    }
+    let text = format!("{number:E}");
+    if text.contains('.') {
+        text
+    } else {
+        text.replace('E', ".0E")
+    }
+}

@@ -1,0 +1,221 @@
+//! Decides whether one Avro schema reads the data of another, as Avro's `SchemaCompatibility` does. Pure.
+
+use std::collections::HashMap;
+use std::mem::{discriminant, replace};
+
+use indexmap::IndexMap;
+
+use super::super::walk::Walk;
+use super::super::{Budget, Outcome, simple_name};
+use super::{Avro, Field, Shape, Type};
+
+pub(in super::super) fn compare(
+    reader: &Avro,
+    writer: &Avro,
+    reader_is_new: bool,
+    budget: &mut Budget,
+) -> Outcome<Vec<String>> {
+    let walk = Walk::new("", reader_is_new, budget);
+    let mut resolver = Resolver {
+        reader,
+        writer,
+        walk,
+        unions: HashMap::new(),
+    };
+    let fits = resolver.reads(reader.root, writer.root)?;
+    Ok(resolver.walk.finish(fits))
+}
+
+struct Resolver<'a> {
+    reader: &'a Avro,
+    writer: &'a Avro,
+    walk: Walk<'a, (usize, usize)>,
+    /// The branches of the reader's unions by simple name and by alias, so that a wide union costs little.
+    unions: HashMap<usize, HashMap<&'a str, Vec<usize>>>,
+}
+
+impl Resolver<'_> {
+    fn reads(&mut self, reader: usize, writer: usize) -> Outcome<bool> {
+        let (own, other) = (self.reader.get(reader)?, self.writer.get(writer)?);
+        if let (Shape::Primitive, Shape::Primitive) = (&own.shape, &other.shape) {
+            self.walk.budget.spend(1)?;
+            return Ok(is_promoted(other.kind, own.kind) || self.mismatch(own, other));
+        }
+        if let Some(known) = self.walk.begin(&(reader, writer))? {
+            return Ok(known);
+        }
+        let fits = match (&own.shape, &other.shape) {
+            (_, Shape::Union(branches)) => {
+                let mut fits = true;
+                for (index, branch) in branches.iter().enumerate() {
+                    fits &= self.reads_at(&index.to_string(), reader, *branch)?;
+                }
+                fits
+            }
+            (Shape::Union(branches), _) => self.union(reader, branches, writer)?,
+            (Shape::Collection(key, own), Shape::Collection(other_key, other)) if key == other_key => {
+                self.reads_at(key, *own, *other)?
+            }
+            (one, two) if !own.name.is_empty() && discriminant(one) == discriminant(two) => {
+                self.named(own, other)?
+            }
+            _ => self.mismatch(own, other),
+        };
+        Ok(self.walk.end((reader, writer), fits))
+    }
+
+    fn reads_at(&mut self, step: &str, reader: usize, writer: usize) -> Outcome<bool> {
+        let outer = self.walk.enter(step);
+        let fits = self.reads(reader, writer)?;
+        self.walk.leave(outer);
+        Ok(fits)
+    }
+
+    fn fail_at(&mut self, step: &str, kind: &str, what: &str, detail: &str) -> bool {
+        let outer = self.walk.enter(step);
+        self.walk.fail(kind, what, detail);
+        self.walk.leave(outer);
+        false
+    }
+
+    fn mismatch(&mut self, own: &Type, other: &Type) -> bool {
+        if self.walk.is_trial {
+            return false;
+        }
+        let (own, other) = (java_kind(own), java_kind(other));
+        let detail = format!("reader type: {own} not compatible with writer type: {other}");
+        self.walk.fail(
+            "TYPE_MISMATCH",
+            "the type in READER cannot read the type in WRITER",
+            &detail,
+        )
+    }
+
+    fn union(&mut self, union: usize, branches: &[usize], writer: usize) -> Outcome<bool> {
+        let other = self.writer.get(writer)?;
+        let by_name = self.unions.entry(union).or_default();
+        if by_name.is_empty() {
+            for branch in branches {
+                let own = self.reader.get(*branch)?;
+                for name in own
+                    .aliases
+                    .iter()
+                    .map(String::as_str)
+                    .chain([simple_name(&own.name)])
+                {
+                    self.walk.budget.read(name)?;
+                    by_name.entry(name).or_default().push(*branch);
+                }
+            }
+        }
+        let mut names = vec![other.name.as_str(), simple_name(&other.name)];
+        names.dedup();
+        let candidates = Vec::from_iter(
+            names
+                .iter()
+                .filter_map(|name| by_name.get(name))
+                .flatten()
+                .copied(),
+        );
+        self.walk.budget.spend(candidates.len())?;
+        let was_trial = replace(&mut self.walk.is_trial, true);
+        let mut fits = false;
+        for candidate in &candidates {
+            fits = fits || self.reads(*candidate, writer)?;
+        }
+        self.walk.is_trial = was_trial;
+        if !fits && !was_trial {
+            let detail = format!("reader union lacking writer type: {}", java_kind(other));
+            self.walk.fail(
+                "MISSING_UNION_BRANCH",
+                "the union in READER lacks a type of WRITER",
+                &detail,
+            );
+            // Avro's library stops here, but the user wants to know what is wrong with the namesake.
+            if let Some(namesake) = candidates.first().filter(|_| !other.name.is_empty()) {
+                self.reads(*namesake, writer)?;
+            }
+        }
+        Ok(fits)
+    }
+
+    fn named(&mut self, own: &Type, other: &Type) -> Outcome<bool> {
+        let mut fits =
+            simple_name(&own.name) == simple_name(&other.name) || own.aliases.contains(&other.name);
+        if !fits {
+            let what = "the name in READER is not that in WRITER, and has no such alias";
+            self.fail_at(
+                "name",
+                "NAME_MISMATCH",
+                what,
+                &format!("expected: {}", other.name),
+            );
+        }
+        match (&own.shape, &other.shape) {
+            (Shape::Fixed(found), Shape::Fixed(expected)) if found != expected => {
+                let detail = format!("expected: {expected}, found: {found}");
+                let what = "the size in READER is not that in WRITER";
+                fits = self.fail_at("size", "FIXED_SIZE_MISMATCH", what, &detail);
+            }
+            (Shape::Enum(known, default), Shape::Enum(written, _)) => {
+                let mut missing = Vec::new();
+                for symbol in written {
+                    self.walk.budget.read(symbol)?;
+                    missing.extend((!known.contains(symbol)).then_some(symbol.as_str()));
+                }
+                self.walk.budget.read(default.as_deref().unwrap_or(""))?;
+                if !missing.is_empty() && !default.as_ref().is_some_and(|default| known.contains(default)) {
+                    let what = "the enum in READER lacks symbols of WRITER, and has no default";
+                    let detail = format!("[{}]", missing.join(", "));
+                    fits = self.fail_at("symbols", "MISSING_ENUM_SYMBOLS", what, &detail);
+                }
+            }
+            (Shape::Record(own), Shape::Record(other)) => {
+                for (index, (name, field)) in own.iter().enumerate() {
+                    let outer = self.walk.enter(format_args!("fields/{index}"));
+                    fits &= self.field(name, field, other)?;
+                    self.walk.leave(outer);
+                }
+            }
+            _ => {}
+        }
+        Ok(fits)
+    }
+
+    fn field(&mut self, name: &String, field: &Field, written: &IndexMap<String, Field>) -> Outcome<bool> {
+        let mut sources = Vec::new();
+        for name in field.aliases.iter().filter(|alias| *alias != name).chain([name]) {
+            self.walk.budget.read(name)?;
+            sources.extend(written.get(name));
+        }
+        Ok(match sources.as_slice() {
+            [source] => self.reads_at("type", field.of, source.of)?,
+            [] if field.default.is_some() => true,
+            [] => {
+                let what = "a field of READER has no default value and is missing in WRITER";
+                self.walk.fail("READER_FIELD_MISSING_DEFAULT_VALUE", what, name)
+            }
+            _ => self.walk.fail(
+                "NAME_MISMATCH",
+                "a field of READER matches several in WRITER",
+                name,
+            ),
+        })
+    }
+}
+
+fn is_promoted(from: &str, to: &str) -> bool {
+    from == to
+        || matches!(
+            (from, to),
+            ("int", "long" | "float" | "double")
+                | ("long", "float" | "double")
+                | ("float", "double")
+                | ("string", "bytes")
+                | ("bytes", "string")
+        )
+}
+
+fn java_kind(of: &Type) -> String {
+    of.kind.replace("error", "record").to_ascii_uppercase()
+}

@@ -1,0 +1,495 @@
+//! Checks the keywords of a JSON Schema and turns them into nodes. Pure.
+//!
+//! A `$ref` is only ever looked up among the schema's own parts and its dependencies.
+
+use std::collections::HashMap;
+use std::ptr;
+
+use indexmap::IndexMap;
+
+use super::super::value::Value;
+use super::super::{Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
+use super::number::Number;
+use super::{
+    ALL_TYPES, ANYTHING, ARRAY, BOOLEAN, Count, INTEGER, Json, NOTHING, NULL, NUMBER, Node, OBJECT, Rules,
+    STRING,
+};
+
+const DRAFTS: [(&str, u16); 5] = [
+    ("draft-04", 4),
+    ("draft-06", 6),
+    ("draft-07", 7),
+    ("2019-09", 2019),
+    ("2020-12", 2020),
+];
+/// The keywords that apply a schema to the same value, and so decide which of its parts count as evaluated.
+const IN_PLACE: [&str; 8] = [
+    "allOf",
+    "anyOf",
+    "oneOf",
+    "if",
+    "$ref",
+    "$dynamicRef",
+    "$recursiveRef",
+    "dependentSchemas",
+];
+
+impl Json {
+    pub(in super::super) fn parse(
+        text: &str,
+        dependencies: &[Dependency<'_>],
+        is_new: bool,
+    ) -> Outcome<Self> {
+        let documents = dependencies
+            .iter()
+            .map(|each| Value::parse(each.text).map_err(|why| each.blame(why)));
+        let (documents, document) = (documents.collect::<Outcome<Vec<_>>>()?, Value::parse(text)?);
+        let mut compiler = Compiler::default();
+        compiler
+            .nodes
+            .extend([Node::All(Vec::new()), Node::Any(Vec::new())]);
+        for (dependency, document) in dependencies.iter().zip(&documents) {
+            compiler
+                .document(dependency.name, document)
+                .map_err(|why| dependency.blame(why))?;
+        }
+        compiler.validates = is_new;
+        let root = compiler.document("", &document)?;
+        let nodes = compiler.nodes;
+        Ok(Self {
+            document,
+            nodes,
+            root,
+        })
+    }
+}
+
+#[derive(Clone, Default)]
+struct Scope {
+    base: std::rc::Rc<str>,
+    /// A schema that names no draft may use the keywords of all.
+    draft: Option<u16>,
+}
+
+impl Scope {
+    fn knows(&self, keyword: &str) -> bool {
+        let drafts = match keyword {
+            "id" => 4..=4,
+            "$id" | "const" | "contains" | "propertyNames" => 6..=2020,
+            "if" => 7..=2020,
+            "dependencies" => 4..=7,
+            "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => 2019..=2020,
+            "unevaluatedItems" | "unevaluatedProperties" => 2019..=2020,
+            "prefixItems" => 2020..=2020,
+            _ => return true,
+        };
+        self.draft.is_none_or(|draft| drafts.contains(&draft))
+    }
+}
+
+/// A schema that is an object.
+struct Part<'a> {
+    value: &'a Value,
+    scope: Scope,
+    validates: bool,
+}
+
+impl<'a> Part<'a> {
+    fn get(&self, keyword: &str) -> Option<&'a Value> {
+        self.value.get(keyword).filter(|_| self.scope.knows(keyword))
+    }
+
+    /// A keyword of the wrong type is refused in a new schema, and passed over in a stored one.
+    fn read<T>(&self, keyword: &str, read: impl Fn(&'a Value) -> Option<T>) -> Outcome<Option<T>> {
+        match self.get(keyword).map(read) {
+            Some(None) if self.validates => Err(invalid(format!("The value of \"{keyword}\" is not valid"))),
+            found => Ok(found.flatten()),
+        }
+    }
+
+    fn count(&self, min: &str, max: &str) -> Outcome<Count> {
+        let count = |value: &Value| {
+            let text = value.number()?;
+            let float = || {
+                text.parse()
+                    .ok()
+                    .filter(|count: &f64| *count >= 0.0 && count.fract() == 0.0)
+            };
+            text.parse().ok().or_else(|| float().map(|count| count as u64))
+        };
+        Ok(Count {
+            min: self.read(min, count)?.unwrap_or(0),
+            max: self.read(max, count)?,
+        })
+    }
+
+    fn bounds(&self, inclusive: &str, exclusive: &str) -> Outcome<Vec<(Number, bool)>> {
+        let number = |value: &Value| value.number().map(Number::new);
+        let flag = self
+            .get(exclusive)
+            .and_then(flag)
+            .filter(|_| self.scope.knows("id"));
+        let mut bounds = Vec::from_iter(self.read(inclusive, number)?.map(|at| (at, flag == Some(true))));
+        if flag.is_none() {
+            bounds.extend(self.read(exclusive, number)?.map(|at| (at, true)));
+        }
+        Ok(bounds)
+    }
+
+    fn scalar_rules(&self) -> Outcome<Box<Rules>> {
+        for keyword in ["title", "description", "$schema", "$id"] {
+            self.read(keyword, Value::text)?;
+        }
+        let is_positive = |text: &&str| text.parse().is_ok_and(|number: f64| number > 0.0);
+        let required = self.read("required", Value::texts)?.unwrap_or_default();
+        Ok(Box::new(Rules {
+            forbidden_types: self.read("type", types)?.map_or(0, |types| ALL_TYPES & !types),
+            values: self.read("enum", Value::items)?.map(by_text),
+            minimum: self.bounds("minimum", "exclusiveMinimum")?,
+            maximum: self.bounds("maximum", "exclusiveMaximum")?,
+            multiple_of: self
+                .read("multipleOf", |value| value.number().filter(is_positive))?
+                .map(Number::new),
+            length: self.count("minLength", "maxLength")?,
+            pattern: self.read("pattern", Value::text)?.map(str::to_owned),
+            format: self.read("format", Value::text)?.map(str::to_owned),
+            item_count: self.count("minItems", "maxItems")?,
+            has_unique_items: self.read("uniqueItems", flag)?.unwrap_or(false),
+            property_count: self.count("minProperties", "maxProperties")?,
+            required: required.into_iter().map(str::to_owned).collect(),
+            ..Rules::default()
+        }))
+    }
+}
+
+#[derive(Default)]
+struct Compiler<'a> {
+    nodes: Vec<Node>,
+    /// The node of each object that was compiled, so that none is compiled twice.
+    compiled: HashMap<*const Value, usize>,
+    /// The schemas that have a URI or an anchor.
+    resources: HashMap<String, (&'a Value, Scope)>,
+    /// The nodes that wait for the target of their `$ref`.
+    references: Vec<(usize, &'a str, Scope)>,
+    validates: bool,
+}
+
+impl<'a> Compiler<'a> {
+    fn document(&mut self, name: &str, value: &'a Value) -> Outcome<usize> {
+        check_size("The name of a reference", name.len(), NAME_BYTES_MAX)?;
+        let uri = value.get("$schema").and_then(Value::text).unwrap_or("");
+        let draft = DRAFTS
+            .iter()
+            .find(|(name, _)| uri.contains(name))
+            .map(|(_, draft)| *draft);
+        let scope = Scope {
+            base: name.into(),
+            draft,
+        };
+        let inner = self.part(value, &scope)?.scope;
+        self.resources.insert(name.to_owned(), (value, inner));
+        let root = self.schema(value, &scope)?;
+        while let Some((index, reference, scope)) = self.references.pop() {
+            let node = match self.target(reference, &scope) {
+                Some((target, scope)) => Node::All(vec![self.schema(target, &scope)?]),
+                None if self.validates && !reference.contains("://json-schema.org/") => {
+                    return Err(invalid(format!(
+                        "The $ref {reference} is neither in the schema nor a reference"
+                    )));
+                }
+                None => Node::Opaque(format!("$ref {reference}")),
+            };
+            if let Some(place) = self.nodes.get_mut(index) {
+                *place = node;
+            }
+        }
+        Ok(root)
+    }
+
+    fn target(&self, reference: &str, scope: &Scope) -> Option<(&'a Value, Scope)> {
+        let (path, fragment) = reference.split_once('#').unwrap_or((reference, ""));
+        let find = |uri: &str| self.resources.get(uri);
+        let (mut value, scope) = find(&join(&scope.base, path)).or_else(|| find(path))?.clone();
+        let fragment = percent_encoding::percent_decode_str(fragment)
+            .decode_utf8()
+            .ok()?;
+        if !fragment.is_empty() && !fragment.starts_with('/') {
+            return find(&format!("{}#{fragment}", scope.base)).cloned();
+        }
+        for step in fragment.split('/').skip(1) {
+            value = match value {
+                Value::List(items) => items.get(step.parse::<usize>().ok()?)?,
+                _ => value.get(&step.replace("~1", "/").replace("~0", "~"))?,
+            };
+        }
+        Some((value, scope))
+    }
+
+    /// Notes the names under which a `$ref` finds the schema.
+    fn part(&mut self, value: &'a Value, outer: &Scope) -> Outcome<Part<'a>> {
+        let mut part = Part {
+            value,
+            scope: outer.clone(),
+            validates: self.validates,
+        };
+        let id = part
+            .get("$id")
+            .or(part.get("id"))
+            .and_then(Value::text)
+            .unwrap_or("");
+        let (path, fragment) = id.split_once('#').unwrap_or((id, ""));
+        if !path.is_empty() {
+            part.scope.base = join(&outer.base, path).into();
+            check_size("An $id", part.scope.base.len(), NAME_BYTES_MAX)?;
+            self.resources
+                .insert(part.scope.base.to_string(), (value, part.scope.clone()));
+        }
+        let anchors = ["$anchor", "$dynamicAnchor"].map(|keyword| part.get(keyword).and_then(Value::text));
+        for anchor in anchors
+            .into_iter()
+            .flatten()
+            .chain([fragment])
+            .filter(|name| !name.is_empty())
+        {
+            self.resources.insert(
+                format!("{}#{anchor}", part.scope.base),
+                (value, part.scope.clone()),
+            );
+        }
+        Ok(part)
+    }
+
+    fn add(&mut self, node: Node) -> usize {
+        self.nodes.push(node);
+        self.nodes.len() - 1
+    }
+
+    fn schema(&mut self, value: &'a Value, outer: &Scope) -> Outcome<usize> {
+        match (value, self.compiled.get(&ptr::from_ref(value))) {
+            (_, Some(index)) => return Ok(*index),
+            (Value::Bool(allows), _) => return Ok(if *allows { ANYTHING } else { NOTHING }),
+            (Value::Object(_), _) => {}
+            _ => return Err(invalid("A schema must be an object or a boolean")),
+        }
+        let part = self.part(value, outer)?;
+        let mut rules = part.scalar_rules()?;
+        self.array_rules(&part, &mut rules)?;
+        self.object_rules(&part, &mut rules)?;
+        let mut all = self.combinations(&part)?;
+        self.unevaluated(&part, &mut rules, &mut all)?;
+        if *rules != Rules::default() {
+            all.push(self.add(Node::Rules(rules)));
+        }
+        self.children(&part, "definitions")?;
+        self.children(&part, "$defs")?;
+        if let Some(reference) = part.read("$ref", Value::text)? {
+            // Up to draft 7, the keywords beside a reference do not count.
+            if part.scope.draft.is_some_and(|draft| draft <= 7) {
+                all.clear();
+            }
+            all.push(self.nodes.len());
+            self.references.push((self.nodes.len(), reference, part.scope));
+            self.add(Node::All(Vec::new()));
+        }
+        let index = match all.as_slice() {
+            [] => ANYTHING,
+            [only] => *only,
+            _ => self.add(Node::All(all)),
+        };
+        self.compiled.insert(value, index);
+        Ok(index)
+    }
+
+    fn child(&mut self, part: &Part<'a>, keyword: &str) -> Outcome<Option<usize>> {
+        let value = part.read(keyword, |value| is_schema(value).then_some(value))?;
+        value.map(|value| self.schema(value, &part.scope)).transpose()
+    }
+
+    fn list(&mut self, part: &Part<'a>, keyword: &str) -> Outcome<Option<Vec<usize>>> {
+        let Some(items) = part.read(keyword, Value::items)? else {
+            return Ok(None);
+        };
+        let mut nodes = Vec::new();
+        for item in items {
+            nodes.push(self.schema(item, &part.scope)?);
+        }
+        Ok(Some(nodes))
+    }
+
+    fn children(&mut self, part: &Part<'a>, keyword: &str) -> Outcome<IndexMap<String, usize>> {
+        let mut nodes = IndexMap::new();
+        for (name, value) in part.read(keyword, Value::members)?.into_iter().flatten() {
+            let node = match value.texts().filter(|_| keyword.starts_with("depend")) {
+                Some(names) => {
+                    let required = names.into_iter().map(str::to_owned).collect();
+                    self.add(Node::Rules(Box::new(Rules {
+                        required,
+                        ..Rules::default()
+                    })))
+                }
+                None => self.schema(value, &part.scope)?,
+            };
+            nodes.insert(name.clone(), node);
+        }
+        Ok(nodes)
+    }
+
+    fn array_rules(&mut self, part: &Part<'a>, rules: &mut Rules) -> Outcome<()> {
+        let (prefix, others) = match part.get("items") {
+            Some(Value::List(_)) => ("items", "additionalItems"),
+            _ => ("prefixItems", "items"),
+        };
+        rules.prefix_items = self.list(part, prefix)?.unwrap_or_default();
+        rules.other_items = self.child(part, others)?.unwrap_or(ANYTHING);
+        if let Some(node) = self.child(part, "contains")? {
+            let mut count = part.count("minContains", "maxContains")?;
+            if part.get("minContains").is_none() {
+                count.min = 1;
+            }
+            rules.contains = Some((node, count));
+        }
+        Ok(())
+    }
+
+    fn object_rules(&mut self, part: &Part<'a>, rules: &mut Rules) -> Outcome<()> {
+        rules.properties = self.children(part, "properties")?;
+        rules.pattern_properties = self.children(part, "patternProperties")?;
+        rules.other_properties = self.child(part, "additionalProperties")?.unwrap_or(ANYTHING);
+        rules.property_names = self.child(part, "propertyNames")?.unwrap_or(ANYTHING);
+        for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
+            rules.dependencies.extend(self.children(part, keyword)?);
+        }
+        Ok(())
+    }
+
+    fn combinations(&mut self, part: &Part<'a>) -> Outcome<Vec<usize>> {
+        let mut nodes = Vec::new();
+        nodes.extend(self.list(part, "anyOf")?.map(Node::Any));
+        nodes.extend(self.list(part, "oneOf")?.map(Node::One));
+        nodes.extend(self.child(part, "not")?.map(Node::Not));
+        if let Some(condition) = self.child(part, "if")? {
+            let then = self.child(part, "then")?.unwrap_or(ANYTHING);
+            nodes.push(Node::If([
+                condition,
+                then,
+                self.child(part, "else")?.unwrap_or(ANYTHING),
+            ]));
+        }
+        if let Some(value) = part.get("const") {
+            let values = Some(by_text(std::slice::from_ref(value)));
+            nodes.push(Node::Rules(Box::new(Rules {
+                values,
+                ..Rules::default()
+            })));
+        }
+        for keyword in ["$dynamicRef", "$recursiveRef"] {
+            nodes.extend(
+                part.read(keyword, Value::text)?
+                    .map(|to| Node::Opaque(format!("{keyword} {to}"))),
+            );
+        }
+        // An anchor demands nothing, but two schemas that differ in it must not have equal nodes.
+        for anchor in ["$dynamicAnchor", "$recursiveAnchor"]
+            .into_iter()
+            .filter_map(|key| part.get(key))
+        {
+            self.add(Node::Opaque(format!("{:?}", (anchor.text(), flag(anchor)))));
+        }
+        let mut all = self.list(part, "allOf")?.unwrap_or_default();
+        all.extend(nodes.into_iter().map(|node| self.add(node)));
+        Ok(all)
+    }
+
+    fn unevaluated(&mut self, part: &Part<'a>, rules: &mut Rules, all: &mut Vec<usize>) -> Outcome<()> {
+        let has = |keywords: &[&str]| keywords.iter().any(|keyword| part.get(keyword).is_some());
+        let is_tuple = part.get("items").is_some_and(|items| items.items().is_some());
+        let items = if is_tuple { "additionalItems" } else { "items" };
+        for (keyword, plain, others) in [
+            (
+                "unevaluatedProperties",
+                "additionalProperties",
+                &mut rules.other_properties,
+            ),
+            ("unevaluatedItems", items, &mut rules.other_items),
+        ] {
+            match self.child(part, keyword)? {
+                // The plain keyword leaves nothing unevaluated.
+                _ if has(&[plain]) => {}
+                None | Some(ANYTHING) => {}
+                Some(node) if has(&IN_PLACE) || has(&["contains"]) => {
+                    all.push(self.add(Node::Opaque(format!("{keyword} {node}"))));
+                    continue;
+                }
+                Some(node) => *others = node,
+            }
+            // An outer `unevaluated` keyword tells a schema that allows the rest from one that is silent.
+            if *others == ANYTHING && has(&[plain, keyword]) {
+                self.add(Node::Opaque(plain.to_owned()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_schema(value: &Value) -> bool {
+    matches!(value, Value::Bool(_) | Value::Object(_))
+}
+
+fn flag(value: &Value) -> Option<bool> {
+    if let Value::Bool(flag) = value {
+        Some(*flag)
+    } else {
+        None
+    }
+}
+
+fn types(value: &Value) -> Option<u8> {
+    let names = value.text().map(|name| vec![name]).or_else(|| value.texts())?;
+    names.into_iter().try_fold(0, |types, name| {
+        let named = match name {
+            "null" => NULL,
+            "boolean" => BOOLEAN,
+            "integer" => INTEGER,
+            "number" => NUMBER,
+            "string" => STRING,
+            "array" => ARRAY,
+            "object" => OBJECT,
+            _ => return None,
+        };
+        Some(types | named)
+    })
+}
+
+fn by_text(values: &[Value]) -> IndexMap<String, Value> {
+    let entry = |value: &Value| {
+        let mut text = String::new();
+        value.write(&mut text, true, Number::spell);
+        (text, value.clone())
+    };
+    values.iter().map(entry).collect()
+}
+
+/// Resolves a URI against a base, which may itself be just the name of a dependency.
+fn join(base: &str, path: &str) -> String {
+    if path.is_empty() {
+        return base.to_owned();
+    } else if path.split('/').next().is_some_and(|first| first.contains(':')) {
+        return path.to_owned();
+    }
+    let mut steps = Vec::from_iter(base.split('/'));
+    let fixed = if base.contains("://") { 3 } else { 0 };
+    steps.truncate(if path.starts_with('/') {
+        fixed
+    } else {
+        (steps.len() - 1).max(fixed)
+    });
+    for step in path.split('/') {
+        match step {
+            "." => {}
+            "" if fixed > 0 => {}
+            ".." if steps.len() > fixed => _ = steps.pop(),
+            _ => steps.push(step),
+        }
+    }
+    steps.join("/")
+}

@@ -1,0 +1,142 @@
+//! JSON Schema from draft 4 to 2020-12, as a list of conditions that refer to each other by index. Pure.
+//!
+//! `compile` makes the list and removes the differences between the drafts. `cover` proves that one schema
+//! accepts all documents of another, and `keywords` has its rules for each type of value. What they cannot
+//! prove counts as incompatible.
+
+mod compile;
+mod cover;
+mod keywords;
+mod number;
+
+use indexmap::{IndexMap, IndexSet};
+
+pub(super) use self::cover::compare;
+use self::number::Number;
+use super::value::{Scanner, Token, Value};
+use super::{Outcome, hash};
+
+/// These are the first two nodes of each schema.
+const ANYTHING: usize = 0;
+const NOTHING: usize = 1;
+
+// A set of types has one bit for each.
+const NULL: u8 = 1;
+const BOOLEAN: u8 = 2;
+const INTEGER: u8 = 4;
+const FRACTION: u8 = 8;
+const STRING: u8 = 16;
+const ARRAY: u8 = 32;
+const OBJECT: u8 = 64;
+const NUMBER: u8 = INTEGER | FRACTION;
+const ALL_TYPES: u8 = 127;
+
+pub(super) struct Json {
+    document: Value,
+    nodes: Vec<Node>,
+    root: usize,
+}
+
+#[derive(PartialEq)]
+enum Node {
+    All(Vec<usize>),
+    Any(Vec<usize>),
+    One(Vec<usize>),
+    Not(usize),
+    /// The nodes of `if`, `then` and `else`.
+    If([usize; 3]),
+    Rules(Box<Rules>),
+    /// A condition about which nothing is proved, with what tells it from others.
+    Opaque(String),
+}
+
+/// The keywords that speak of one value. The default allows any.
+#[derive(Default, PartialEq)]
+struct Rules {
+    forbidden_types: u8,
+    /// The values of `enum` or `const`, by a text that equal values share.
+    values: Option<IndexMap<String, Value>>,
+    /// Each bound says whether it is exclusive.
+    minimum: Vec<(Number, bool)>,
+    maximum: Vec<(Number, bool)>,
+    multiple_of: Option<Number>,
+    length: Count,
+    pattern: Option<String>,
+    format: Option<String>,
+    prefix_items: Vec<usize>,
+    other_items: usize,
+    item_count: Count,
+    has_unique_items: bool,
+    contains: Option<(usize, Count)>,
+    properties: IndexMap<String, usize>,
+    pattern_properties: IndexMap<String, usize>,
+    other_properties: usize,
+    property_names: usize,
+    property_count: Count,
+    required: IndexSet<String>,
+    /// What the whole object must fulfil if it has the property.
+    dependencies: Vec<(String, usize)>,
+}
+
+#[derive(Default, Clone, Copy, PartialEq)]
+struct Count {
+    min: u64,
+    max: Option<u64>,
+}
+
+impl Json {
+    /// To normalize is to sort the keys.
+    pub(super) fn print(&self, normalize: bool) -> String {
+        let mut out = String::new();
+        self.document.write(&mut out, normalize, str::to_owned);
+        out
+    }
+}
+
+fn type_of(value: &Value) -> u8 {
+    match value {
+        Value::Null => NULL,
+        Value::Bool(_) => BOOLEAN,
+        Value::Number(text) => Number::new(text).types(),
+        Value::Text(_) => STRING,
+        Value::List(_) => ARRAY,
+        Value::Object(_) => OBJECT,
+    }
+}
+
+/// Hashes all but the order of keys.
+pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
+    scan(&mut Scanner::new(text), &mut Vec::new())
+}
+
+fn scan(scanner: &mut Scanner<'_>, members: &mut Vec<(u64, usize, u64)>) -> Outcome<u64> {
+    let mut sum = 0u64;
+    match scanner.next()? {
+        Token::Text(text) => sum = hash(1, &text),
+        Token::Word(word) => sum = hash(2, word),
+        Token::List => {
+            while scanner.has_more(b']')? {
+                sum = hash(sum ^ scan(scanner, members)?, "]");
+            }
+        }
+        Token::Object => {
+            let start = members.len();
+            while let Some(key) = scanner.key()? {
+                let value = scan(scanner, members)?;
+                members.push((hash(3, &key), members.len(), value));
+            }
+            let own = members.get_mut(start..).unwrap_or_default();
+            own.sort_unstable();
+            // Of a key that comes twice, only the last value counts.
+            for (key, _, value) in own.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::last) {
+                sum = hash(hash(sum ^ key, ":") ^ value, "}");
+            }
+            members.truncate(start);
+        }
+    }
+    Ok(sum)
+}
+
+#[cfg(test)]
+#[path = "json_test.rs"]
+mod tests;

@@ -1,0 +1,72 @@
+//! Compares the numbers of JSON exactly, because a float cannot tell the bounds of 64 bits apart. Pure.
+
+use std::cmp::Ordering;
+
+use super::{FRACTION, INTEGER, NUMBER};
+
+#[derive(Clone, PartialEq)]
+pub(super) struct Number {
+    rough: f64,
+    /// The digits without zeros at their end, and the power of ten. It is the text if they do not fit.
+    exact: Result<(i128, i64), String>,
+}
+
+impl Number {
+    pub(super) fn new(text: &str) -> Self {
+        let exact = || {
+            let (digits, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+            let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+            let digits = format!("{whole}{fraction}");
+            let kept = digits.trim_end_matches('0');
+            if matches!(kept, "" | "-") {
+                return Some((0, 0));
+            }
+            let shift = (digits.len() - kept.len()) as i64 - fraction.len() as i64;
+            Some((kept.parse().ok()?, i64::from(power.parse::<i32>().ok()?) + shift))
+        };
+        Self {
+            rough: text.parse().unwrap_or(f64::NAN),
+            exact: exact().ok_or_else(|| text.to_owned()),
+        }
+    }
+
+    /// One text for all spellings of a number.
+    pub(super) fn spell(text: &str) -> String {
+        Self::new(text)
+            .exact
+            .map_or_else(|text| text, |(digits, power)| format!("{digits}e{power}"))
+    }
+
+    pub(super) fn types(&self) -> u8 {
+        self.exact
+            .as_ref()
+            .map_or(NUMBER, |(_, power)| if *power < 0 { FRACTION } else { INTEGER })
+    }
+
+    /// What it costs to compare the number.
+    pub(super) fn steps(&self) -> usize {
+        self.exact.as_ref().map_or_else(|text| text.len() / 64, |_| 0)
+    }
+
+    fn aligned(&self, other: &Self) -> Option<(i128, i128)> {
+        let (own, other) = (*self.exact.as_ref().ok()?, *other.exact.as_ref().ok()?);
+        let scale = |(digits, power): (i128, i64)| {
+            digits.checked_mul(10i128.checked_pow(u32::try_from(power - own.1.min(other.1)).ok()?)?)
+        };
+        Some((scale(own)?, scale(other)?))
+    }
+
+    pub(super) fn compare(&self, other: &Self) -> Option<Ordering> {
+        match self.rough.partial_cmp(&other.rough) {
+            Some(Ordering::Equal) if self != other => self.aligned(other).map(|(own, other)| own.cmp(&other)),
+            order => order,
+        }
+    }
+
+    pub(super) fn is_multiple_of(&self, other: &Self) -> bool {
+        self == other
+            || self
+                .aligned(other)
+                .is_some_and(|(own, other)| own.checked_rem(other) == Some(0))
+    }
+}

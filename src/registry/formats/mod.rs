@@ -1,0 +1,222 @@
+//! Parses, prints and compares the schemas of Avro, Protobuf and JSON Schema. Pure.
+//!
+//! `value` reads the JSON in which two of them are written, and `walk` has what all comparisons share. A
+//! schema comes from a client, so all nesting and all work is bounded. Nothing here opens a file or a URL.
+
+mod avro;
+mod json;
+mod protobuf;
+#[cfg(test)]
+mod test_support;
+mod value;
+mod walk;
+
+use std::collections::HashMap;
+
+pub(crate) use self::walk::Budget;
+
+pub(crate) const SCHEMA_BYTES_MAX: usize = 1_000_000;
+const DEPENDENCY_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;
+/// Each name in a namespace repeats it, so a long namespace would multiply the size of a schema.
+const NAME_BYTES_MAX: usize = 512;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(crate) enum SchemaType {
+    #[default]
+    Avro,
+    Protobuf,
+    Json,
+}
+
+impl SchemaType {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        let all = [Self::Avro, Self::Protobuf, Self::Json];
+        all.into_iter().find(|kind| kind.name() == name)
+    }
+}
+
+/// A referenced schema under the name by which it is referred to. A list has all direct and indirect ones,
+/// each after those that it needs. The same name may come twice.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Dependency<'a> {
+    pub name: &'a str,
+    pub text: &'a str,
+}
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum SchemaError {
+    #[error("{0}")]
+    Invalid(String),
+    /// The schema is too long, too deep, or too costly to compare.
+    #[error("{0}")]
+    TooLarge(String),
+}
+
+type Outcome<T> = Result<T, SchemaError>;
+
+pub(crate) struct Schema {
+    parsed: Parsed,
+    canonical: String,
+}
+
+enum Parsed {
+    Avro(avro::Avro),
+    Protobuf(Box<protobuf::Protobuf>),
+    Json(json::Json),
+}
+
+impl Schema {
+    /// `is_new` is false for a stored schema. Then whatever only validates is skipped.
+    pub(crate) fn parse(
+        kind: SchemaType,
+        text: &str,
+        dependencies: &[Dependency<'_>],
+        is_new: bool,
+    ) -> Result<Self, SchemaError> {
+        check_size("The schema", text.len(), SCHEMA_BYTES_MAX)?;
+        let mut latest = HashMap::new();
+        let mut dependencies = dependencies.to_vec();
+        dependencies.retain(|each| latest.insert(each.name, each.text) != Some(each.text));
+        let bytes = dependencies.iter().map(|each| each.text.len()).sum();
+        check_size("The text of the references", bytes, DEPENDENCY_BYTES_MAX)?;
+        let parsed = match kind {
+            SchemaType::Avro => Parsed::Avro(avro::Avro::parse(text, &dependencies, is_new)?),
+            SchemaType::Protobuf => {
+                Parsed::Protobuf(protobuf::Protobuf::parse(text, &dependencies, is_new)?.into())
+            }
+            SchemaType::Json => Parsed::Json(json::Json::parse(text, &dependencies, is_new)?),
+        };
+        let canonical = parsed.print(false);
+        if is_new {
+            // What is stored must be short enough to be parsed again.
+            check_size("The canonical text", canonical.len(), SCHEMA_BYTES_MAX)?;
+        }
+        Ok(Self { parsed, canonical })
+    }
+
+    /// The text that is stored and served. Parsing it again gives the same text.
+    pub(crate) fn canonical(&self) -> String {
+        self.canonical.clone()
+    }
+
+    /// The text that is stored and served with `normalize=true`.
+    pub(crate) fn normalized(&self) -> String {
+        self.parsed.print(true)
+    }
+
+    /// Equal for two texts that must get one id without `normalize`.
+    pub(crate) fn identity(&self) -> String {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.identity(),
+            _ => self.canonical(),
+        }
+    }
+
+    /// Protobuf's FileDescriptorProto in Base64, for `format=serialized`.
+    pub(crate) fn serialized(&self) -> Option<String> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => Some(schema.serialized()),
+            _ => None,
+        }
+    }
+
+    /// Says why `self` cannot read what `writer` wrote, and is empty if it can. `reader_is_new` only decides
+    /// which side the messages call new and old.
+    pub(crate) fn incompatibilities(
+        &self,
+        writer: &Schema,
+        reader_is_new: bool,
+        budget: &mut Budget,
+    ) -> Result<Vec<String>, SchemaError> {
+        match (&self.parsed, &writer.parsed) {
+            (Parsed::Avro(own), Parsed::Avro(other)) => avro::compare(own, other, reader_is_new, budget),
+            (Parsed::Json(own), Parsed::Json(other)) => json::compare(own, other, reader_is_new, budget),
+            (Parsed::Protobuf(own), Parsed::Protobuf(other)) => {
+                protobuf::compare(own, other, reader_is_new, budget)
+            }
+            _ => Ok(vec!["Incompatible because of different schema type".to_owned()]),
+        }
+    }
+}
+
+impl Parsed {
+    fn print(&self, normalize: bool) -> String {
+        match self {
+            Self::Avro(schema) => schema.print(normalize),
+            Self::Protobuf(schema) => schema.print(normalize),
+            Self::Json(schema) => schema.print(normalize),
+        }
+    }
+}
+
+/// Equal for any two texts whose identity or normalized text may be equal, and different for most others.
+/// It only scans the text, so that a look-up can find its candidates among all stored ones.
+pub(crate) fn rough_fingerprint(kind: SchemaType, text: &str) -> u64 {
+    let fingerprint = match kind {
+        SchemaType::Avro => avro::fingerprint(text),
+        SchemaType::Protobuf => protobuf::fingerprint(text),
+        SchemaType::Json => json::fingerprint(text),
+    };
+    fingerprint.unwrap_or(0)
+}
+
+/// FNV-1a, with a last step that lets sums of hashes differ.
+fn hash(seed: u64, word: &str) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = word.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, step);
+    (hash ^ (hash >> 29)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+fn check_size(what: &str, bytes: usize, max: usize) -> Outcome<()> {
+    if bytes > max {
+        return Err(SchemaError::TooLarge(format!(
+            "{what} is longer than {max} bytes"
+        )));
+    }
+    Ok(())
+}
+
+fn check_depth(depth: usize, max: usize) -> Outcome<()> {
+    if depth > max {
+        return Err(SchemaError::TooLarge(format!(
+            "The schema is nested more than {max} levels deep"
+        )));
+    }
+    Ok(())
+}
+
+fn invalid(message: impl AsRef<str>) -> SchemaError {
+    SchemaError::Invalid(shorten(message.as_ref(), 1000).to_owned())
+}
+
+fn shorten(text: &str, characters: usize) -> &str {
+    let end = text.char_indices().nth(characters);
+    end.and_then(|(end, _)| text.get(..end)).unwrap_or(text)
+}
+
+/// The last part of a name with dots.
+fn simple_name(name: &str) -> &str {
+    name.rsplit('.').next().unwrap_or(name)
+}
+
+impl Dependency<'_> {
+    /// Says that an error lies in this schema, and not in the one that refers to it.
+    fn blame(&self, error: SchemaError) -> SchemaError {
+        match error {
+            SchemaError::Invalid(why) => invalid(format!("In the reference {}: {why}", self.name)),
+            other => other,
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "formats_test.rs"]
+mod tests;

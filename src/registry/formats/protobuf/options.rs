@@ -1,0 +1,374 @@
+//! Gives the options and defaults of a Protobuf file one spelling, by encoding and decoding them. Pure.
+//!
+//! An option whose definition is not known stays as it was written, and is missing from the descriptor.
+//! Kafka Connect writes Confluent's options without importing their file.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use super::super::{Budget, Outcome, check_depth, invalid, simple_name};
+use super::lexer::integer;
+use super::link::{Linker, Role, qualify};
+use super::wire::{self, Payload, malformed};
+use super::{DEPTH_MAX, Definition, Item, Kind, Literal, Member, Setting};
+
+type Definitions = std::collections::HashMap<String, Definition>;
+
+impl Linker {
+    pub(super) fn options(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
+        let is_scope = matches!(item.kind, Kind::Message | Kind::Service);
+        let inner = if is_scope {
+            &qualify(scope, &item.name)
+        } else {
+            scope
+        };
+        for child in &mut item.items {
+            self.options(child, inner)?;
+        }
+        if let Some(default) = &item.default {
+            let mut codec = Codec {
+                definitions: &self.definitions,
+                budget: &mut self.budget,
+            };
+            let spelled = codec.default(item, default).filter(|_| item.label != "repeated");
+            item.default =
+                Some(spelled.ok_or_else(|| invalid(format!("{}: its default is not valid", item.name)))?);
+        }
+        if item.options.is_empty() && item.encoded_options.is_empty() {
+            return Ok(());
+        }
+        let message = options_message(item.kind);
+        let mut unknown = Vec::new();
+        for setting in take(&mut item.options) {
+            let mut path = setting.path.clone();
+            for part in &mut path {
+                if let Some(name) = part.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')) {
+                    *part = format!(
+                        "[{}]",
+                        self.find(scope, name, &[Kind::Extension])?.unwrap_or_default()
+                    );
+                }
+            }
+            let mut codec = Codec {
+                definitions: &self.definitions,
+                budget: &mut self.budget,
+            };
+            let is_standard = matches!(path.as_slice(), [name] if !name.starts_with('[') && codec.member(message, name).is_some());
+            match codec.encode_path(message, &path, &setting.value) {
+                Some(bytes) => item.encoded_options.extend(bytes),
+                None if is_standard && self.role == Role::New => {
+                    return Err(invalid(format!(
+                        "The value of the option {} is not valid",
+                        path.concat()
+                    )));
+                }
+                None => unknown.push(setting),
+            }
+        }
+        let mut codec = Codec {
+            definitions: &self.definitions,
+            budget: &mut self.budget,
+        };
+        for (member, values) in codec.decode(message, &item.encoded_options, 0)? {
+            let name = member.name.replace('[', "(").replace(']', ")");
+            let is_source_only = member.is_source_only;
+            item.options.extend(values.into_iter().map(|value| Setting {
+                path: vec![name.clone()],
+                value,
+                is_source_only,
+            }));
+        }
+        // A nearer scope may hide the first part of a full name.
+        for name in item.options.iter_mut().flat_map(|setting| &mut setting.path) {
+            if let Some(full) = name.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'))
+                && self.find(scope, full, &[Kind::Extension])?.as_deref() != Some(full)
+            {
+                name.insert(1, '.');
+            }
+        }
+        item.options.extend(unknown);
+        self.budget.spend(0)
+    }
+}
+
+fn options_message(kind: Kind) -> &'static str {
+    match kind {
+        Kind::File => "google.protobuf.FileOptions",
+        Kind::Message => "google.protobuf.MessageOptions",
+        Kind::Oneof => "google.protobuf.OneofOptions",
+        Kind::ExtensionRange => "google.protobuf.ExtensionRangeOptions",
+        Kind::Enum => "google.protobuf.EnumOptions",
+        Kind::EnumValue => "google.protobuf.EnumValueOptions",
+        Kind::Service => "google.protobuf.ServiceOptions",
+        Kind::Method => "google.protobuf.MethodOptions",
+        _ => "google.protobuf.FieldOptions",
+    }
+}
+
+struct Codec<'a, 'b> {
+    definitions: &'a Definitions,
+    budget: &'b mut Budget,
+}
+
+impl<'a> Codec<'a, '_> {
+    fn default(&mut self, field: &Item, value: &Literal) -> Option<Literal> {
+        let member = Member {
+            of: field.of,
+            type_name: field.types[0].full.clone(),
+            ..Member::default()
+        };
+        let payload = self.scalar(&member, value)?;
+        match value {
+            // An enum's number may have several names.
+            Literal::Word(name) if field.of == "enum" => {
+                integer(name).is_none().then(|| Literal::Word(name.clone()))
+            }
+            _ => self.literal(&member, payload),
+        }
+    }
+
+    fn member(&mut self, message: &str, name: &str) -> Option<(i32, &'a Member)> {
+        self.budget.read(message).ok()?;
+        let definition = self.definitions.get(message)?;
+        // The text format calls a group by the name of its type.
+        let number = definition
+            .numbers
+            .get(name)
+            .or_else(|| definition.numbers.get(&name.to_ascii_lowercase()))?;
+        Some((*number, definition.members.get(number)?))
+    }
+
+    fn encode_path(&mut self, message: &str, path: &[String], value: &Literal) -> Option<Vec<u8>> {
+        let (name, rest) = path.split_first()?;
+        let (number, member) = self.member(message, name)?;
+        let mut out = Vec::new();
+        if rest.is_empty() {
+            self.encode(&mut out, number, member, value)?;
+        } else {
+            let inner = self.encode_path(&member.type_name, rest, value)?;
+            wire::put(&mut out, number, nested(member, &inner)?);
+        }
+        Some(out)
+    }
+
+    fn encode(&mut self, out: &mut Vec<u8>, number: i32, member: &Member, value: &Literal) -> Option<()> {
+        match value {
+            Literal::List(items) if member.label == "repeated" => {
+                return items
+                    .iter()
+                    .try_for_each(|item| self.encode(out, number, member, item));
+            }
+            Literal::Message(members) => {
+                let mut inner = Vec::new();
+                for (name, value) in members {
+                    let (number, member) = self.member(&member.type_name, name)?;
+                    self.encode(&mut inner, number, member, value)?;
+                }
+                wire::put(out, number, nested(member, &inner)?);
+            }
+            _ => wire::put(out, number, self.scalar(member, value)?),
+        }
+        Some(())
+    }
+
+    fn scalar<'v>(&mut self, member: &Member, value: &'v Literal) -> Option<Payload<'v>> {
+        let word = match (member.of, value) {
+            ("string" | "bytes", Literal::Bytes(bytes)) => return Some(Payload::Bytes(bytes)),
+            (_, Literal::Word(word)) => word.as_str(),
+            _ => return None,
+        };
+        let whole = integer(word);
+        let float = || {
+            let written = word
+                .parse()
+                .or_else(|_| word.trim_end_matches(['f', 'F']).parse::<f64>())
+                .ok();
+            whole
+                .filter(|whole| *whole != 0)
+                .map(|whole| whole as f64)
+                .or(written)
+        };
+        let signed = |bits: u32| {
+            whole
+                .filter(|whole| matches!(whole >> (bits - 1), 0 | -1))
+                .map(|whole| whole as i64)
+        };
+        let unsigned = |bits: u32| whole.filter(|whole| whole >> bits == 0).map(|whole| whole as u64);
+        let bits = if member.of.ends_with("64") { 64 } else { 32 };
+        Some(match (member.of, word) {
+            ("bool", "true" | "True" | "t" | "1") => Payload::Number(1),
+            ("bool", "false" | "False" | "f" | "0") => Payload::Number(0),
+            ("enum", _) if whole.is_none() => Payload::Number(self.member(&member.type_name, word)?.0 as u64),
+            ("int32" | "int64" | "enum", _) => Payload::Number(signed(bits)? as u64),
+            ("uint32" | "uint64", _) => Payload::Number(unsigned(bits)?),
+            ("sint32" | "sint64", _) => Payload::Number(signed(bits).map(|n| (n << 1) ^ (n >> 63))? as u64),
+            ("fixed32", _) => Payload::Fixed32(unsigned(bits)? as u32),
+            ("fixed64", _) => Payload::Fixed64(unsigned(bits)?),
+            ("sfixed32", _) => Payload::Fixed32(signed(bits)? as u32),
+            ("sfixed64", _) => Payload::Fixed64(signed(bits)? as u64),
+            ("float", _) => Payload::Fixed32((float()? as f32).to_bits()),
+            ("double", _) => Payload::Fixed64(float()?.to_bits()),
+            _ => return None,
+        })
+    }
+
+    fn literal(&mut self, member: &Member, payload: Payload<'_>) -> Option<Literal> {
+        Some(Literal::Word(match (member.of, payload) {
+            ("string" | "bytes", Payload::Bytes(bytes)) => return Some(Literal::Bytes(bytes.to_vec())),
+            ("bool", Payload::Number(value)) => (value != 0).to_string(),
+            ("enum", Payload::Number(value)) => {
+                let named = self
+                    .definitions
+                    .get(&member.type_name)?
+                    .members
+                    .get(&(value as i32));
+                self.budget
+                    .spend(named.map_or(0, |named| named.name.len() / 4))
+                    .ok()?;
+                named.map_or_else(|| (value as i32).to_string(), |named| named.name.clone())
+            }
+            ("int32", Payload::Number(value)) => (value as i32).to_string(),
+            ("int64", Payload::Number(value)) | ("sfixed64", Payload::Fixed64(value)) => {
+                (value as i64).to_string()
+            }
+            ("uint32" | "uint64", Payload::Number(value)) | ("fixed64", Payload::Fixed64(value)) => {
+                value.to_string()
+            }
+            ("sint32" | "sint64", Payload::Number(n)) => ((n >> 1) as i64 ^ -((n & 1) as i64)).to_string(),
+            ("fixed32", Payload::Fixed32(value)) => value.to_string(),
+            ("sfixed32", Payload::Fixed32(value)) => (value as i32).to_string(),
+            ("float", Payload::Fixed32(bits)) => float_word(format!("{:?}", f32::from_bits(bits))),
+            ("double", Payload::Fixed64(bits)) => float_word(format!("{:?}", f64::from_bits(bits))),
+            _ => return None,
+        }))
+    }
+
+    /// Returns the values of each known field, in the order of the numbers.
+    fn decode(
+        &mut self,
+        message: &str,
+        bytes: &[u8],
+        depth: usize,
+    ) -> Outcome<Vec<(&'a Member, Vec<Literal>)>> {
+        check_depth(depth, DEPTH_MAX)?;
+        self.budget.spend(2 + (message.len() + bytes.len()) / 64)?;
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        for field in wire::fields(bytes) {
+            let (number, payload) = field?;
+            self.budget.spend(1)?;
+            found.entry(number).or_default().push(payload);
+        }
+        let (definition, mut decoded) = (self.definitions.get(message), Vec::new());
+        for (number, payloads) in found {
+            let Some(member) = definition.and_then(|definition| definition.members.get(&number)) else {
+                continue;
+            };
+            let mut values = match member.of {
+                "message" | "group" => self.messages(member, &payloads, depth)?,
+                _ => self.scalars(member, payloads)?,
+            };
+            self.budget
+                .spend(values.len() * (2 + (member.name.len() + member.type_name.len()) / 16))?;
+            if member.label != "repeated" {
+                values.drain(..values.len().saturating_sub(1));
+            }
+            decoded.extend((!values.is_empty()).then_some((member, values)));
+        }
+        Ok(decoded)
+    }
+
+    fn scalars(&mut self, member: &Member, mut payloads: Vec<Payload<'_>>) -> Outcome<Vec<Literal>> {
+        // Only some encoders write a zero that proto3 does not tell from a missing value.
+        if member.label.is_empty() && member.oneof.is_none() && !member.name.starts_with('[') {
+            let zeros = [
+                Payload::Number(0),
+                Payload::Fixed32(0),
+                Payload::Fixed64(0),
+                Payload::Bytes(b""),
+            ];
+            payloads = Vec::from_iter(payloads.pop().filter(|last| !zeros.contains(last)));
+        }
+        let packed_as = match member.of {
+            "string" | "bytes" => None,
+            "double" | "fixed64" | "sfixed64" => Some(1),
+            "float" | "fixed32" | "sfixed32" => Some(5),
+            _ => Some(0),
+        };
+        let mut values = Vec::new();
+        for payload in payloads {
+            let (Payload::Bytes(mut packed), Some(wire_type)) = (payload, packed_as) else {
+                values.push(self.literal(member, payload).ok_or_else(malformed)?);
+                continue;
+            };
+            while !packed.is_empty() {
+                let value =
+                    wire::payload(&mut packed, wire_type).and_then(|value| self.literal(member, value));
+                values.push(value.ok_or_else(malformed)?);
+            }
+        }
+        Ok(values)
+    }
+
+    fn messages(&mut self, member: &Member, payloads: &[Payload<'_>], depth: usize) -> Outcome<Vec<Literal>> {
+        let mut parts = Vec::new();
+        for payload in payloads {
+            let (Payload::Bytes(bytes) | Payload::Group(bytes)) = payload else {
+                return Err(malformed());
+            };
+            parts.push(*bytes);
+        }
+        let merged = parts.concat();
+        if member.label != "repeated" {
+            parts = vec![&merged];
+        } else if self
+            .definitions
+            .get(&member.type_name)
+            .is_some_and(|of| of.is_map_entry)
+        {
+            // Encoders write a map in any order.
+            let mut by_key = BTreeMap::new();
+            for part in take(&mut parts) {
+                let key = wire::fields(part)
+                    .map_while(Result::ok)
+                    .filter(|(number, _)| *number == 1)
+                    .last();
+                let key = match key.map(|(_, key)| key) {
+                    Some(Payload::Bytes(text)) => (0, text),
+                    Some(Payload::Number(key) | Payload::Fixed64(key)) => (key, &[][..]),
+                    Some(Payload::Fixed32(key)) => (key.into(), &[][..]),
+                    _ => Default::default(),
+                };
+                by_key.insert(key, part);
+            }
+            parts.extend(by_key.into_values());
+        }
+        let mut values = Vec::new();
+        for part in parts {
+            let mut members = Vec::new();
+            for (member, mut values) in self.decode(&member.type_name, part, depth + 1)? {
+                let is_group = member.of == "group" && !member.name.starts_with('[');
+                let name = if is_group {
+                    simple_name(&member.type_name)
+                } else {
+                    &member.name
+                };
+                let only = if values.len() == 1 { values.pop() } else { None };
+                members.push((name.to_owned(), only.unwrap_or(Literal::List(values))));
+            }
+            values.push(Literal::Message(members));
+        }
+        Ok(values)
+    }
+}
+
+fn nested<'a>(member: &Member, bytes: &'a [u8]) -> Option<Payload<'a>> {
+    match member.of {
+        "message" => Some(Payload::Bytes(bytes)),
+        "group" => Some(Payload::Group(bytes)),
+        _ => None,
+    }
+}
+
+fn float_word(text: String) -> String {
+    text.strip_suffix(".0").unwrap_or(&text).to_ascii_lowercase()
+}

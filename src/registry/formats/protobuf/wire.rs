@@ -1,0 +1,388 @@
+//! Protobuf's binary encoding, and a FileDescriptorProto in it. Pure.
+
+use std::collections::HashSet;
+use std::mem::take;
+
+use super::super::{Budget, Outcome, SchemaError, check_depth, invalid};
+use super::lexer::{escape, unescape};
+use super::{DEPTH_MAX, ITEM_STEPS, Item, Kind, LABELS, Literal, TYPES, camel_case};
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Payload<'a> {
+    Number(u64),
+    Fixed32(u32),
+    Fixed64(u64),
+    Bytes(&'a [u8]),
+    Group(&'a [u8]),
+}
+
+pub(super) fn malformed() -> SchemaError {
+    invalid("The FileDescriptorProto is malformed")
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<u64> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        value |= u64::from(byte & 127) << shift;
+        if byte < 128 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+pub(super) fn payload<'a>(bytes: &mut &'a [u8], wire_type: u64) -> Option<Payload<'a>> {
+    Some(match wire_type {
+        0 => Payload::Number(varint(bytes)?),
+        1 => Payload::Fixed64(u64::from_le_bytes(bytes.split_off(..8)?.try_into().ok()?)),
+        5 => Payload::Fixed32(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?)),
+        2 => {
+            let length = usize::try_from(varint(bytes)?).ok()?;
+            Payload::Bytes(bytes.split_off(..length)?)
+        }
+        3 => {
+            let (start, mut open) = (*bytes, 1usize);
+            loop {
+                let length = start.len() - bytes.len();
+                match varint(bytes)? & 7 {
+                    3 => open += 1,
+                    4 if open == 1 => break Payload::Group(start.get(..length)?),
+                    4 => open -= 1,
+                    other => _ = payload(bytes, other)?,
+                }
+            }
+        }
+        _ => return None,
+    })
+}
+
+pub(super) fn fields(mut bytes: &[u8]) -> impl Iterator<Item = Outcome<(i32, Payload<'_>)>> {
+    std::iter::from_fn(move || {
+        bytes.first()?;
+        let tag = varint(&mut bytes);
+        let field = tag.and_then(|tag| Some((i32::try_from(tag >> 3).ok()?, payload(&mut bytes, tag & 7)?)));
+        Some(field.ok_or_else(malformed))
+    })
+}
+
+fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 128 {
+        out.push(value as u8 | 128);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+pub(super) fn put(out: &mut Vec<u8>, number: i32, payload: Payload<'_>) {
+    let tag = |out: &mut Vec<u8>, wire_type: u64| put_varint(out, (number as u64) << 3 | wire_type);
+    match payload {
+        Payload::Number(value) => {
+            tag(out, 0);
+            put_varint(out, value);
+        }
+        Payload::Fixed64(value) => {
+            tag(out, 1);
+            out.extend(value.to_le_bytes());
+        }
+        Payload::Fixed32(value) => {
+            tag(out, 5);
+            out.extend(value.to_le_bytes());
+        }
+        Payload::Bytes(bytes) => {
+            tag(out, 2);
+            put_varint(out, bytes.len() as u64);
+            out.extend(bytes);
+        }
+        Payload::Group(bytes) => {
+            tag(out, 3);
+            out.extend(bytes);
+            tag(out, 4);
+        }
+    }
+}
+
+/// What a field of descriptor.proto holds.
+#[derive(Clone, Copy)]
+enum Slot {
+    FileName,
+    Name,
+    Number,
+    End,
+    Label,
+    Of,
+    Type(usize),
+    Stream(usize),
+    Default,
+    JsonName,
+    OneofIndex,
+    IsOptional,
+    Options,
+    Syntax,
+    Imports(&'static str),
+    Items(Kind),
+    Names(Kind),
+}
+
+#[rustfmt::skip]
+fn slots(kind: Kind) -> &'static [(i32, Slot)] {
+    use Slot::*;
+    match kind {
+        Kind::File => &[
+            (1, FileName), (2, Name), (3, Names(Kind::Import)), (4, Items(Kind::Message)), (5, Items(Kind::Enum)),
+            (6, Items(Kind::Service)), (7, Items(Kind::Extension)), (8, Options), (10, Imports("public")),
+            (11, Imports("weak")), (12, Syntax),
+        ],
+        Kind::Message => &[
+            (1, Name), (2, Items(Kind::Field)), (3, Items(Kind::Message)), (4, Items(Kind::Enum)),
+            (5, Items(Kind::ExtensionRange)), (6, Items(Kind::Extension)), (7, Options), (8, Items(Kind::Oneof)),
+            (9, Items(Kind::ReservedRange)), (10, Names(Kind::ReservedName)),
+        ],
+        Kind::Field | Kind::Extension => &[
+            (1, Name), (2, Type(1)), (3, Number), (4, Label), (5, Of), (6, Type(0)), (7, Default), (8, Options),
+            (9, OneofIndex), (10, JsonName), (17, IsOptional),
+        ],
+        Kind::Oneof => &[(1, Name), (2, Options)],
+        Kind::ExtensionRange => &[(1, Number), (2, End), (3, Options)],
+        Kind::ReservedRange => &[(1, Number), (2, End)],
+        Kind::Enum => &[
+            (1, Name), (2, Items(Kind::EnumValue)), (3, Options), (4, Items(Kind::ReservedRange)),
+            (5, Names(Kind::ReservedName)),
+        ],
+        Kind::EnumValue => &[(1, Name), (2, Number), (3, Options)],
+        Kind::Service => &[(1, Name), (2, Items(Kind::Method)), (3, Options)],
+        Kind::Method => &[(1, Name), (2, Type(0)), (3, Type(1)), (4, Options), (5, Stream(0)), (6, Stream(1))],
+        Kind::Import | Kind::ReservedName => &[],
+    }
+}
+
+/// Where an item stands, as far as its encoding depends on that.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    is_proto3: bool,
+    /// Only there does a range include its end.
+    is_in_enum: bool,
+    oneof: Option<usize>,
+    depth: usize,
+}
+
+pub(super) fn decode(bytes: &[u8], budget: &mut Budget) -> Outcome<Item> {
+    let syntax = fields(bytes)
+        .map_while(Result::ok)
+        .filter(|(number, _)| *number == 12)
+        .last();
+    let label = match syntax.map(|(_, payload)| payload) {
+        None | Some(Payload::Bytes(b"" | b"proto2")) => "proto2",
+        Some(Payload::Bytes(b"proto3")) => "proto3",
+        _ => {
+            return Err(invalid(
+                "Editions are not supported. Use the syntax proto2 or proto3",
+            ));
+        }
+    };
+    let place = Place {
+        is_proto3: label == "proto3",
+        ..Place::default()
+    };
+    Ok(Item {
+        label,
+        ..decode_item(Kind::File, bytes, place, budget)?.0
+    })
+}
+
+/// Also returns the index of the oneof that holds the item.
+fn decode_item(
+    kind: Kind,
+    bytes: &[u8],
+    place: Place,
+    budget: &mut Budget,
+) -> Outcome<(Item, Option<usize>)> {
+    check_depth(place.depth, DEPTH_MAX + 2)?;
+    budget.spend(ITEM_STEPS)?;
+    let inner = Place {
+        is_in_enum: kind == Kind::Enum,
+        depth: place.depth + 1,
+        ..place
+    };
+    let (mut item, mut oneof, mut is_optional) = (Item::new(kind, ""), None, false);
+    let (mut children, mut imports) = (Vec::new(), Vec::new());
+    for field in fields(bytes) {
+        let (number, payload) = field?;
+        let Some((_, slot)) = slots(kind).iter().find(|(known, _)| *known == number) else {
+            continue;
+        };
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| malformed());
+        let word =
+            |words: &[&'static str], value: u64| words.get(value as usize).copied().ok_or_else(malformed);
+        match (*slot, payload) {
+            (Slot::FileName | Slot::Syntax, _) => {}
+            (Slot::Name, Payload::Bytes(bytes)) => item.name = text(bytes)?,
+            (Slot::Number, Payload::Number(value)) => item.number = value as i32,
+            (Slot::End, Payload::Number(end)) => {
+                item.last = (end as i32).saturating_sub((!place.is_in_enum).into())
+            }
+            (Slot::Label, Payload::Number(value)) => item.label = word(&LABELS, value)?,
+            (Slot::Of, Payload::Number(value)) => item.of = word(&TYPES, value)?,
+            (Slot::Type(which), Payload::Bytes(bytes)) => item.types[which].written = text(bytes)?,
+            (Slot::Stream(which), Payload::Number(value)) => item.types[which].is_stream = value != 0,
+            (Slot::Default, Payload::Bytes(bytes)) => item.default = Some(Literal::Word(text(bytes)?)),
+            (Slot::JsonName, Payload::Bytes(bytes)) => item.json_name = Some(text(bytes)?),
+            (Slot::OneofIndex, Payload::Number(value)) => oneof = Some(value as usize),
+            (Slot::IsOptional, Payload::Number(value)) => is_optional = value != 0,
+            (Slot::Options, Payload::Bytes(bytes)) => item.encoded_options.extend(bytes),
+            (Slot::Imports(label), Payload::Number(index)) => imports.push((index, label)),
+            (Slot::Imports(label), Payload::Bytes(mut packed)) => {
+                imports.extend(std::iter::from_fn(|| Some((varint(&mut packed)?, label))));
+            }
+            (Slot::Items(kind), Payload::Bytes(bytes)) => {
+                children.push(decode_item(kind, bytes, inner, budget)?)
+            }
+            (Slot::Names(kind), Payload::Bytes(bytes)) => {
+                budget.spend(ITEM_STEPS)?;
+                children.push((Item::new(kind, text(bytes)?), None));
+            }
+            _ => return Err(malformed()),
+        }
+    }
+    item.items = nest(children)?;
+    let mut all = Vec::from_iter(item.items.iter_mut().filter(|item| item.kind == Kind::Import));
+    for (index, label) in imports {
+        all.get_mut(index as usize).ok_or_else(malformed)?.label = label;
+    }
+    if item.label == "optional" && !is_optional && (place.is_proto3 || oneof.is_some()) {
+        item.label = "";
+    }
+    match (item.of, &item.default) {
+        ("string", Some(Literal::Word(text))) => item.default = Some(Literal::Bytes(text.clone().into())),
+        ("bytes", Some(Literal::Word(text))) => item.default = unescape(text).map(Literal::Bytes),
+        _ => {}
+    }
+    Ok((item, oneof.filter(|_| !is_optional && kind == Kind::Field)))
+}
+
+/// Puts each oneof where its first field is. That of a proto3 `optional` has none, and so is dropped.
+fn nest(children: Vec<(Item, Option<usize>)>) -> Outcome<Vec<Item>> {
+    let (oneofs, others): (Vec<_>, Vec<_>) = children
+        .into_iter()
+        .partition(|(item, _)| item.kind == Kind::Oneof);
+    let mut oneofs = Vec::from_iter(oneofs.into_iter().map(|(oneof, _)| (oneof, None)));
+    let mut items = Vec::new();
+    for (item, index) in others {
+        let Some(index) = index else {
+            items.push(item);
+            continue;
+        };
+        let (oneof, place) = oneofs.get_mut(index).ok_or_else(malformed)?;
+        let place = *place.get_or_insert_with(|| {
+            items.push(take(oneof));
+            items.len() - 1
+        });
+        items.get_mut(place).ok_or_else(malformed)?.items.push(item);
+    }
+    Ok(items)
+}
+
+pub(super) fn encode(file: &Item) -> Vec<u8> {
+    encode_item(
+        file,
+        Place {
+            is_proto3: file.label == "proto3",
+            ..Place::default()
+        },
+    )
+}
+
+fn encode_item(item: &Item, place: Place) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (number, slot) in slots(item.kind) {
+        let (mut texts, mut values) = (Vec::<Vec<u8>>::new(), Vec::<i64>::new());
+        let place_in =
+            |words: &[&str], word| words.iter().position(|known| *known == word).unwrap_or(0) as i64;
+        match *slot {
+            // Clients give the file a name of their own, but some first demand that it has one.
+            Slot::FileName => texts.push("default".into()),
+            Slot::Name if !item.name.is_empty() => texts.push(item.name.clone().into()),
+            Slot::Number => values.push(item.number.into()),
+            Slot::End => values.push(item.last.saturating_add((!place.is_in_enum).into()).into()),
+            Slot::Label => values.push(place_in(&LABELS, item.label).max(1)),
+            Slot::Of => values.push(place_in(&TYPES, item.of)),
+            Slot::Type(which) if !item.types[which].full.is_empty() => {
+                texts.push(format!(".{}", item.types[which].full).into());
+            }
+            Slot::Stream(which) if item.types[which].is_stream => values.push(1),
+            Slot::Default => match &item.default {
+                Some(Literal::Word(word)) => texts.push(word.clone().into()),
+                Some(Literal::Bytes(bytes)) if item.of == "bytes" => texts.push(escape(bytes, false).into()),
+                Some(Literal::Bytes(bytes)) => texts.push(bytes.clone()),
+                _ => {}
+            },
+            Slot::JsonName => texts.push(
+                item.json_name
+                    .clone()
+                    .unwrap_or(camel_case(&item.name, false))
+                    .into(),
+            ),
+            Slot::OneofIndex => values.extend(place.oneof.map(|index| index as i64)),
+            Slot::IsOptional if place.is_proto3 && item.label == "optional" => values.push(1),
+            Slot::Options if !item.encoded_options.is_empty() => texts.push(item.encoded_options.clone()),
+            Slot::Syntax if place.is_proto3 => texts.push(item.label.into()),
+            Slot::Imports(label) => {
+                let imports = item.each(Kind::Import).zip(0..);
+                values.extend(
+                    imports
+                        .filter(|(import, _)| import.label == label)
+                        .map(|(_, index)| index),
+                );
+            }
+            Slot::Items(kind) => texts = encode_children(item, kind, place.is_proto3),
+            Slot::Names(kind) => texts.extend(item.each(kind).map(|child| child.name.clone().into())),
+            _ => {}
+        }
+        texts
+            .iter()
+            .for_each(|text| put(&mut out, *number, Payload::Bytes(text)));
+        values
+            .iter()
+            .for_each(|value| put(&mut out, *number, Payload::Number(*value as u64)));
+    }
+    out
+}
+
+/// In a descriptor, each `optional` field of proto3 has a oneof of its own, after the real ones.
+fn encode_children(parent: &Item, kind: Kind, is_proto3: bool) -> Vec<Vec<u8>> {
+    let place = Place {
+        is_proto3,
+        is_in_enum: parent.kind == Kind::Enum,
+        ..Place::default()
+    };
+    let is_optional = |field: &&Item| is_proto3 && field.kind == Kind::Field && field.label == "optional";
+    let mut encoded = Vec::new();
+    let (mut real, mut added) = (0.., parent.each(Kind::Oneof).count()..);
+    for item in &parent.items {
+        if item.kind == kind {
+            let oneof = if is_optional(&item) { added.next() } else { None };
+            encoded.push(encode_item(item, Place { oneof, ..place }));
+        } else if (item.kind, kind) == (Kind::Oneof, Kind::Field) {
+            let place = Place {
+                oneof: real.next(),
+                ..place
+            };
+            encoded.extend(item.items.iter().map(|field| encode_item(field, place)));
+        }
+    }
+    if kind == Kind::Oneof {
+        let items = parent
+            .items
+            .iter()
+            .chain(parent.members().map(|(field, _)| field));
+        let mut taken = HashSet::<_>::from_iter(items.map(|item| item.name.clone()));
+        for field in parent.items.iter().filter(is_optional) {
+            let mut name = format!("_{}", field.name.strip_prefix('_').unwrap_or(&field.name));
+            while !taken.insert(name.clone()) {
+                name.insert(0, 'X');
+            }
+            encoded.push(encode_item(&Item::new(Kind::Oneof, name), place));
+        }
+    }
+    encoded
+}
