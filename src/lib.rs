@@ -25,6 +25,7 @@ mod balance;
 pub mod cli;
 mod cluster_client;
 mod console;
+mod registry;
 pub mod server;
 
 #[doc(hidden)]

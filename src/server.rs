@@ -35,11 +35,11 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use uuid::Uuid;
 
-use crate::common::node_view::Observer;
+use crate::common::node_view::{NodeView, Observer};
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
-use crate::io::{lookout, signals};
+use crate::io::{http, lookout, signals};
 use crate::log::LogError;
 use crate::log::meta_properties::MetaPropertiesError;
 use crate::metadata::MetadataCache;
@@ -143,13 +143,13 @@ impl NodeEnvironment {
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    run_observed(config, None, Arc::default())
+    run_observed(config, Vec::new(), Arc::default())
 }
 
-/// Like [`run`]. With an `observer`, the node measures its requests.
+/// Like [`run`]. With `observers`, the node measures its requests.
 pub(crate) fn run_observed(
     config: KafkaConfig,
-    observer: Option<Observer>,
+    observers: Vec<Observer>,
     progress: Arc<NodeProgress>,
 ) -> Result<(), ServerError> {
     let _trimming = crate::io::platform::start_trimming();
@@ -164,11 +164,11 @@ pub(crate) fn run_observed(
             CONTROLLED_SHUTDOWN_MAX
         };
         let node = Node::build(environment)?;
-        let observe = observer.map(|observer| (observer, node.observation()));
+        let view = (!observers.is_empty()).then(|| Arc::new(node.observation()) as Arc<dyn NodeView>);
         let started = |_| {
-            observe
-                .into_iter()
-                .for_each(|(observer, observation)| observer(Box::new(observation)))
+            if let Some(view) = view {
+                observers.into_iter().for_each(|observer| observer(view.clone()));
+            }
         };
         node.run_until(started, stop).await
     })
@@ -190,7 +190,11 @@ fn run_on_own_threads(
     config: KafkaConfig,
     run_node: impl AsyncFnOnce(NodeEnvironment) -> Result<(), ServerError>,
 ) -> Result<(), ServerError> {
-    let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
+    let mut limit = descriptors::raise_soft_limit();
+    if config.original("kavka.schema.registry.listener").is_some() {
+        limit = limit.map(|all| all - http::program_connections_max(limit) as u64);
+    }
+    let descriptors = DescriptorBudget::of(limit);
     let uses_calm_queue = config.get("kavka.calm.queue.enable")?;
     let runtime = |name, threads| runtime(name, threads, uses_calm_queue);
     let control = runtime("control", CONTROL_THREADS)?;

@@ -3,7 +3,7 @@
 use clap::Command;
 
 use super::basic_command::{BasicCommand, titled};
-use super::{check, daemon, docker, dump_log, node_scripts, setup, storage, strimzi};
+use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
 use crate::tools::shell::{Manner, Tool};
 use crate::tools::{cluster, configs, consume, groups, health, partitions, produce, security, topics};
 use crate::{balance, console};
@@ -21,7 +21,8 @@ pub(super) enum Entry {
 
 static LAUNCHERS: [daemon::Launcher; 2] = [daemon::SERVER_START, daemon::RUN_CLASS];
 
-static BASIC_COMMANDS: [BasicCommand; 10] = [
+static BASIC_COMMANDS: [BasicCommand; 11] = [
+    schema_registry::COMMAND,
     docker::COMMAND,
     strimzi::COMMAND,
     super::health::COMMAND,

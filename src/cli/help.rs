@@ -16,7 +16,7 @@ kavka help COMMAND
 kavka --version
 ";
 
-const SUBJECTS: [(&str, &str); 7] = [
+const SUBJECTS: [(&str, &str); 8] = [
     (
         "Topics and records",
         "topics console-producer console-consumer console-share-consumer get-offsets delete-records transactions \
@@ -26,6 +26,7 @@ const SUBJECTS: [(&str, &str); 7] = [
         "Groups",
         "groups consumer-groups share-groups streams-groups streams-application-reset",
     ),
+    ("Schemas", "schema-registry"),
     (
         "Settings and security",
         "configs client-metrics acls delegation-tokens",

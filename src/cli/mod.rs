@@ -30,6 +30,7 @@ mod misplaced_data;
 mod node_config;
 mod node_scripts;
 mod running_nodes;
+mod schema_registry;
 mod scram;
 mod setup;
 mod start;

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{Arg, Command, ValueHint};
 
@@ -12,8 +13,13 @@ use crate::security::pattern_warnings;
 
 use super::first_start::{self, Launch};
 use super::{CliError, basic_command, help, node_config};
+use crate::client::Connector;
 use crate::console::NodeConsole;
+use crate::io::http;
+use crate::network::descriptors;
+use crate::registry::NodeRegistry;
 use crate::server::NodeProgress;
+use crate::server::security::own_connector;
 use crate::telemetry::logging;
 use crate::tools::shell::Flags;
 use crate::tools::shell::flags::value;
@@ -55,10 +61,19 @@ pub(super) fn run_node(
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     // Only a node without a file has a console by default. Its port is bound before anything is formatted.
     let console = NodeConsole::open(&config, matches!(launch, Launch::WithoutFile))?;
+    let registry = NodeRegistry::open(&config)?;
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
-    let observer = console.map(NodeConsole::start).transpose()?;
-    crate::server::run_observed(config, observer, progress).map_err(CliError::new)
+    let mut observers = Vec::from_iter(console.map(NodeConsole::start).transpose()?);
+    if let Some(registry) = registry {
+        let connector = Connector::new("", Duration::from_secs(5));
+        let connector = own_connector(&config, &config.inter_broker_listener_name, connector)?;
+        observers.push(registry.start(
+            connector,
+            http::program_connections_max(descriptors::raise_soft_limit()),
+        )?);
+    }
+    crate::server::run_observed(config, observers, progress).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

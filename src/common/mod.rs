@@ -20,6 +20,7 @@ pub(crate) mod subscription_regex;
 pub(crate) mod topic_name;
 mod topic_partition;
 pub(crate) mod trouble_list;
+pub(crate) mod web_port;
 
 pub use config_resource::{ConfigResource, ConfigResourceType};
 pub use delegation_token::DelegationToken;

@@ -1,12 +1,13 @@
-//! What the console may read without a request from the node that serves it.
+//! What the console and the schema registry may read without a request from the node that serves them.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use crate::config::Endpoint;
 use crate::metrics::Distribution;
-use crate::security::acl::{AccessControlEntry, AclFilter};
+use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
 
-pub(crate) trait NodeView: Send {
+pub(crate) trait NodeView: Send + Sync {
     fn node_id(&self) -> i32;
 
     /// The listeners, with the ports that were bound.
@@ -19,10 +20,19 @@ pub(crate) trait NodeView: Send {
 
     /// True if `is_wanted` holds for one of the ACLs that match the filter.
     fn has_acl(&self, filter: AclFilter<'_>, is_wanted: &dyn Fn(&AccessControlEntry) -> bool) -> bool;
+
+    /// The decision of the node's authorizer. Without one, all is allowed.
+    fn allows(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        kind: ResourceType,
+        name: &str,
+    ) -> bool;
 }
 
 /// The node calls it once the broker serves its listeners.
-pub(crate) type Observer = Box<dyn FnOnce(Box<dyn NodeView>) + Send>;
+pub(crate) type Observer = Box<dyn FnOnce(Arc<dyn NodeView>) + Send>;
 
 /// What clients have done on this broker since it started.
 #[derive(Debug, Clone, Default)]

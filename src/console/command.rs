@@ -6,11 +6,11 @@ use std::net::TcpListener;
 
 use clap::Command;
 
-use super::gate::entrance::PASSWORD_MECHANISMS;
-use super::gate::{Entrance, ListenAddress, Site, SiteSettings, secret};
+use super::gate::{Entrance, Site, SiteSettings, secret};
 use super::server::{self, Backend, Port};
 use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
 use crate::cluster_client::{ClientSettings, Properties};
+use crate::common::web_port::{ListenAddress, PASSWORD_MECHANISMS};
 use crate::config::SecurityProtocol;
 use crate::config::java::jvm_options::system_property;
 use crate::io::http::TlsSource;

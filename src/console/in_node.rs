@@ -2,25 +2,24 @@
 //!
 //! It never uses the node's own login or certificate. It is a client of one listener, like any other.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
 use super::DEFAULT_ADDRESS;
-use super::gate::entrance::PASSWORD_MECHANISMS;
-use super::gate::{Entrance, ListenAddress, Site, SiteError, SiteSettings};
+use super::gate::{Entrance, Site, SiteError, SiteSettings};
 use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port};
 use crate::client::{Address, Connector};
 use crate::cluster_client::ClientSettings;
 use crate::common::node_view::{NodeView, Observer};
-use crate::config::{ConfigError, Endpoint, KafkaConfig, ListenerSettings, authorizer_config};
+use crate::common::web_port::{self, ListenAddress};
+use crate::config::{ConfigError, Endpoint, KafkaConfig, authorizer_config};
 use crate::io::http::TlsSource;
 use crate::io::threads;
 use crate::metrics::{self, lower_priority};
 use crate::security::acl::Authorizer;
-use crate::security::tls::{HttpsServerTls, TlsClient};
+use crate::security::tls::HttpsServerTls;
 
 const LISTENER: &str = "kavka.console.listener";
 const BROKER_LISTENER: &str = "kavka.console.broker.listener.name";
@@ -31,7 +30,6 @@ const ALLOW_INSECURE: &str = "kavka.console.allow.insecure";
 /// The console's own `ssl.` keys look like those of a listener with this name.
 const TLS_NAME: &str = "console";
 const TLS_PREFIX: &str = "listener.name.console.";
-const CLIENT_AUTH: &str = "ssl.client.auth";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConsoleError {
@@ -118,7 +116,7 @@ impl NodeConsole {
     /// Serves the port until the process ends. The node calls the returned observer with a view of itself
     /// once it serves its listeners, and the pages work from then on.
     pub(crate) fn start(self) -> io::Result<Observer> {
-        let (sender, observed) = oneshot::channel::<Box<dyn NodeView>>();
+        let (sender, observed) = oneshot::channel::<Arc<dyn NodeView>>();
         let url = self.port.site.url();
         let backend = async move {
             let Ok(observation) = observed.await else {
@@ -235,21 +233,9 @@ fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, Co
              `kavka console` runs with a login of your own."
         )))
     };
-    let settings = ListenerSettings::new(config, name);
-    // With SASL, only the listener's own `ssl.client.auth` counts, and not the key without a prefix.
-    let asks_for_certificates = protocol.uses_tls()
-        && !(protocol.uses_sasl() && settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH)
-        && settings
-            .text(CLIENT_AUTH)
-            .is_some_and(|it| it.eq_ignore_ascii_case("required"));
-    let enabled: Vec<String> = settings.get("sasl.enabled.mechanisms")?;
-    let offered = Vec::from_iter(
-        PASSWORD_MECHANISMS
-            .into_iter()
-            .filter(|it| enabled.iter().any(|each| each == it)),
-    );
+    let offered = web_port::password_mechanisms(config, endpoint)?;
     match protocol.uses_sasl() {
-        _ if asks_for_certificates => {
+        _ if web_port::requires_certificate(config, endpoint) => {
             refuse("it requires a certificate, and the console never shows the node's")
         }
         true if offered.is_empty() => refuse("it offers neither PLAIN nor SCRAM"),
@@ -262,37 +248,15 @@ fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, Co
 }
 
 fn connector(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Connector, ConfigError> {
-    let connector = Connector::new(super::CLIENT_ID, CALL_TIMEOUT);
-    if !endpoint.security_protocol.uses_tls() {
-        return Ok(connector);
-    }
-    let own_trust = format!("{TLS_PREFIX}ssl.truststore.");
-    let has_own_trust = config
-        .file_properties()
-        .keys()
-        .any(|key| key.starts_with(&own_trust));
-    let name = if has_own_trust {
-        TLS_NAME
-    } else {
-        &endpoint.listener_name
-    };
-    let tls = TlsClient::without_certificate(&ListenerSettings::new(config, name))?;
-    Ok(connector.with_tls(Arc::new(tls)))
+    let tls = web_port::tls_to(config, endpoint, TLS_NAME)?;
+    Ok(tls.into_iter().fold(
+        Connector::new(super::CLIENT_ID, CALL_TIMEOUT),
+        Connector::with_tls,
+    ))
 }
 
-/// The console's own `ssl.` keys win over those without a prefix.
 fn tls_of_port(config: &KafkaConfig) -> Result<TlsSource, ConfigError> {
-    let all = || {
-        config
-            .file_properties()
-            .iter()
-            .map(|(key, value)| (key.as_str(), value))
-    };
-    // As on a listener with SASL, the plain key does not make the port ask for certificates.
-    let plain = all().filter(|(key, _)| *key != CLIENT_AUTH);
-    let own = all().filter_map(|(key, value)| Some((key.strip_prefix(TLS_PREFIX)?, value)));
-    let keys = plain.chain(own).filter(|(key, _)| key.starts_with("ssl."));
-    let properties = BTreeMap::from_iter(keys.map(|(key, value)| (key.to_owned(), value.clone())));
+    let properties = web_port::ssl_keys(config, TLS_NAME);
     if !["ssl.keystore.location", "ssl.keystore.key"]
         .iter()
         .any(|key| properties.contains_key(*key))
@@ -349,7 +313,7 @@ mod in_node_test {
             "listener.security.protocol.map",
             "PLAINTEXT:SSL,SASL_PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT",
         );
-        let required = (CLIENT_AUTH, "required");
+        let required = ("ssl.client.auth", "required");
         assert!(
             choice(true, &[tls, required, (BROKER_LISTENER, "PLAINTEXT")]).contains("requires a certificate")
         );

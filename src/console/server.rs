@@ -52,7 +52,7 @@ pub(super) struct Port {
 
 /// The node that serves the console.
 pub(super) struct OwnNode {
-    pub(super) observation: Box<dyn NodeView>,
+    pub(super) observation: std::sync::Arc<dyn NodeView>,
     pub(super) authorizer: Option<Authorizer>,
 }
 

@@ -1,14 +1,14 @@
-//! Serves routes over HTTP/1.1, with or without TLS, and with one request for each connection.
+//! Serves routes over HTTP/1.1, with or without TLS. Only a port for programs keeps its connections open.
 //!
 //! This file knows no route. It bounds what a peer can hold: at the limit of connections, the address that
-//! has the most gives one up, the oldest that has not sent a request. So no peer locks the others out.
+//! has the most gives one up, the oldest without an open request. So no peer locks the others out.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -27,13 +27,19 @@ use tokio_rustls::TlsAcceptor;
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// A browser sends the cookies of all programs on a host, whatever their ports.
 const BROWSER_HEAD_BYTES_MAX: usize = 64 * 1024;
+const PROGRAM_BUFFER_BYTES: usize = 16 * 1024;
 const CONNECTIONS_MAX: usize = 64;
 /// It covers the TLS handshake and the head of the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// It covers making and writing the response.
+/// It covers making and writing the response. An idle connection is closed after once or twice this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(50);
 /// The pause after a failed `accept`, which mostly means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A port for programs takes a quarter of the descriptors that the process may open, and no more than this.
+pub(crate) fn program_connections_max(descriptors: Option<u64>) -> usize {
+    descriptors.map_or(u64::MAX, |all| all / 4).min(4096) as usize
+}
 
 /// It is asked for each connection, so that certificates can be renewed.
 pub(crate) type TlsSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
@@ -65,7 +71,7 @@ impl HttpServer {
         routes: Router,
         runtime: &Handle,
     ) -> io::Result<Self> {
-        Self::of(listener, tls, Routes(routes, HEAD_BYTES_MAX), runtime)
+        Self::of(listener, tls, Routes::new(routes, HEAD_BYTES_MAX), runtime)
     }
 
     pub(crate) fn start_for_browsers(
@@ -74,7 +80,27 @@ impl HttpServer {
         routes: Router,
         runtime: &Handle,
     ) -> io::Result<Self> {
-        Self::of(listener, tls, Routes(routes, BROWSER_HEAD_BYTES_MAX), runtime)
+        Self::of(
+            listener,
+            tls,
+            Routes::new(routes, BROWSER_HEAD_BYTES_MAX),
+            runtime,
+        )
+    }
+
+    pub(crate) fn start_for_programs(
+        listener: TcpListener,
+        tls: Option<TlsSource>,
+        routes: Router,
+        connections_max: usize,
+        runtime: &Handle,
+    ) -> io::Result<Self> {
+        let routes = Routes {
+            connections_max,
+            keeps_alive: true,
+            ..Routes::new(routes, PROGRAM_BUFFER_BYTES)
+        };
+        Self::of(listener, tls, routes, runtime)
     }
 
     fn of(
@@ -90,9 +116,33 @@ impl HttpServer {
     }
 }
 
-/// The routes, and the most bytes that the head of a request may have.
+/// The routes, with the limits of their port.
 #[derive(Clone)]
-struct Routes(Router, usize);
+struct Routes {
+    router: Router,
+    head_bytes_max: usize,
+    connections_max: usize,
+    keeps_alive: bool,
+}
+
+impl Routes {
+    fn new(router: Router, head_bytes_max: usize) -> Self {
+        Self {
+            router,
+            head_bytes_max,
+            connections_max: CONNECTIONS_MAX,
+            keeps_alive: false,
+        }
+    }
+}
+
+/// What has happened on a connection.
+#[derive(Default)]
+struct Activity {
+    /// It counts the heads of requests that have arrived.
+    requests: AtomicU64,
+    has_open_request: AtomicBool,
+}
 
 async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, routes: Routes) {
     let mut connections = HttpConnections::default();
@@ -101,11 +151,11 @@ async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, route
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        connections.make_room();
-        let has_asked = Arc::new(AtomicBool::new(false));
+        connections.make_room(routes.connections_max);
+        let activity = Arc::<Activity>::default();
         let tls = tls.as_ref().map(|source| TlsAcceptor::from(source()));
-        let serving = serve(stream, tls, routes.clone(), has_asked.clone());
-        let overdue = until_overdue(has_asked.clone());
+        let serving = serve(stream, tls, routes.clone(), activity.clone());
+        let overdue = until_overdue(activity.clone());
         let task = tokio::spawn(async {
             tokio::select! {
                 served = serving => if let Err(error) = served {
@@ -118,7 +168,7 @@ async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, route
         connections.open.push_back(HttpConnection {
             task,
             peer: machine_of(peer),
-            has_asked,
+            activity,
         });
         // A flood of connections must not push out one whose request has arrived but is still unread.
         tokio::task::yield_now().await;
@@ -133,9 +183,10 @@ fn machine_of(peer: SocketAddr) -> IpAddr {
     }
 }
 
-async fn until_overdue(has_asked: Arc<AtomicBool>) {
+async fn until_overdue(activity: Arc<Activity>) {
     sleep(REQUEST_TIMEOUT).await;
-    if has_asked.load(Ordering::Relaxed) {
+    let mut seen = 0;
+    while std::mem::replace(&mut seen, activity.requests.load(Ordering::Relaxed)) != seen {
         sleep(RESPONSE_TIMEOUT).await;
     }
 }
@@ -143,8 +194,7 @@ async fn until_overdue(has_asked: Arc<AtomicBool>) {
 struct HttpConnection {
     task: AbortHandle,
     peer: IpAddr,
-    /// True once the head of the request has arrived.
-    has_asked: Arc<AtomicBool>,
+    activity: Arc<Activity>,
 }
 
 impl Drop for HttpConnection {
@@ -160,19 +210,24 @@ struct HttpConnections {
 }
 
 impl HttpConnections {
-    fn make_room(&mut self) {
-        self.open.retain(|connection| !connection.task.is_finished());
-        if self.open.len() >= CONNECTIONS_MAX {
+    fn make_room(&mut self, connections_max: usize) {
+        // A port for programs has many, so it looks for those that have ended only now and then.
+        if self.open.len() >= connections_max || self.open.len() % CONNECTIONS_MAX == 0 {
+            self.open.retain(|connection| !connection.task.is_finished());
+        }
+        if self.open.len() >= connections_max {
+            let mut counts = HashMap::<IpAddr, usize>::new();
+            self.open
+                .iter()
+                .for_each(|connection| *counts.entry(connection.peer).or_default() += 1);
             // The lowest rank is closed: a connection of the peer that has the most, if possible one without
             // a request, and of those the oldest.
             let rank = |index: &usize| {
-                let connection = &self.open[*index];
-                let of_peer = self
-                    .open
-                    .iter()
-                    .filter(|each| each.peer == connection.peer)
-                    .count();
-                (Reverse(of_peer), connection.has_asked.load(Ordering::Relaxed))
+                let HttpConnection { peer, activity, .. } = &self.open[*index];
+                (
+                    Reverse(counts[peer]),
+                    activity.has_open_request.load(Ordering::Relaxed),
+                )
             };
             let first = (0..self.open.len()).min_by_key(rank);
             self.open.remove(first.unwrap_or(0));
@@ -184,7 +239,7 @@ async fn serve(
     stream: TcpStream,
     tls: Option<TlsAcceptor>,
     routes: Routes,
-    has_asked: Arc<AtomicBool>,
+    activity: Arc<Activity>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let ends = ConnectionEnds {
@@ -192,25 +247,36 @@ async fn serve(
         peer: stream.peer_addr()?,
     };
     match tls {
-        Some(tls) => answer(tls.accept(stream).await?, ends, routes, has_asked).await,
-        None => answer(stream, ends, routes, has_asked).await,
+        Some(tls) => answer(tls.accept(stream).await?, ends, routes, activity).await,
+        None => answer(stream, ends, routes, activity).await,
     }
 }
 
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     ends: ConnectionEnds,
-    Routes(routes, head_bytes_max): Routes,
-    has_asked: Arc<AtomicBool>,
+    Routes {
+        router,
+        head_bytes_max,
+        keeps_alive,
+        ..
+    }: Routes,
+    activity: Arc<Activity>,
 ) -> io::Result<()> {
-    let routes = TowerToHyperService::new(routes);
+    let routes = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        has_asked.store(true, Ordering::Relaxed);
+        activity.requests.fetch_add(1, Ordering::Relaxed);
+        activity.has_open_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(ends);
-        routes.call(request)
+        let (responding, activity) = (routes.call(request), activity.clone());
+        async move {
+            let response = responding.await;
+            activity.has_open_request.store(!keeps_alive, Ordering::Relaxed);
+            response
+        }
     });
     let connection = http1::Builder::new()
-        .keep_alive(false)
+        .keep_alive(keeps_alive)
         .half_close(true)
         .title_case_headers(true)
         .max_buf_size(head_bytes_max)

@@ -1,7 +1,7 @@
 //! SECURITY: who a client is, what it may do, and how the bytes between two sockets are encrypted.
 
 pub mod acl;
-mod https_client;
+pub(crate) mod https_client;
 pub mod java_regex;
 pub(crate) mod kubernetes;
 pub(crate) mod pattern_warnings;

@@ -1,4 +1,4 @@
-//! Shows the console in this process what it may read from its node.
+//! Shows the console and the schema registry in this process what they may read from their node.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::config::Endpoint;
 use crate::network::ConnectionLimits;
 use crate::network::request_metrics::RequestMetrics;
 use crate::protocol::ApiKey;
-use crate::security::acl::{AccessControlEntry, AclFilter};
+use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
 
 pub(super) struct Observation {
     pub(super) broker: Arc<Broker>,
@@ -39,6 +39,19 @@ impl NodeView for Observation {
             .matching(filter)
             .iter()
             .any(|(_, acl)| is_wanted(acl))
+    }
+
+    fn allows(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        kind: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.broker.authorizer.as_ref().is_none_or(|authorizer| {
+            let acls = &self.broker.metadata.load().acls.index;
+            authorizer.authorize(acls, client, operation, kind, name).is_ok()
+        })
     }
 
     fn totals(&self) -> ClientTotals {

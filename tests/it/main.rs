@@ -42,6 +42,7 @@ mod restart;
 mod restart_topics;
 mod roles;
 mod sasl;
+mod schema_registry;
 mod share;
 mod streams_groups;
 mod strimzi;

@@ -1,6 +1,7 @@
-//! One fetch of one partition, for a reader that bounds its own work. It uses no group and never waits.
+//! One fetch of one partition, for a reader that bounds its own work. It uses no group.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -31,6 +32,7 @@ pub(crate) struct Slice {
     pub(crate) bytes: Bytes,
     /// The first offset and the producer id of each transaction whose records are to be hidden.
     pub(crate) aborted: Vec<(i64, i64)>,
+    pub(crate) last_stable_offset: i64,
 }
 
 /// What the reading of a slice has come to.
@@ -48,16 +50,30 @@ pub(crate) struct SliceReading {
 impl Cluster {
     /// Makes one attempt. A broker that throttles the client answers with an empty slice.
     pub(crate) async fn fetch_slice(&self, wanted: &SliceRequest) -> ClusterResult<Slice> {
+        self.await_slice(wanted, -1, Duration::ZERO).await
+    }
+
+    /// Like [`Self::fetch_slice`], but the broker waits for records, and must lead in `leader_epoch` unless
+    /// that is -1.
+    pub(crate) async fn await_slice(
+        &self,
+        wanted: &SliceRequest,
+        leader_epoch: i32,
+        wait: Duration,
+    ) -> ClusterResult<Slice> {
         let bytes_max = i32::try_from(wanted.bytes_max).unwrap_or(i32::MAX);
         let partition = FetchPartition::default()
             .with_partition(wanted.partition.partition)
             .with_fetch_offset(wanted.offset)
+            .with_current_leader_epoch(leader_epoch)
             .with_partition_max_bytes(bytes_max);
         let topic = FetchTopic::default()
             .with_topic_id(wanted.topic_id)
             .with_partitions(vec![partition]);
         let request = FetchRequest::default()
             .with_max_bytes(bytes_max)
+            .with_min_bytes(1)
+            .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
             .with_isolation_level(wanted.isolation_level as i8)
             .with_topics(vec![topic]);
         let response = self
@@ -76,6 +92,7 @@ impl Cluster {
             .filter(|_| hides_aborted);
         Ok(Slice {
             aborted: aborted.map(|it| (it.first_offset, it.producer_id.0)).collect(),
+            last_stable_offset: answer.last_stable_offset,
             bytes: answer.records.unwrap_or_default(),
         })
     }

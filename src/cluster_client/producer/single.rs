@@ -1,10 +1,12 @@
-//! Produces one record in one request, for a caller that wants its offset. It never creates a topic.
+//! Produces one record or one batch in one request, for a caller that wants its offset. It never creates a topic.
 
+use bytes::Bytes;
 use uuid::Uuid;
 
 use super::NewRecord;
 use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, check, topic_name};
 use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
 use crate::record::{BatchBuilder, BatchOptions};
@@ -25,6 +27,17 @@ impl Cluster {
         let batch = builder
             .build()
             .map_err(|error| ClusterError::Invalid(error.to_string()))?;
+        self.produce_batch(partition, topic_id, batch, |_| false).await
+    }
+
+    /// Once the batch was sent, it is sent again only after the errors that `may_repeat` accepts.
+    pub(crate) async fn produce_batch(
+        &self,
+        partition: &TopicPartition,
+        topic_id: Uuid,
+        batch: Bytes,
+        may_repeat: fn(ErrorCode) -> bool,
+    ) -> ClusterResult<i64> {
         let build = |version, _: &[TopicPartition]| {
             let data = PartitionProduceData::default()
                 .with_index(partition.partition)
@@ -53,9 +66,8 @@ impl Cluster {
                 )
             }))
         };
-        // `|_| false` says that no error lets the request be repeated once it was sent.
         let mut results = self
-            .call_leaders_repeating(|_| false, [partition.clone()], build, read)
+            .call_leaders_repeating(may_repeat, [partition.clone()], build, read)
             .await?;
         results
             .remove(partition)

@@ -17,8 +17,6 @@ use crate::console::view::{Tone, forms, widgets};
 use crate::security::sasl::{SaslClient, secrets_are_equal};
 use crate::telemetry::log_limiter::LogLimiter;
 
-/// The mechanisms that take a name and a password, in the order in which the form offers them.
-pub(crate) const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 /// A browser has more than one cookie of a name only if another program on the host has set them.
 const COOKIES_MAX: usize = 4;
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);

@@ -14,7 +14,7 @@ mod site;
 
 pub(super) use entrance::Entrance;
 pub(super) use sessions::{Session, Sessions};
-pub(super) use site::{Browser, ListenAddress, Site, SiteError, SiteSettings};
+pub(super) use site::{Browser, Site, SiteError, SiteSettings};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -8,6 +8,7 @@ use core::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 
+use crate::common::web_port::ListenAddress;
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::io::http::ConnectionEnds;
 
@@ -18,29 +19,6 @@ const PROXY_HEADERS: [&str; 5] = [
     "x-real-ip",
     "via",
 ];
-
-/// `[https://]host:port`, where an empty host means every interface.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ListenAddress {
-    pub(crate) uses_tls: bool,
-    pub(crate) host_and_port: String,
-}
-
-impl ListenAddress {
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
-        let (scheme, rest) = text.split_once("://").unwrap_or(("http", &text));
-        rest.rsplit_once(':')?.1.parse::<u16>().ok()?;
-        ["http", "https"].contains(&scheme).then(|| Self {
-            uses_tls: scheme == "https",
-            host_and_port: rest.to_owned(),
-        })
-    }
-
-    fn host(&self) -> &str {
-        without_port(&self.host_and_port)
-    }
-}
 
 #[derive(Debug, Clone)]
 pub(crate) struct SiteSettings {
@@ -201,7 +179,7 @@ impl Site {
             true => names
                 .find(|name| !name.is_empty())
                 .map_or("localhost", String::as_str),
-            false => self.settings.address.host(),
+            false => without_port(&self.settings.address.host_and_port),
         };
         format!("{}://{host}:{}/", self.scheme(), self.bound.port())
     }
@@ -304,7 +282,7 @@ impl Site {
         host == "localhost"
             || address.is_ok_and(|address| address.to_canonical().is_loopback())
             || is_address_or_own && !self.is_on_loopback()
-            || host == self.settings.address.host()
+            || host == without_port(&self.settings.address.host_and_port)
             || self.proxy.as_ref().is_some_and(|proxy| proxy.host == host)
     }
 }

@@ -67,7 +67,7 @@ fn pages(
                     step,
                     Slice {
                         bytes,
-                        aborted: Vec::new(),
+                        ..Slice::default()
                     },
                 );
             }

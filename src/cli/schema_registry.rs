@@ -1,0 +1,104 @@
+//! `kavka schema-registry` runs the schema registry alone, from a file, from variables or from flags.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command, ValueHint};
+
+use super::basic_command::BasicCommand;
+use super::docker::Settings;
+use super::{CliError, start};
+use crate::config::java::jvm_options;
+use crate::config::properties;
+use crate::io::http;
+use crate::network::descriptors;
+use crate::registry::alone::LoneRegistry;
+use crate::telemetry::logging;
+use crate::tools::shell::Flags;
+use crate::tools::shell::flags::{file, value};
+
+pub(super) const COMMAND: BasicCommand = BasicCommand {
+    name: "schema-registry",
+    summary: "serves the schema registry for any Kafka cluster",
+    flags,
+    main: run,
+};
+
+fn flags(command: Command) -> Command {
+    let properties = Arg::new("file")
+        .value_name("FILE")
+        .value_hint(ValueHint::FilePath);
+    let command = command.args([
+        properties.help("The properties of Confluent's registry."),
+        value("override", "KEY=VALUE", "Overrides one of those properties."),
+        value("bootstrap-server", "HOST:PORT,...", "The brokers."),
+        file(
+            "command-config",
+            "A Kafka client's TLS and SASL properties, for the brokers.",
+        ),
+        value("listen", "HOST:PORT", "Where to serve."),
+    ]);
+    command.after_help(
+        "Without a file, it reads the SCHEMA_REGISTRY_* variables of the image cp-schema-registry. Without those too, \
+         it serves localhost:8081 for the broker at localhost:9092. It asks for no login.",
+    )
+}
+
+fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
+    logging::init();
+    jvm_options::check()?;
+    let mut settings = match flags.last_path("file") {
+        Some(path) => properties::read(&path)?,
+        None => of_variables(super::environment()),
+    };
+    if settings.is_empty() {
+        let local = [
+            ("listeners", "localhost:8081"),
+            ("kafkastore.bootstrap.servers", "localhost:9092"),
+        ];
+        settings = local.map(|(key, text)| (key.to_owned(), text.to_owned())).into();
+    }
+    if let Some(path) = flags.last_path("command-config") {
+        for (key, text) in properties::read(&path)? {
+            let prefix = if key.starts_with(crate::config::providers::KEY) {
+                ""
+            } else {
+                "kafkastore."
+            };
+            settings.insert(format!("{prefix}{key}"), text);
+        }
+    }
+    for (flag, key) in [
+        ("bootstrap-server", "kafkastore.bootstrap.servers"),
+        ("listen", "listeners"),
+    ] {
+        settings.extend(
+            flags
+                .has(flag)
+                .then(|| (key.to_owned(), flags.texts(flag).join(","))),
+        );
+    }
+    settings.extend(start::overrides(flags)?);
+    let registry = LoneRegistry::open(&settings, &rustix::system::uname().nodename().to_string_lossy())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let served =
+        runtime.block_on(registry.serve(http::program_connections_max(descriptors::raise_soft_limit())));
+    runtime.shutdown_background();
+    Ok(served?)
+}
+
+/// In a variable's name, one underscore stands for a dot, two for an underscore and three for a dash.
+fn of_variables(variables: impl Iterator<Item = (String, String)>) -> Settings {
+    let property = |(name, value): (String, String)| {
+        let key = name.strip_prefix("SCHEMA_REGISTRY_")?.to_ascii_lowercase();
+        let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
+        // Kubernetes sets the first two beside a Service named `schema-registry`. The others are for the JVM,
+        // or tell a client where the registry is.
+        let first = key.split('.').next();
+        let is_foreign =
+            matches!(first, Some("port" | "service" | "log4j" | "jmx" | "url")) || key.ends_with("opts");
+        (!is_foreign).then_some((key, value))
+    };
+    variables.filter_map(property).collect()
+}

@@ -1,0 +1,163 @@
+//! A request, taken apart, and what its sender may do. Pure.
+
+use std::sync::Arc;
+
+use axum::http::Method;
+use bytes::Bytes;
+use percent_encoding::percent_decode_str;
+use serde::de::DeserializeOwned;
+
+use super::ApiRequest;
+use crate::registry::error::{Code, RegistryResult};
+use crate::registry::subject::{self, DEFAULT_CONTEXT};
+use crate::security::acl::AclOperation;
+
+const SUBJECT_BYTES_MAX: usize = 1000;
+
+pub(crate) trait Permissions: Send + Sync {
+    /// Without a topic, the question is about the cluster.
+    fn allow(&self, operation: AclOperation, topic: Option<&str>) -> bool;
+}
+
+/// `None` may do everything.
+pub(crate) type Caller = Option<Arc<dyn Permissions>>;
+
+pub(in crate::registry) struct Call {
+    pub(super) method: Method,
+    /// The path without `/contexts/NAME` in front. It is split before it is decoded, as a subject may have a
+    /// slash.
+    pub(super) segments: Vec<String>,
+    /// Where plain subjects lie. A client chooses another context by the URL `/contexts/NAME`.
+    pub(super) context: String,
+    has_context: bool,
+    parameters: Vec<(String, String)>,
+    body: Bytes,
+    caller: Caller,
+}
+
+impl Call {
+    pub(in crate::registry) fn new(request: &ApiRequest, caller: Caller) -> RegistryResult<Self> {
+        let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
+        let decode = |segment| percent_decode_str(segment).decode_utf8().map(String::from);
+        let segments = path.split('/').filter(|segment| !segment.is_empty()).map(decode);
+        let segments: Result<Vec<String>, _> = segments.collect();
+        let mut segments = segments.map_err(|_| Code::BadRequest.because("The path is not UTF-8."))?;
+        let mut context = None;
+        if let [first, name, _, ..] = segments.as_slice()
+            && first == "contexts"
+        {
+            context = Some(context_named(name)?);
+            segments.drain(..2);
+        }
+        Ok(Self {
+            method: if request.method == Method::HEAD {
+                Method::GET
+            } else {
+                request.method.clone()
+            },
+            segments,
+            has_context: context.is_some(),
+            context: context.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned()),
+            parameters: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+            body: request.body.clone(),
+            caller,
+        })
+    }
+
+    pub(super) fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let named = self.parameters.iter().filter(move |(key, _)| key == name);
+        named.map(|(_, value)| value.as_str())
+    }
+
+    /// Clients send an empty parameter for one that is not set.
+    pub(super) fn parameter<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.parameters(name).find(|value| !value.is_empty())
+    }
+
+    pub(super) fn has(&self, flag: &str) -> bool {
+        self.parameter(flag)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Applies `offset` and `limit`. A negative limit stands for the usual one.
+    pub(super) fn page<T>(&self, all: impl Iterator<Item = T>, usual_limit: usize) -> Vec<T> {
+        let number = |name| self.parameter(name).and_then(|text| text.parse().ok());
+        let rest = all.skip(number("offset").unwrap_or(0));
+        rest.take(number("limit").unwrap_or(usual_limit).min(usual_limit))
+            .collect()
+    }
+
+    /// The subjects that `subjectPrefix` chooses begin with this text, and lie in this context or in any.
+    pub(super) fn prefix(&self) -> (Option<String>, String) {
+        let given = self.parameters("subjectPrefix").next();
+        match given.map_or(Some(""), |prefix| prefix.strip_prefix(":*:")) {
+            Some(name) if !self.has_context => (None, name.to_owned()),
+            Some(name) => (Some(self.context.clone()), name.to_owned()),
+            None => {
+                let prefix = subject::qualified(&self.context, given.unwrap_or_default());
+                let (context, name) = subject::split(&prefix);
+                (Some(context.to_owned()), name.to_owned())
+            }
+        }
+    }
+
+    /// Fields that kavka does not know are ignored, because each release of the clients adds some.
+    pub(super) fn body<T: DeserializeOwned>(&self) -> RegistryResult<T> {
+        let text = self
+            .body
+            .strip_prefix("\u{feff}".as_bytes())
+            .unwrap_or(&self.body);
+        serde_json::from_slice(text).map_err(|error| {
+            Code::BadRequest.because(format!("The body is not the JSON that is expected here: {error}"))
+        })
+    }
+
+    pub(super) fn scope(&self, name: &str) -> RegistryResult<String> {
+        let scope = subject::qualified(&self.context, name);
+        if scope.len() > SUBJECT_BYTES_MAX || scope.contains(char::is_control) {
+            let rule = format!("A subject has at most {SUBJECT_BYTES_MAX} bytes, and no control characters.");
+            return Err(Code::InvalidSubject.because(rule));
+        }
+        Ok(scope)
+    }
+
+    pub(super) fn subject(&self, name: &str) -> RegistryResult<String> {
+        let scope = self.scope(name)?;
+        match subject::split(&scope) {
+            (_, "") => {
+                Err(Code::InvalidSubject.because(format!("'{name}' names a context, and no subject.")))
+            }
+            _ => Ok(scope),
+        }
+    }
+
+    pub(super) fn may_read(&self, subject: &str) -> bool {
+        let topic = Some(subject::topic_of(subject));
+        self.caller
+            .as_ref()
+            .is_none_or(|caller| caller.allow(AclOperation::Describe, topic))
+    }
+
+    /// A subject has the ACLs of its topic, and a whole context those of the cluster.
+    pub(super) fn require(&self, operation: AclOperation, scope: &str) -> RegistryResult<()> {
+        let topic = Some(subject::topic_of(scope)).filter(|_| !subject::split(scope).1.is_empty());
+        if self
+            .caller
+            .as_ref()
+            .is_none_or(|caller| caller.allow(operation, topic))
+        {
+            return Ok(());
+        }
+        let resource = topic.map_or("the cluster".to_owned(), |topic| format!("the topic {topic}"));
+        Err(Code::Forbidden.because(format!("This needs the permission {operation:?} on {resource}.")))
+    }
+}
+
+/// A context is written with or without its dot and its colons.
+pub(super) fn context_named(text: &str) -> RegistryResult<String> {
+    let name = text.trim_matches(':');
+    if name.contains(':') {
+        return Err(Code::InvalidSubject.because(format!("'{text}' is not the name of a context.")));
+    }
+    Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
+}

@@ -1,0 +1,158 @@
+//! What a request of the REST API means, given the state. Pure.
+//!
+//! ```text
+//! call       a request, taken apart, and what its sender may do
+//! reads      the answers that change nothing, with `views` for their JSON
+//! changes    registers and deletes versions
+//! scopes     the config and the mode of a subject or a context
+//! schemas    resolves references, finds the same schema again, and checks compatibility
+//! ```
+//!
+//! A request yields an [`Outcome`]. Its answer holds only once its records are the next ones in the topic.
+
+mod call;
+mod changes;
+mod reads;
+mod schemas;
+mod scopes;
+mod views;
+
+use axum::http::Method;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::error::{Code, RegistryError, RegistryResult};
+use super::records::StoreRecord;
+use super::state::State;
+pub(super) use call::Call;
+pub(crate) use call::{Caller, Permissions};
+pub(crate) use scopes::{Defaults, Level};
+
+#[derive(Debug, Clone)]
+pub(crate) struct ApiRequest {
+    pub(crate) method: Method,
+    /// The path and the query, as they are sent.
+    pub(crate) target: String,
+    pub(crate) body: Bytes,
+    /// True if another instance has passed it on.
+    pub(crate) is_forwarded: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct ApiResponse {
+    pub(crate) status: u16,
+    pub(crate) body: Bytes,
+}
+
+impl From<RegistryError> for ApiResponse {
+    fn from(error: RegistryError) -> Self {
+        let body = json!({ "error_code": error.code as u16, "message": error.message });
+        Self {
+            status: error.code.status(),
+            body: body.to_string().into(),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) records: Vec<StoreRecord>,
+    pub(super) response: ApiResponse,
+}
+
+impl Outcome {
+    fn of_text(text: String) -> Self {
+        let status = if text.is_empty() { 204 } else { 200 };
+        Self {
+            records: Vec::new(),
+            response: ApiResponse {
+                status,
+                body: text.into(),
+            },
+        }
+    }
+
+    fn after(records: Vec<StoreRecord>, answer: Value) -> Self {
+        Self {
+            records,
+            ..answer.into()
+        }
+    }
+}
+
+impl From<Value> for Outcome {
+    fn from(answer: Value) -> Self {
+        Self::of_text(answer.to_string())
+    }
+}
+
+/// A call together with what it is judged by.
+#[derive(Clone, Copy)]
+pub(super) struct Case<'a> {
+    pub(super) state: &'a State,
+    pub(super) defaults: &'a Defaults,
+    pub(super) call: &'a Call,
+}
+
+impl Case<'_> {
+    pub(super) fn decide(self) -> RegistryResult<Outcome> {
+        let segments = Vec::from_iter(self.call.segments.iter().map(String::as_str));
+        match (self.call.method.as_str(), segments.as_slice()) {
+            ("GET", []) => Ok(json!({}).into()),
+            ("GET", ["contexts"]) => self.list_contexts(),
+            ("DELETE", ["contexts", name]) => self.delete_context(name),
+            ("GET", ["schemas"]) => self.list_schemas(),
+            ("GET", ["schemas", "types"]) => Ok(json!(["JSON", "PROTOBUF", "AVRO"]).into()),
+            ("GET", ["schemas", "ids", id, rest @ ..]) => self.read_id(id, rest),
+            ("GET", ["schemas", "guids", guid, rest @ ..]) => self.read_guid(guid, rest),
+            ("GET", ["subjects"]) => self.list_subjects(),
+            ("POST", ["subjects", name]) => self.look_up(&self.aliased(name)?),
+            ("DELETE", ["subjects", name]) => self.delete_subject(&self.call.subject(name)?),
+            ("GET", ["subjects", name, "metadata"]) => self.find_by_metadata(&self.aliased(name)?),
+            ("GET", ["subjects", name, "versions"]) => self.list_versions(&self.aliased(name)?),
+            ("POST", ["subjects", name, "versions"]) => self.register(&self.aliased(name)?),
+            ("GET", ["subjects", name, "versions", number, rest @ ..]) => {
+                self.read_version(&self.aliased(name)?, number, rest)
+            }
+            ("DELETE", ["subjects", name, "versions", number]) => {
+                self.delete_version(&self.call.subject(name)?, number)
+            }
+            ("POST", ["compatibility", "subjects", name, "versions", number @ ..]) if number.len() <= 1 => {
+                self.test_compatibility(&self.aliased(name)?, number.first().copied())
+            }
+            (method, [setting @ ("config" | "mode"), name @ ..]) if name.len() <= 1 => {
+                let scope = self.call.scope(name.first().unwrap_or(&""))?;
+                match (method, *setting) {
+                    ("GET", "config") => self.read_config(&scope),
+                    ("PUT", "config") => self.set_config(&scope),
+                    ("DELETE", "config") => self.delete_config(&scope),
+                    ("GET", "mode") => self.read_mode(&scope),
+                    ("PUT", "mode") => self.set_mode(&scope),
+                    ("DELETE", "mode") => self.delete_mode(&scope),
+                    _ => Err(no_such_route()),
+                }
+            }
+            _ => Err(no_such_route()),
+        }
+    }
+}
+
+impl Call {
+    /// True for the look-ups that parse nothing and read one entry, so that they need no thread of their own.
+    pub(super) fn is_quick(&self) -> bool {
+        let segments = Vec::from_iter(self.segments.iter().map(String::as_str));
+        let reads_one = matches!(
+            segments.as_slice(),
+            [] | ["config" | "mode", ..] | ["schemas", "ids", _] | ["subjects", _, "versions", _]
+        );
+        self.method == Method::GET && reads_one && self.parameter("format").is_none()
+    }
+}
+
+/// Newer serializers ask for `/associations`, and take this answer to mean that they should go on without.
+fn no_such_route() -> RegistryError {
+    Code::NoSuchRoute.because("HTTP 404 Not Found. This registry has no exporters, associations or keys.")
+}
+
+#[cfg(test)]
+mod api_test;

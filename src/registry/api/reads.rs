@@ -1,0 +1,242 @@
+//! The requests that change nothing. Lists leave out the subjects that the caller may not read. Pure.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::views::{choose, version_number};
+use super::{Case, Outcome, no_such_route};
+use crate::registry::error::{Code, RegistryError, RegistryResult};
+use crate::registry::state::Version;
+use crate::registry::subject::{self, DEFAULT_CONTEXT};
+use crate::security::acl::AclOperation;
+
+/// `/schemas` has the texts too, so a client must ask for more page by page.
+const SCHEMAS_IN_LIST_MAX: usize = 1000;
+const ALL: usize = usize::MAX;
+
+impl<'a> Case<'a> {
+    pub(super) fn list_contexts(self) -> RegistryResult<Outcome> {
+        Ok(json!(self.call.page(self.state.contexts(), ALL)).into())
+    }
+
+    fn chosen_subjects(self) -> impl Iterator<Item = (&'a str, &'a [Version])> {
+        let (context, prefix) = self.call.prefix();
+        let start = context.as_ref().map(|context| subject::join(context, &prefix));
+        self.state
+            .subjects_from(&start.unwrap_or_default())
+            .filter(move |(subject, _)| {
+                let (own_context, name) = subject::split(subject);
+                context.as_ref().is_none_or(|context| context == own_context)
+                    && name.starts_with(&prefix)
+                    && self.call.may_read(subject)
+            })
+    }
+
+    pub(super) fn list_subjects(self) -> RegistryResult<Outcome> {
+        let is_shown = |versions: &[Version]| match self.call.has("deletedOnly") {
+            true => versions.iter().all(|version| version.is_deleted),
+            false => versions.iter().any(|version| self.shows(version)),
+        };
+        let shown = self.chosen_subjects().filter(|(_, versions)| is_shown(versions));
+        Ok(json!(self.call.page(shown.map(|(name, _)| name), ALL)).into())
+    }
+
+    pub(super) fn list_schemas(self) -> RegistryResult<Outcome> {
+        let versions = self.chosen_subjects().flat_map(|(name, versions)| {
+            let shown = Vec::from_iter(versions.iter().filter(|version| self.shows(version)));
+            let hidden = if self.call.has("latestOnly") {
+                shown.len().saturating_sub(1)
+            } else {
+                0
+            };
+            shown.into_iter().skip(hidden).map(move |version| (name, version))
+        });
+        let page = self.call.page(versions, SCHEMAS_IN_LIST_MAX).into_iter();
+        let shown: RegistryResult<Value> = page
+            .map(|(name, version)| self.version_json(name, version))
+            .collect();
+        Ok(shown?.into())
+    }
+
+    pub(super) fn read_id(self, text: &str, rest: &[&str]) -> RegistryResult<Outcome> {
+        let missing = || Code::NoSuchSchema.because(format!("Schema {text} not found"));
+        let id = text.parse().map_err(|_| missing())?;
+        let context = self.context_of_id(id);
+        let users = || self.state.users_of(&context, id);
+        let (subject, version) = self.first_readable(users(), missing)?;
+        let shown = || users().filter(|(name, version)| self.shows(version) && self.call.may_read(name));
+        Ok(match rest {
+            [] => {
+                let mut schema = self.schema_json(subject, version)?;
+                if self.call.has("fetchMaxId") {
+                    schema["maxId"] = self.state.highest_id(&context).into();
+                }
+                schema.into()
+            }
+            ["schema"] => Outcome::of_text(self.text_of(subject, version)?),
+            ["subjects"] => {
+                let names = BTreeSet::from_iter(shown().map(|(name, _)| name));
+                json!(self.call.page(names.into_iter(), ALL)).into()
+            }
+            ["versions"] => {
+                let pairs = BTreeSet::from_iter(shown().map(|(name, version)| (name, version.number)));
+                let pairs = pairs
+                    .into_iter()
+                    .map(|(name, number)| json!({ "subject": name, "version": number }));
+                json!(self.call.page(pairs, ALL)).into()
+            }
+            _ => return Err(no_such_route()),
+        })
+    }
+
+    /// Each context has its own ids. A consumer names the subject that it expects. If it names no context, and
+    /// only another one has the id under that subject, it means that one.
+    fn context_of_id(self, id: i32) -> String {
+        let wanted = subject::qualified(
+            &self.call.context,
+            self.call.parameter("subject").unwrap_or_default(),
+        );
+        let (own, name) = subject::split(&wanted);
+        let has_it = |context: &&str| {
+            let versions = self.state.versions(&subject::join(context, name));
+            versions.iter().any(|version| version.id == id)
+        };
+        let may_be_other = own == DEFAULT_CONTEXT && !name.is_empty();
+        let other = may_be_other.then(|| self.state.contexts().find(has_it)).flatten();
+        other.unwrap_or(own).to_owned()
+    }
+
+    /// A schema may be read by those who may read one of its subjects.
+    fn first_readable(
+        self,
+        users: impl Iterator<Item = (&'a str, &'a Version)>,
+        missing: impl FnOnce() -> RegistryError,
+    ) -> RegistryResult<(&'a str, &'a Version)> {
+        let mut users = users.peekable();
+        users.peek().ok_or_else(missing)?;
+        let refusal = "This needs the permission Describe on the topic of a subject that has this schema.";
+        users
+            .find(|(name, _)| self.call.may_read(name))
+            .ok_or_else(|| Code::Forbidden.because(refusal))
+    }
+
+    fn all_versions(self) -> impl Iterator<Item = (&'a str, &'a Version)> {
+        let subjects = self.state.subjects_from("");
+        subjects.flat_map(|(name, versions)| versions.iter().map(move |version| (name, version)))
+    }
+
+    pub(super) fn read_guid(self, text: &str, rest: &[&str]) -> RegistryResult<Outcome> {
+        let missing = || Code::NoSuchSchema.because(format!("Schema {text} not found"));
+        let guid = Uuid::parse_str(text).map_err(|_| missing())?;
+        let users = || {
+            self.all_versions()
+                .filter(|(_, version)| version.schema.guid() == guid)
+        };
+        let (subject, version) = self.first_readable(users(), missing)?;
+        match rest {
+            [] => Ok(self.schema_json(subject, version)?.into()),
+            ["ids"] => {
+                let readable = users().filter(|(name, _)| self.call.may_read(name));
+                let ids = BTreeSet::from_iter(readable.map(|(name, it)| (subject::context_of(name), it.id)));
+                let ids = ids
+                    .into_iter()
+                    .map(|(context, id)| json!({ "context": context, "id": id }));
+                Ok(Value::from_iter(ids).into())
+            }
+            _ => Err(no_such_route()),
+        }
+    }
+
+    pub(super) fn list_versions(self, subject: &str) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::Describe, subject)?;
+        let numbers = self
+            .shown_versions(subject)?
+            .into_iter()
+            .map(|version| version.number);
+        Ok(json!(self.call.page(numbers, ALL)).into())
+    }
+
+    pub(super) fn read_version(self, subject: &str, number: &str, rest: &[&str]) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::Describe, subject)?;
+        version_number(number)?;
+        let version = choose(&self.shown_versions(subject)?, number)?;
+        match rest {
+            [] => Ok(self.version_json(subject, version)?.into()),
+            ["schema"] => Ok(Outcome::of_text(self.text_of(subject, version)?)),
+            ["referencedby"] => {
+                let referrers = self.referrers(subject, |it| it == version.number);
+                let shown = referrers.filter(|(name, it)| !it.is_deleted && self.call.may_read(name));
+                let ids = BTreeSet::from_iter(shown.map(|(_, referrer)| referrer.id));
+                Ok(json!(self.call.page(ids.into_iter(), ALL)).into())
+            }
+            _ => Err(no_such_route()),
+        }
+    }
+
+    /// The versions that refer to one of the chosen versions of `subject`.
+    pub(super) fn referrers(
+        self,
+        subject: &str,
+        is_chosen: impl Fn(i32) -> bool,
+    ) -> impl Iterator<Item = (&'a str, &'a Version)> {
+        self.all_versions().filter(move |(name, version)| {
+            let mut references = version.schema.references.iter();
+            references.any(|it| {
+                is_chosen(it.version) && subject::qualified(subject::context_of(name), &it.subject) == subject
+            })
+        })
+    }
+
+    /// The latest version whose metadata has each `key` with the `value` that follows it.
+    pub(super) fn find_by_metadata(self, subject: &str) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::Describe, subject)?;
+        let has_all = |version: &&Version| {
+            let mut wanted = self.call.parameters("key").zip(self.call.parameters("value"));
+            (version.schema.metadata())
+                .is_some_and(|it| wanted.all(|(key, value)| it["properties"][key] == value))
+        };
+        let found = self.shown_versions(subject)?.into_iter().rfind(has_all);
+        let version = found.ok_or_else(|| Code::NoSuchSchema.because("Schema not found"))?;
+        Ok(self.version_json(subject, version)?.into())
+    }
+
+    pub(super) fn look_up(self, subject: &str) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::Describe, subject)?;
+        let versions = self.shown_versions(subject)?;
+        let found = self.offer(subject, &self.call.body()?)?.find_among(&versions)?;
+        let version = found.ok_or_else(|| Code::NoSuchSchema.because("Schema not found"))?;
+        Ok(self.version_json(subject, version)?.into())
+    }
+
+    /// Without a `number`, this is the check that a registration would make.
+    pub(super) fn test_compatibility(self, subject: &str, number: Option<&str>) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::Describe, subject)?;
+        let live = self.live_versions(subject);
+        let earlier = match number {
+            // The first version of a subject is compatible with its `latest`.
+            Some(number) if !live.is_empty() || version_number(number)?.is_some() => {
+                vec![choose(&live, number)?]
+            }
+            _ => live,
+        };
+        let messages = self
+            .offer(subject, &self.call.body()?)?
+            .incompatibilities(&earlier)?;
+        let mut answer = json!({ "is_compatible": messages.is_empty() });
+        if self.call.has("verbose") {
+            answer["messages"] = json!(messages);
+        }
+        Ok(answer.into())
+    }
+
+    pub(super) fn live_versions(self, subject: &str) -> Vec<&'a Version> {
+        Vec::from_iter(
+            self.state
+                .versions(subject)
+                .iter()
+                .filter(|version| !version.is_deleted),
+        )
+    }
+}

@@ -1,0 +1,368 @@
+//! The config and the mode of a subject or a context. Pure.
+//!
+//! What a subject does not set comes from its context, and then from the registry's defaults.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::call::context_named;
+use super::views::no_such_subject;
+use super::{Case, Outcome};
+use crate::registry::error::{Code, RegistryResult};
+use crate::registry::records::{RecordKey, StoreRecord};
+use crate::registry::state::Fields;
+use crate::registry::subject;
+use crate::security::acl::AclOperation;
+
+const LEVEL_FIELD: &str = "compatibilityLevel";
+/// The further fields of a config that kavka acts on, each with the test of its type.
+const CONFIG_FIELDS: [(&str, fn(&Value) -> bool); 3] = [
+    ("alias", Value::is_string),
+    ("compatibilityGroup", Value::is_string),
+    ("normalize", Value::is_boolean),
+];
+/// These would change or refuse schemas, so they must not be accepted in silence.
+const LACKING_FIELDS: [&str; 6] = [
+    "defaultMetadata",
+    "defaultRuleSet",
+    "overrideMetadata",
+    "overrideRuleSet",
+    "validateFields",
+    "validateRules",
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Level {
+    pub(crate) name: &'static str,
+    /// A new schema must read what earlier ones wrote.
+    pub(super) is_backward: bool,
+    /// Earlier schemas must read what a new one writes.
+    pub(super) is_forward: bool,
+    /// All earlier versions count, and not only the latest.
+    pub(super) is_transitive: bool,
+}
+
+impl Level {
+    pub(crate) const NAMES: [&str; 7] = [
+        "NONE",
+        "BACKWARD",
+        "BACKWARD_TRANSITIVE",
+        "FORWARD",
+        "FORWARD_TRANSITIVE",
+        "FULL",
+        "FULL_TRANSITIVE",
+    ];
+    pub(super) const NONE: Self = Self {
+        name: "NONE",
+        is_backward: false,
+        is_forward: false,
+        is_transitive: false,
+    };
+
+    pub(crate) fn parse(text: &str) -> RegistryResult<Self> {
+        let name = Self::NAMES
+            .into_iter()
+            .find(|name| name.eq_ignore_ascii_case(text.trim()));
+        let name = name.ok_or_else(|| {
+            Code::InvalidConfig.because(format!(
+                "Invalid compatibility level. Valid values are {}",
+                Self::NAMES.join(", ")
+            ))
+        })?;
+        Ok(Self {
+            name,
+            is_backward: name.starts_with("BACKWARD") || name.starts_with("FULL"),
+            is_forward: name.starts_with("FORWARD") || name.starts_with("FULL"),
+            is_transitive: name.ends_with("TRANSITIVE"),
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    ReadWrite,
+    ReadOnly,
+    /// In a context, it holds even for subjects with a mode of their own. In the default one, it holds for all.
+    ReadOnlyOverride,
+    /// Schemas come with their ids, and are not checked against each other.
+    Import,
+}
+
+const MODES: [(&str, Mode); 4] = [
+    ("READWRITE", Mode::ReadWrite),
+    ("READONLY", Mode::ReadOnly),
+    ("READONLY_OVERRIDE", Mode::ReadOnlyOverride),
+    ("IMPORT", Mode::Import),
+];
+
+impl Mode {
+    fn parse(text: &str) -> Option<Self> {
+        MODES
+            .into_iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(text))
+            .map(|(_, mode)| mode)
+    }
+
+    fn to_json(self) -> Value {
+        json!({ "mode": MODES.into_iter().find(|(_, mode)| *mode == self).map(|(name, _)| name) })
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Defaults {
+    pub(crate) level: Level,
+    /// Confluent's `mode.mutability`.
+    pub(crate) may_change_modes: bool,
+}
+
+impl Default for Defaults {
+    fn default() -> Self {
+        Self {
+            level: Level {
+                name: "BACKWARD",
+                is_backward: true,
+                ..Level::NONE
+            },
+            may_change_modes: true,
+        }
+    }
+}
+
+fn context_scope(scope: &str) -> String {
+    subject::join(subject::context_of(scope), "")
+}
+
+fn is_context(scope: &str) -> bool {
+    subject::split(scope).1.is_empty()
+}
+
+impl<'a> Case<'a> {
+    fn own_config(self, scope: &str) -> Option<&'a Fields> {
+        self.state.value(&RecordKey::Config(scope.to_owned()))
+    }
+
+    pub(super) fn config_field(self, scope: &str, name: &str) -> Option<&'a Value> {
+        let set_in = |scope: &str| self.own_config(scope)?.get(name).filter(|value| !value.is_null());
+        set_in(scope).or_else(|| set_in(&context_scope(scope)))
+    }
+
+    pub(super) fn level_of(self, scope: &str) -> RegistryResult<Level> {
+        let stored = self.config_field(scope, LEVEL_FIELD).and_then(Value::as_str);
+        stored.map_or(Ok(self.defaults.level), Level::parse)
+    }
+
+    /// The subject that a path names, or the one for which that is an alias.
+    pub(super) fn aliased(self, name: &str) -> RegistryResult<String> {
+        let named = self.call.subject(name)?;
+        let alias = self
+            .own_config(&named)
+            .and_then(|config| config.get("alias")?.as_str());
+        match alias.filter(|alias| !alias.is_empty()) {
+            Some(alias) => self
+                .call
+                .subject(&subject::qualified(subject::context_of(&named), alias)),
+            None => Ok(named),
+        }
+    }
+
+    /// A mode that kavka does not know forbids changes.
+    fn own_mode(self, scope: &str) -> Option<Mode> {
+        let stored = self
+            .state
+            .value(&RecordKey::Mode(scope.to_owned()))?
+            .get("mode")?
+            .as_str()?;
+        Some(Mode::parse(stored).unwrap_or(Mode::ReadOnly))
+    }
+
+    pub(super) fn mode_of(self, scope: &str) -> Mode {
+        let of_context = self.own_mode(&context_scope(scope));
+        if [of_context, self.own_mode("")].contains(&Some(Mode::ReadOnlyOverride)) {
+            return Mode::ReadOnlyOverride;
+        }
+        self.own_mode(scope).or(of_context).unwrap_or(Mode::ReadWrite)
+    }
+
+    pub(super) fn require_writable(self, scope: &str) -> RegistryResult<()> {
+        match self.mode_of(scope) {
+            Mode::ReadWrite | Mode::Import => Ok(()),
+            _ if is_context(scope) => {
+                Err(Code::NotPermitted.because("The registry or context is in read-only mode"))
+            }
+            _ => Err(Code::NotPermitted.because(format!("Subject {scope} is in read-only mode"))),
+        }
+    }
+
+    /// True if the answer is to show what is in force, and not only what the scope sets itself.
+    fn shows_inherited(self, scope: &str) -> RegistryResult<bool> {
+        if !is_context(scope) {
+            self.call.require(AclOperation::Describe, scope)?;
+        }
+        Ok(is_context(scope) || self.call.has("defaultToGlobal"))
+    }
+
+    fn config_json(self, scope: &str, with_inherited: bool) -> RegistryResult<Value> {
+        let own = self.own_config(scope);
+        let inherited = self.own_config(&context_scope(scope)).filter(|_| with_inherited);
+        if own.is_none() && !with_inherited {
+            let reason = format!("Subject '{scope}' does not have subject-level compatibility configured");
+            return Err(Code::NoConfig.because(reason));
+        }
+        let fields = inherited.into_iter().chain(own).flatten();
+        let fields = fields.filter(|(name, value)| *name != "subject" && !value.is_null());
+        let mut shown = Fields::from_iter(fields.map(|(name, value)| (name.clone(), value.clone())));
+        if with_inherited {
+            shown
+                .entry(LEVEL_FIELD)
+                .or_insert(self.defaults.level.name.into());
+        }
+        Ok(shown.into())
+    }
+
+    pub(super) fn read_config(self, scope: &str) -> RegistryResult<Outcome> {
+        Ok(self.config_json(scope, self.shows_inherited(scope)?)?.into())
+    }
+
+    /// The fields that the request leaves out stay as they are.
+    pub(super) fn set_config(self, scope: &str) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::AlterConfigs, scope)?;
+        let (mut given, mut answer) = (self.call.body::<Fields>()?, Fields::new());
+        given.retain(|_, value| !value.is_null());
+        let is_asked_for = |name: &&str| {
+            given
+                .get(*name)
+                .is_some_and(|value| *value != false && *value != json!({}))
+        };
+        if let Some(name) = LACKING_FIELDS.into_iter().find(is_asked_for) {
+            return Err(Code::InvalidConfig.because(format!("This registry does not act on {name}.")));
+        }
+        let mut config = self.own_config(scope).cloned().unwrap_or_default();
+        if let Some(level) = given.get("compatibility").or(given.get(LEVEL_FIELD)) {
+            let level = Level::parse(level.as_str().unwrap_or_default())?;
+            config.insert(LEVEL_FIELD.to_owned(), level.name.into());
+            answer.insert("compatibility".to_owned(), level.name.into());
+        }
+        for (name, has_its_type) in CONFIG_FIELDS {
+            let Some(value) = given.get(name) else { continue };
+            if !has_its_type(value) {
+                return Err(Code::InvalidConfig.because(format!("The value of {name} has the wrong type.")));
+            }
+            config.insert(name.to_owned(), value.clone());
+            answer.insert(name.to_owned(), value.clone());
+        }
+        if answer.is_empty() {
+            return Err(
+                Code::InvalidConfig.because("The request sets nothing. Give a field such as compatibility.")
+            );
+        }
+        self.require_writable(scope)?;
+        let record = self.setting_record(RecordKey::Config, scope, config.into());
+        Ok(Outcome::after(vec![record], answer.into()))
+    }
+
+    pub(super) fn delete_config(self, scope: &str) -> RegistryResult<Outcome> {
+        self.call.require(AclOperation::AlterConfigs, scope)?;
+        let former = self.config_json(scope, is_context(scope));
+        let former = former.map_err(|_| no_such_subject(scope))?;
+        self.require_writable(scope)?;
+        Ok(Outcome::after(
+            self.state.tombstones(&RecordKey::Config(scope.to_owned())),
+            former,
+        ))
+    }
+
+    pub(super) fn read_mode(self, scope: &str) -> RegistryResult<Outcome> {
+        let mode = match self.shows_inherited(scope)? {
+            true => Some(self.mode_of(scope)),
+            false => self.own_mode(scope),
+        };
+        let missing = || {
+            Code::NoMode.because(format!(
+                "Subject '{scope}' does not have subject-level mode configured"
+            ))
+        };
+        Ok(mode.ok_or_else(missing)?.to_json().into())
+    }
+
+    fn require_mode_change(self, scope: &str) -> RegistryResult<()> {
+        self.call.require(AclOperation::AlterConfigs, scope)?;
+        match self.defaults.may_change_modes {
+            true => Ok(()),
+            false => Err(Code::NotPermitted.because("Mode changes are not allowed")),
+        }
+    }
+
+    pub(super) fn set_mode(self, scope: &str) -> RegistryResult<Outcome> {
+        #[derive(Deserialize)]
+        struct ModeRequest {
+            mode: Option<String>,
+        }
+        self.require_mode_change(scope)?;
+        let mode = self
+            .call
+            .body::<ModeRequest>()?
+            .mode
+            .as_deref()
+            .and_then(Mode::parse)
+            .ok_or_else(|| {
+                Code::InvalidMode.because(
+                    "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT.",
+                )
+            })?;
+        if mode == Mode::Import {
+            // An import chooses among the ids of the whole context.
+            self.call.require(AclOperation::AlterConfigs, "")?;
+            let is_new = self.mode_of(scope) != Mode::Import && !self.call.has("force");
+            if is_new
+                && self
+                    .state
+                    .versions_in(scope)
+                    .any(|(_, version)| !version.is_deleted)
+            {
+                return Err(Code::NotPermitted.because("Cannot import since found existing subjects"));
+            }
+        }
+        let record = self.setting_record(RecordKey::Mode, scope, mode.to_json());
+        Ok(Outcome::after(vec![record], mode.to_json()))
+    }
+
+    pub(super) fn delete_mode(self, scope: &str) -> RegistryResult<Outcome> {
+        self.require_mode_change(scope)?;
+        let former = self
+            .own_mode(scope)
+            .or(is_context(scope).then_some(Mode::ReadWrite));
+        let former = former.ok_or_else(|| no_such_subject(scope))?;
+        Ok(Outcome::after(
+            self.state.tombstones(&RecordKey::Mode(scope.to_owned())),
+            former.to_json(),
+        ))
+    }
+
+    /// A context exists as long as it has subjects, so only its settings are left to delete.
+    pub(super) fn delete_context(self, name: &str) -> RegistryResult<Outcome> {
+        let scope = subject::join(&context_named(name)?, "");
+        self.call.require(AclOperation::AlterConfigs, &scope)?;
+        if self.state.versions_in(&scope).next().is_some() {
+            return Err(Code::ContextNotEmpty.because(format!("The context '{name}' is not empty")));
+        }
+        let records = self.removal_of_settings(&scope);
+        Ok(Outcome {
+            records,
+            ..Outcome::of_text(String::new())
+        })
+    }
+
+    pub(super) fn removal_of_settings(self, scope: &str) -> Vec<StoreRecord> {
+        let keys = [RecordKey::Config, RecordKey::Mode].map(|key| key(scope.to_owned()));
+        let set = keys.iter().filter(|key| self.state.value(key).is_some());
+        set.flat_map(|key| self.state.tombstones(key)).collect()
+    }
+
+    fn setting_record(self, key: fn(String) -> RecordKey, scope: &str, mut value: Value) -> StoreRecord {
+        if !scope.is_empty() {
+            value["subject"] = scope.into();
+        }
+        self.state
+            .record(&key(scope.to_owned()), value.to_string().into_bytes())
+    }
+}

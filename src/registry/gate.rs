@@ -1,0 +1,179 @@
+//! Lets the users of a secured node into its registry, with the name and the password of their Kafka user.
+//!
+//! A broker's listener checks the password, and the node's ACLs then decide with the client's own address.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::HeaderValue;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::api::Permissions;
+use super::error::{Code, RegistryResult};
+use crate::client::{Address, Connector, LoginFailure};
+use crate::cluster_client::{ClientSettings, Cluster, ClusterError, Route};
+use crate::common::node_view::NodeView;
+use crate::security::Principal;
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ClientIdentity, ResourceType};
+use crate::security::sasl::SaslClient;
+use crate::telemetry::log_limiter::LogLimiter;
+
+/// A password that was changed or deleted works for this long.
+const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
+const KNOWN_LOGINS_MAX: usize = 10_000;
+const LOGINS_AT_A_TIME: usize = 8;
+pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
+
+/// How passwords are checked.
+pub(super) struct LoginListener {
+    pub(super) name: String,
+    pub(super) mechanisms: Vec<&'static str>,
+    /// It has no certificate and no login of the node.
+    pub(super) connector: Connector,
+}
+
+pub(super) struct Gate {
+    listener: LoginListener,
+    address: Address,
+    node: Arc<dyn NodeView>,
+    salt: u128,
+    /// The time of each good login, by a digest of its header.
+    known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
+    logins: Semaphore,
+}
+
+impl Gate {
+    pub(super) fn new(listener: LoginListener, address: Address, node: Arc<dyn NodeView>) -> Self {
+        Self {
+            listener,
+            address,
+            node,
+            salt: crate::io::random(),
+            known: Mutex::default(),
+            logins: Semaphore::new(LOGINS_AT_A_TIME),
+        }
+    }
+
+    pub(super) async fn admit(
+        &self,
+        header: Option<&HeaderValue>,
+        address: IpAddr,
+    ) -> RegistryResult<Arc<dyn Permissions>> {
+        if !address.is_loopback() && self.node.may_shut_out(Some(address)) {
+            return Err(Code::Forbidden.because("This broker takes no connections from your address."));
+        }
+        let no_login = || {
+            Code::NoLogin.because("Give the name and the password of a Kafka user, by Basic authentication.")
+        };
+        let header = header.ok_or_else(no_login)?.as_bytes();
+        let digest = Sha256::new_with_prefix(self.salt.to_be_bytes())
+            .chain_update(header)
+            .finalize()
+            .into();
+        let principal = match self.known_login(&digest) {
+            Some(principal) => principal,
+            None => {
+                self.log_in(digest, credentials_in(header).ok_or_else(no_login)?, address)
+                    .await?
+            }
+        };
+        Ok(Arc::new(UserOfNode {
+            node: self.node.clone(),
+            principal,
+            address,
+        }))
+    }
+
+    fn known_login(&self, digest: &[u8; 32]) -> Option<Principal> {
+        let known = self.known.lock();
+        known
+            .get(digest)
+            .filter(|(_, time)| time.elapsed() < LOGIN_LIFETIME)
+            .map(|(user, _)| user.clone())
+    }
+
+    async fn log_in(
+        &self,
+        digest: [u8; 32],
+        (user, password): (String, String),
+        client: IpAddr,
+    ) -> RegistryResult<Principal> {
+        let _turn = self.logins.acquire().await;
+        // Many clients of one user may have started together.
+        if let Some(principal) = self.known_login(&digest) {
+            return Ok(principal);
+        }
+        let logins = self
+            .listener
+            .mechanisms
+            .iter()
+            .filter_map(|name| SaslClient::with_password(name, &user, &password));
+        for login in Vec::from_iter(logins) {
+            let connector = self.listener.connector.clone().with_sasl(Some(login));
+            let broker = Cluster::new(ClientSettings::without_bootstrap(connector, LOGIN_TIMEOUT))
+                .only_at(self.address.clone());
+            match broker.handshake(Route::Any).await {
+                Err(ClusterError::Login(_, LoginFailure::Refused)) => continue,
+                Err(error) => {
+                    return Err(Code::Busy.because(format!(
+                        "The listener {} cannot check the login: {error}",
+                        self.listener.name
+                    )));
+                }
+                Ok(_) => {}
+            }
+            let (principal, mut known) = (Principal::user(user), self.known.lock());
+            if known.len() >= KNOWN_LOGINS_MAX {
+                known.clear();
+            }
+            known.insert(digest, (principal.clone(), Instant::now()));
+            return Ok(principal);
+        }
+        // The broker's own line names the address of the registry.
+        if REFUSALS.admits_now() {
+            tracing::info!(%client, "the broker refused a login to the schema registry");
+        }
+        Err(Code::NoLogin.because("The broker refused this name or password."))
+    }
+}
+
+fn credentials_in(header: &[u8]) -> Option<(String, String)> {
+    let (scheme, encoded) = str::from_utf8(header).ok()?.split_once(' ')?;
+    let text = String::from_utf8(BASE64_STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let (user, password) = text.split_once(':')?;
+    // PLAIN separates its fields with NUL, so a broker could read another name than this one.
+    let is_sound = scheme.eq_ignore_ascii_case("Basic")
+        && !text.contains('\0')
+        && !user.is_empty()
+        && !password.is_empty();
+    is_sound.then(|| (user.to_owned(), password.to_owned()))
+}
+
+/// A user whose login the node has accepted.
+pub(crate) struct UserOfNode {
+    pub(crate) node: Arc<dyn NodeView>,
+    pub(crate) principal: Principal,
+    pub(crate) address: IpAddr,
+}
+
+impl Permissions for UserOfNode {
+    fn allow(&self, operation: AclOperation, topic: Option<&str>) -> bool {
+        let client = ClientIdentity {
+            principal: &self.principal,
+            address: self.address,
+        };
+        match topic {
+            Some(topic) => self.node.allows(client, operation, ResourceType::Topic, topic),
+            None => self
+                .node
+                .allows(client, operation, ResourceType::Cluster, CLUSTER_NAME),
+        }
+    }
+}

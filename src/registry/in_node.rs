@@ -1,0 +1,202 @@
+//! The registry that a broker serves: its `kavka.schema.registry.` settings, and its thread.
+//!
+//! It reads and writes the topic as the node, through the listener between brokers. So on a secured node, no
+//! request may pass without a login.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::api::Level;
+use super::cluster::Identity;
+use super::gate::{Gate, LOGIN_TIMEOUT, LoginListener};
+use super::port::RegistryPort;
+use super::service::{Registry, RegistrySettings};
+use super::{CLIENT_ID, remote};
+use crate::client::{Address, Connector};
+use crate::cluster_client::ClientSettings;
+use crate::common::node_view::{NodeView, Observer};
+use crate::common::web_port::{self, ListenAddress};
+use crate::config::{ConfigError, KafkaConfig, authorizer_config};
+use crate::io::clock::SystemClock;
+use crate::io::threads;
+
+const LISTENER: &str = "kavka.schema.registry.listener";
+const BROKER_LISTENER: &str = "kavka.schema.registry.broker.listener.name";
+const ALLOW_INSECURE: &str = "kavka.schema.registry.allow.insecure";
+const LEVEL: &str = "kavka.schema.registry.compatibility.level";
+/// The registry's own `ssl.` keys look like those of a listener with this name.
+const TLS_NAME: &str = "registry";
+
+/// A registry whose port is bound and whose settings are sound.
+pub(crate) struct NodeRegistry {
+    port: RegistryPort,
+    settings: RegistrySettings,
+    ssl_keys: BTreeMap<String, String>,
+    login: Option<LoginListener>,
+    inter_broker_listener: String,
+}
+
+impl NodeRegistry {
+    /// Returns `None` if the node is to have no registry. A controller has none, so that all nodes can share
+    /// their settings.
+    pub(crate) fn open(config: &KafkaConfig) -> Result<Option<Self>, ConfigError> {
+        let text = config.original(LISTENER).map(str::trim);
+        let Some(text) = text.filter(|text| !text.is_empty() && config.is_broker()) else {
+            return Ok(None);
+        };
+        let address = ListenAddress::parse(text);
+        let address = address
+            .ok_or_else(|| ConfigError::invalid(LISTENER, text, "expected host:port or https://host:port"))?;
+        let ssl_keys = web_port::ssl_keys(config, TLS_NAME);
+        let port = RegistryPort::bind(&address, &ssl_keys)?;
+        let login = login_listener(config)?;
+        let risk = match login {
+            None if is_secured(config) => Some(
+                "this node is secured, but has no listener with PLAIN or SCRAM, so its schema registry has no login",
+            ),
+            Some(_) if !address.uses_tls && !port.is_loopback => {
+                Some("passwords for the schema registry would cross the network without TLS")
+            }
+            _ => None,
+        };
+        match risk {
+            Some(risk) if config.get(ALLOW_INSECURE)? => {
+                tracing::warn!("{ALLOW_INSECURE} accepts that {risk}.")
+            }
+            Some(risk) => {
+                return Err(ConfigError::rule(format!(
+                    "With these settings, {risk}. The registry needs such a listener, and either localhost or \
+                     https://host:port in {LISTENER}. {ALLOW_INSECURE}=true accepts the risk."
+                )));
+            }
+            None => {}
+        }
+        let mut settings = RegistrySettings::new(Identity {
+            host: address.named_host().unwrap_or_default().to_owned(),
+            port: port.number,
+            is_eligible: config.get("kavka.schema.registry.leader.eligibility")?,
+            scheme: address.scheme().to_owned(),
+        });
+        settings.group = config.get("kavka.schema.registry.group.id")?;
+        settings.topic.name = config.get("kavka.schema.registry.topic")?;
+        // The first broker of a new cluster must not give the topic a single replica.
+        settings.topic.replication_factor = config.offsets_topic_replication_factor;
+        settings.topic.may_have_fewer_replicas = false;
+        let level: String = config.get(LEVEL)?;
+        settings.defaults.level =
+            Level::parse(&level).map_err(|error| ConfigError::invalid(LEVEL, level, error))?;
+        Ok(Some(Self {
+            port,
+            settings,
+            ssl_keys,
+            login,
+            inter_broker_listener: config.inter_broker_listener_name.clone(),
+        }))
+    }
+
+    /// Serves the port from when the node calls the returned observer until the process ends. `connector` has
+    /// the node's credentials for other brokers.
+    pub(crate) fn start(self, connector: Connector, connections_max: usize) -> io::Result<Observer> {
+        let (sender, observed) = oneshot::channel();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        threads::spawn("kavka-registry", move || {
+            let Ok(node) = observed.blocking_recv() else {
+                return;
+            };
+            let Err(error) = runtime.block_on(self.serve(node, connector, connections_max));
+            tracing::error!("The schema registry has stopped: {error}");
+        })?;
+        Ok(Box::new(move |node| drop(sender.send(node))))
+    }
+
+    async fn serve(
+        mut self,
+        node: Arc<dyn NodeView>,
+        connector: Connector,
+        connections_max: usize,
+    ) -> io::Result<std::convert::Infallible> {
+        let address_of = |name: &str| {
+            let endpoint = node
+                .advertised()
+                .iter()
+                .find(|endpoint| endpoint.listener_name == name);
+            let endpoint =
+                endpoint.ok_or_else(|| io::Error::other(format!("the listener {name} is not advertised")))?;
+            io::Result::Ok(Address::new(&endpoint.host, endpoint.port))
+        };
+        let own = address_of(&self.inter_broker_listener)?;
+        if self.settings.identity.host.is_empty() {
+            self.settings.identity.host = own.host.clone();
+        }
+        let gate = match self.login {
+            Some(login) => {
+                let address = address_of(&login.name)?;
+                Some(Gate::new(login, address, node.clone()))
+            }
+            None => None,
+        };
+        let mut client = ClientSettings::without_bootstrap(connector, self.settings.request_timeout);
+        client.bootstrap.push(own);
+        tracing::info!("The schema registry is at {}", self.settings.identity.url());
+        let registry = Registry::new(
+            self.settings,
+            client,
+            Arc::new(SystemClock::new()),
+            remote::forwarder(self.ssl_keys),
+        );
+        let _server = self.port.serve(registry.clone(), gate, connections_max)?;
+        Ok(registry.run().await)
+    }
+}
+
+fn is_secured(config: &KafkaConfig) -> bool {
+    let has_login =
+        |listener| web_port::requires_certificate(config, listener) || listener.security_protocol.uses_sasl();
+    authorizer_config::is_enabled(config) || config.broker_listeners().any(has_login)
+}
+
+/// The listener whose users may use the registry. Different listeners may have different users, so with
+/// several, the settings must name one.
+fn login_listener(config: &KafkaConfig) -> Result<Option<LoginListener>, ConfigError> {
+    let named = config
+        .original(BROKER_LISTENER)
+        .map(str::trim)
+        .filter(|name| !name.is_empty());
+    let mut usable = Vec::new();
+    for listener in config.broker_listeners() {
+        let name = &listener.listener_name;
+        let mechanisms = web_port::password_mechanisms(config, listener)?;
+        let is_chosen = named.is_none_or(|named| named.eq_ignore_ascii_case(name));
+        let is_advertised = config
+            .advertised_broker_listeners
+            .iter()
+            .any(|it| it.listener_name == *name);
+        if is_chosen
+            && is_advertised
+            && !mechanisms.is_empty()
+            && !web_port::requires_certificate(config, listener)
+        {
+            let tls = web_port::tls_to(config, listener, TLS_NAME)?;
+            let connector = tls
+                .into_iter()
+                .fold(Connector::new(CLIENT_ID, LOGIN_TIMEOUT), Connector::with_tls);
+            usable.push(LoginListener {
+                name: name.clone(),
+                mechanisms,
+                connector,
+            });
+        }
+    }
+    match (usable.len(), named) {
+        (1, _) | (0, None) => Ok(usable.pop()),
+        _ => Err(ConfigError::rule(format!(
+            "{BROKER_LISTENER} must name the listener whose users may use the schema registry. It needs PLAIN or \
+             SCRAM, and must not require a certificate."
+        ))),
+    }
+}

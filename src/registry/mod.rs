@@ -1,0 +1,39 @@
+//! The schema registry: Confluent's REST API on the topic `_schemas`. It is a client of the cluster, so it
+//! also works while Apache Kafka leads that topic, and beside the instances of a former registry.
+//!
+//! ```text
+//! in_node, alone   the two ways to start it: the settings of a node, or Confluent's properties
+//! port, gate       HTTP with its bounds; logins, and what the ACLs allow
+//! service          the way of a request: answer it, forward it, or write it
+//! cluster/         follows the topic, appends to it, and takes part in the election
+//! api/             what a request means, given the state (pure)
+//! state, records   the subjects in memory, and the JSON of the topic (pure)
+//! formats/         Avro, Protobuf and JSON Schema (pure)
+//! remote           the client of another registry
+//! ```
+//!
+//! No id may ever name two schemas. The election alone cannot ensure that, because a paused writer does not
+//! know that it has lost it. `cluster/writer.rs` has the broker refuse every write that rests on an old state.
+
+pub(crate) mod alone;
+mod api;
+mod cluster;
+mod error;
+pub(crate) mod formats;
+mod gate;
+mod in_node;
+mod port;
+mod records;
+pub(crate) mod remote;
+mod service;
+mod state;
+mod subject;
+
+pub(crate) use api::{ApiRequest, ApiResponse};
+pub(crate) use in_node::NodeRegistry;
+
+/// Quotas and the log of requests know the registry by this name, and the ids of its members begin with it.
+const CLIENT_ID: &str = "kavka-schema-registry";
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// An instance sets this header on a request that it passes on to the writer.
+const FORWARDED_HEADER: &str = "X-Forward";

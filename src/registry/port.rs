@@ -1,0 +1,189 @@
+//! The registry's port: turns HTTP into requests, and bounds the memory that clients can hold.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{HttpBody, to_bytes};
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::error::{Code, RegistryResult};
+use super::formats::SCHEMA_BYTES_MAX;
+use super::gate::Gate;
+use super::service::Registry;
+use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
+use crate::common::web_port::ListenAddress;
+use crate::config::ConfigError;
+use crate::io::http::{ConnectionEnds, HttpServer, TlsSource};
+use crate::metrics;
+use crate::security::tls::HttpsServerTls;
+
+/// The escapes of JSON make a schema longer.
+const BODY_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;
+/// The limit on connections bounds all bodies up to this size. Larger ones share the two budgets below.
+const SMALL_BYTES: usize = 16 * 1024;
+const LARGE_REQUESTS_BYTES: usize = 64 * 1024 * 1024;
+const LARGE_ANSWERS_BYTES: usize = 256 * 1024 * 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Clients that start together connect faster than one thread accepts.
+const BACKLOG: i32 = 4096;
+
+/// A port that is bound, but not served yet.
+pub(super) struct RegistryPort {
+    listener: TcpListener,
+    tls: Option<HttpsServerTls>,
+    pub(super) number: u16,
+    pub(super) is_loopback: bool,
+}
+
+impl RegistryPort {
+    /// `ssl_keys` are a listener's, and count only for https.
+    pub(super) fn bind(
+        address: &ListenAddress,
+        ssl_keys: &BTreeMap<String, String>,
+    ) -> Result<Self, ConfigError> {
+        let refusal = |error: &dyn std::fmt::Display| {
+            ConfigError::rule(format!(
+                "The schema registry cannot serve {}: {error}",
+                address.host_and_port
+            ))
+        };
+        let tls = address.uses_tls.then(|| HttpsServerTls::new(ssl_keys, None));
+        let tls = tls.transpose().map_err(|error| refusal(&error))?;
+        let bound = metrics::bind(&address.host_and_port).and_then(|listener| {
+            rustix::net::listen(&listener, BACKLOG)?;
+            Ok((listener.local_addr()?, listener))
+        });
+        let (local, listener) = bound.map_err(|error| refusal(&error))?;
+        Ok(Self {
+            listener,
+            tls,
+            number: local.port(),
+            is_loopback: local.ip().is_loopback(),
+        })
+    }
+
+    /// Without a `gate`, everybody may do everything.
+    pub(super) fn serve(
+        self,
+        registry: Arc<Registry>,
+        gate: Option<Gate>,
+        connections_max: usize,
+    ) -> io::Result<HttpServer> {
+        let desk = Arc::new(Desk {
+            registry,
+            gate,
+            large_requests: Semaphore::new(LARGE_REQUESTS_BYTES),
+            large_answers: Arc::new(Semaphore::new(LARGE_ANSWERS_BYTES)),
+        });
+        let respond = move |request| async move {
+            to_http(desk.answer(request).await.unwrap_or_else(ApiResponse::from))
+        };
+        let tls = self.tls.map(|tls| Box::new(move || tls.config()) as TlsSource);
+        HttpServer::start_for_programs(
+            self.listener,
+            tls,
+            Router::new().fallback(respond),
+            connections_max,
+            &Handle::current(),
+        )
+    }
+}
+
+struct Desk {
+    registry: Arc<Registry>,
+    gate: Option<Gate>,
+    large_requests: Semaphore,
+    large_answers: Arc<Semaphore>,
+}
+
+impl Desk {
+    async fn answer(&self, request: Request) -> RegistryResult<ApiResponse> {
+        let (head, body) = request.into_parts();
+        // Any web page can make a browser send a POST, also to loopback and with a login that it remembers.
+        if head.headers.contains_key(header::ORIGIN) && ![Method::GET, Method::HEAD].contains(&head.method) {
+            return Err(Code::Forbidden.because("The registry takes no changes from web pages."));
+        }
+        let caller = match &self.gate {
+            Some(gate) => {
+                let peer = head
+                    .extensions
+                    .get::<ConnectionEnds>()
+                    .map(|ends| ends.peer.ip().to_canonical());
+                let peer = peer.ok_or_else(|| Code::Forbidden.because("The client's address is unknown."))?;
+                Some(gate.admit(head.headers.get(header::AUTHORIZATION), peer).await?)
+            }
+            None => None,
+        };
+        let too_large = || {
+            Code::TooLarge.because(format!(
+                "Schema is too large: a request may have {BODY_BYTES_MAX} bytes."
+            ))
+        };
+        let size = body
+            .size_hint()
+            .upper()
+            .map_or(BODY_BYTES_MAX, |size| size.try_into().unwrap_or(usize::MAX));
+        if size > BODY_BYTES_MAX {
+            // A client that is still sending would see a reset of the connection in place of the answer.
+            let mut rest = body.into_data_stream();
+            let skip = async { while let Some(Ok(_)) = futures_util::StreamExt::next(&mut rest).await {} };
+            let _ = tokio::time::timeout(Duration::from_secs(1), skip).await;
+            return Err(too_large());
+        }
+        let _room = self
+            .large_requests
+            .acquire_many(if size > SMALL_BYTES { size as u32 } else { 0 })
+            .await;
+        let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, size)).await;
+        let body = body.map_err(|_| Code::BadRequest.because("The body has not arrived in time."))?;
+        let request = ApiRequest {
+            target: head
+                .uri
+                .path_and_query()
+                .map_or("/", |target| target.as_str())
+                .to_owned(),
+            is_forwarded: head.headers.contains_key(FORWARDED_HEADER),
+            method: head.method,
+            body: body.map_err(|_| too_large())?,
+        };
+        self.within_budget(self.registry.handle(request, caller).await)
+    }
+
+    /// A large answer counts until its client has taken it.
+    fn within_budget(&self, mut response: ApiResponse) -> RegistryResult<ApiResponse> {
+        struct Counted(
+            Bytes,
+            #[expect(dead_code, reason = "It is only held.")] OwnedSemaphorePermit,
+        );
+        impl AsRef<[u8]> for Counted {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+        if response.body.len() > SMALL_BYTES {
+            let size = u32::try_from(response.body.len()).unwrap_or(u32::MAX);
+            let room = self.large_answers.clone().try_acquire_many_owned(size);
+            let room = room.map_err(|_| {
+                Code::Busy.because("Too many large answers are on their way. Try again, or with a limit.")
+            })?;
+            response.body = Bytes::from_owner(Counted(response.body, room));
+        }
+        Ok(response)
+    }
+}
+
+fn to_http(ApiResponse { status, body }: ApiResponse) -> Response {
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
+    let challenge =
+        (status == StatusCode::UNAUTHORIZED).then_some([(header::WWW_AUTHENTICATE, "Basic realm=\"kavka\"")]);
+    (status, [(header::CONTENT_TYPE, MEDIA_TYPE)], challenge, body).into_response()
+}

@@ -1,0 +1,111 @@
+//! Sends requests to another registry, or to another instance of this one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{Request, header};
+use tokio::sync::Semaphore;
+use ureq::Agent;
+
+use super::service::Forwarder;
+use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
+use crate::config::ConfigError;
+use crate::io::threads;
+use crate::security::https_client;
+
+const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this, a write still has time to be made without the writer.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each takes a thread.
+const FORWARDS_MAX: usize = 8;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RemoteError {
+    #[error(transparent)]
+    Tls(#[from] ConfigError),
+    #[error(transparent)]
+    Request(#[from] ureq::Error),
+}
+
+#[derive(Clone)]
+pub(crate) struct RemoteRegistry {
+    agent: Agent,
+    url: String,
+    /// The value of the header `Authorization`.
+    pub(crate) authorization: Option<String>,
+}
+
+impl RemoteRegistry {
+    /// `ssl_keys` are a client's `ssl.` properties, and count only for https.
+    pub(crate) fn new(
+        url: &str,
+        ssl_keys: &BTreeMap<String, String>,
+        timeout: Duration,
+    ) -> Result<Self, RemoteError> {
+        let config = Agent::config_builder()
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_global(Some(timeout))
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .proxy(None)
+            .user_agent("kavka")
+            .accept(MEDIA_TYPE)
+            .build();
+        let ssl_keys = Vec::from_iter(ssl_keys.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        Ok(Self {
+            agent: https_client::agent(config, url.starts_with("https:").then_some(&ssl_keys))?,
+            url: url.trim_end_matches('/').to_owned(),
+            authorization: None,
+        })
+    }
+
+    /// It blocks.
+    pub(crate) fn exchange(&self, request: &ApiRequest) -> Result<ApiResponse, RemoteError> {
+        let mut head = Request::builder()
+            .method(&request.method)
+            .uri(format!("{}{}", self.url, request.target));
+        if let Some(authorization) = &self.authorization {
+            head = head.header(header::AUTHORIZATION, authorization);
+        }
+        if request.is_forwarded {
+            head = head.header(FORWARDED_HEADER, "true");
+        }
+        let mut response = match request.body.is_empty() {
+            true => self.agent.run(head.body(()).map_err(ureq::Error::from)?)?,
+            false => {
+                let head = head.header(header::CONTENT_TYPE, MEDIA_TYPE);
+                self.agent
+                    .run(head.body(&request.body[..]).map_err(ureq::Error::from)?)?
+            }
+        };
+        let body = response
+            .body_mut()
+            .with_config()
+            .limit(ANSWER_BYTES_MAX)
+            .read_to_vec()?;
+        Ok(ApiResponse {
+            status: response.status().as_u16(),
+            body: body.into(),
+        })
+    }
+}
+
+pub(super) fn forwarder(ssl_keys: BTreeMap<String, String>) -> Forwarder {
+    let (ssl_keys, turns) = (Arc::new(ssl_keys), Arc::new(Semaphore::new(FORWARDS_MAX)));
+    Box::new(move |url, request| {
+        let (ssl_keys, turns) = (ssl_keys.clone(), turns.clone());
+        Box::pin(async move {
+            let turn = turns.acquire_owned().await;
+            let exchange = threads::spawn_blocking(move || {
+                let _turn = turn;
+                RemoteRegistry::new(&url, &ssl_keys, FORWARD_TIMEOUT)?.exchange(&request)
+            });
+            exchange
+                .await
+                .map_err(|error| error.to_string())?
+                .map_err(|error| error.to_string())
+        })
+    })
+}

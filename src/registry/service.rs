@@ -1,0 +1,283 @@
+//! One instance of the registry, without its port. It answers a request from its own state, or forwards it to
+//! the elected writer, or writes it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::api::{ApiRequest, ApiResponse, Call, Caller, Case, Defaults, Outcome};
+use super::cluster::{Appended, Identity, Member, Store, TopicSettings, Writer};
+use super::error::{Code, RegistryResult};
+use super::state::State;
+use crate::cluster_client::{ClientSettings, Cluster};
+use crate::io::clock::Clock;
+use crate::io::threads;
+use crate::metrics::lower_priority;
+
+/// This many requests parse, compare or list at a time, each on a thread of low priority.
+const SLOW_REQUESTS_MAX: usize = 2;
+/// A broker forgets a producer's sequence number after a day without a batch, and would then take any.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Sends a request to the instance at a URL. The error says why no answer came.
+pub(crate) type Forwarder =
+    Box<dyn Fn(String, ApiRequest) -> BoxFuture<'static, Result<ApiResponse, String>> + Send + Sync>;
+
+pub(crate) struct RegistrySettings {
+    pub(crate) topic: TopicSettings,
+    pub(crate) group: String,
+    pub(crate) identity: Identity,
+    pub(crate) defaults: Defaults,
+    /// The other instances notice the end of this one after this time.
+    pub(crate) session_timeout: Duration,
+    /// The limit for one request to a broker. A call with its retries has twice as long.
+    pub(crate) request_timeout: Duration,
+}
+
+impl RegistrySettings {
+    pub(crate) fn new(identity: Identity) -> Self {
+        Self {
+            topic: TopicSettings {
+                name: "_schemas".to_owned(),
+                replication_factor: 3,
+                may_have_fewer_replicas: true,
+            },
+            group: "schema-registry".to_owned(),
+            identity,
+            defaults: Defaults::default(),
+            // This is the shortest that brokers allow by default.
+            session_timeout: Duration::from_secs(6),
+            request_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+pub(crate) struct Registry {
+    store: Store,
+    member: Member,
+    defaults: Defaults,
+    clock: Arc<dyn Clock>,
+    forwarder: Forwarder,
+    write_timeout: Duration,
+    slow_requests: Arc<Semaphore>,
+    /// Writes take turns, since all but one would be overtaken.
+    write_turn: Semaphore,
+    /// The number of the last term in which this instance has written.
+    written_term: AtomicU64,
+}
+
+impl Registry {
+    /// It answers nothing until [`Self::run`] is polled.
+    pub(crate) fn new(
+        settings: RegistrySettings,
+        mut client: ClientSettings,
+        clock: Arc<dyn Clock>,
+        forwarder: Forwarder,
+    ) -> Arc<Self> {
+        client.connector = client.connector.with_client_id(super::CLIENT_ID);
+        let cluster =
+            Cluster::new(client).with_timeouts(2 * settings.request_timeout, settings.request_timeout);
+        Arc::new(Self {
+            store: Store::new(cluster.clone(), settings.topic),
+            member: Member::new(
+                cluster,
+                settings.group,
+                settings.identity,
+                settings.session_timeout,
+            ),
+            defaults: settings.defaults,
+            clock,
+            forwarder,
+            write_timeout: 2 * settings.session_timeout + 2 * settings.request_timeout,
+            slow_requests: Arc::new(Semaphore::new(SLOW_REQUESTS_MAX)),
+            write_turn: Semaphore::new(1),
+            written_term: AtomicU64::new(0),
+        })
+    }
+
+    /// Follows the topic and takes part in the election, for as long as it is polled.
+    pub(crate) async fn run(&self) -> Infallible {
+        // An instance that cannot read the topic must not be elected.
+        let take_part = async {
+            while self.store.loaded().await.is_err() {}
+            self.member.take_part().await
+        };
+        tokio::select! {
+            biased;
+            never = self.store.follow() => never,
+            never = take_part => never,
+            never = self.keep_sequence_alive() => never,
+        }
+    }
+
+    pub(crate) async fn leave(&self) {
+        self.member.leave().await;
+    }
+
+    async fn keep_sequence_alive(&self) -> Infallible {
+        loop {
+            let term = self.member.term().await;
+            let refresh = async {
+                let _turn = self.write_turn.acquire().await;
+                self.write_marker(term.number).await
+            };
+            let is_done = term.writer == Writer::This
+                && matches!(timeout(self.write_timeout, refresh).await, Ok(Ok(_)));
+            sleep(if is_done {
+                REFRESH_INTERVAL
+            } else {
+                self.write_timeout
+            })
+            .await;
+        }
+    }
+
+    pub(crate) async fn handle(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> ApiResponse {
+        self.answer(request, caller)
+            .await
+            .unwrap_or_else(ApiResponse::from)
+    }
+
+    async fn answer(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> RegistryResult<ApiResponse> {
+        let has_login = caller.is_some();
+        let call = Arc::new(Call::new(&request, caller)?);
+        let mut state = self.store.loaded().await?;
+        let mut outcome = self.decide(&state, &call).await;
+        // Another instance may just have acknowledged what the request misses.
+        if outcome.as_ref().is_err_and(|error| error.code.depends_on_state()) {
+            let known = std::mem::replace(&mut state, self.store.caught_up().await?);
+            if !Arc::ptr_eq(&known, &state) {
+                outcome = self.decide(&state, &call).await;
+            }
+        }
+        let outcome = outcome?;
+        if outcome.records.is_empty() {
+            return Ok(outcome.response);
+        }
+        let change = async {
+            let term = self.member.term().await;
+            match self.forward_if_due(term.writer, request, has_login).await? {
+                Some(response) => Ok(response),
+                None => self.write(term.number, &call, state, outcome).await,
+            }
+        };
+        timeout(self.write_timeout, change)
+            .await
+            .unwrap_or_else(|_| match self.member.lack_of_writer() {
+                Some(reason) => Err(Code::NoWriter.because(reason)),
+                None => Err(Code::TimedOut.because("The change has timed out. It may still take effect.")),
+            })
+    }
+
+    async fn decide(self: &Arc<Self>, state: &Arc<State>, call: &Arc<Call>) -> RegistryResult<Outcome> {
+        if call.is_quick() {
+            return Case {
+                state,
+                defaults: &self.defaults,
+                call,
+            }
+            .decide();
+        }
+        // The thread holds the permit, because it goes on when its client has gone.
+        let permit = self.slow_requests.clone().acquire_owned().await;
+        let (registry, state, call) = (self.clone(), state.clone(), call.clone());
+        let decided = threads::spawn_blocking(move || {
+            let _permit = permit;
+            // The simulation has only one thread.
+            if !cfg!(test) {
+                lower_priority();
+            }
+            Case {
+                state: &state,
+                defaults: &registry.defaults,
+                call: &call,
+            }
+            .decide()
+        });
+        decided
+            .await
+            .unwrap_or_else(|error| Err(Code::Store.because(error.to_string())))
+    }
+
+    /// Returns `None` if this instance is to write by itself. That is safe beside any other instance of kavka,
+    /// and the election only spares them from overtaking each other. So it also does that if such a writer does
+    /// not answer, or would need the caller's password, which is never passed on.
+    async fn forward_if_due(
+        &self,
+        writer: Writer,
+        mut request: ApiRequest,
+        has_login: bool,
+    ) -> RegistryResult<Option<ApiResponse>> {
+        let was_forwarded = std::mem::replace(&mut request.is_forwarded, true);
+        let (url, is_kavka) = match writer {
+            Writer::This => return Ok(None),
+            Writer::Nobody(reason) => {
+                return Err(Code::NoWriter.because(format!("The registry only reads, because {reason}.")));
+            }
+            Writer::Other { is_kavka: true, .. } if was_forwarded || has_login => return Ok(None),
+            Writer::Other { url, .. } if was_forwarded => {
+                return Err(Code::Forwarding.because(format!("The writer is now {url}.")));
+            }
+            Writer::Other { url, is_kavka } => (url, is_kavka),
+        };
+        match (self.forwarder)(url.clone(), request).await {
+            Ok(response) => {
+                // The client may read its change from this instance next.
+                let _ = self.store.caught_up().await;
+                Ok(Some(response))
+            }
+            Err(_) if is_kavka => Ok(None),
+            Err(reason) => {
+                Err(Code::Forwarding
+                    .because(format!("Error while forwarding the request to {url}: {reason}")))
+            }
+        }
+    }
+
+    /// `outcome` is what `state` has made of the call.
+    async fn write(
+        self: &Arc<Self>,
+        term: u64,
+        call: &Arc<Call>,
+        mut state: Arc<State>,
+        mut outcome: Outcome,
+    ) -> RegistryResult<ApiResponse> {
+        let _turn = self.write_turn.acquire().await;
+        let mut newest = match self.written_term.load(Ordering::Relaxed) == term {
+            true => self.store.loaded().await?,
+            false => self.write_marker(term).await?,
+        };
+        loop {
+            if !Arc::ptr_eq(&state, &newest) {
+                (outcome, state) = (self.decide(&newest, call).await?, newest);
+            }
+            if outcome.records.is_empty() {
+                return Ok(outcome.response);
+            }
+            match self
+                .store
+                .append(&state, &outcome.records, self.clock.now_ms())
+                .await?
+            {
+                Appended::Written => return Ok(outcome.response),
+                Appended::Overtaken(later) => newest = later,
+            }
+        }
+    }
+
+    /// Appends a batch that changes nothing. Once that is read back, so is all that a former registry has
+    /// written, whose batches have no sequence numbers.
+    async fn write_marker(&self, term: u64) -> RegistryResult<Arc<State>> {
+        let mut state = self.store.loaded().await?;
+        while let Appended::Overtaken(later) = self.store.append(&state, &[], self.clock.now_ms()).await? {
+            state = later;
+        }
+        self.written_term.store(term, Ordering::Relaxed);
+        self.store.loaded().await
+    }
+}

@@ -1,0 +1,419 @@
+//! The subjects in memory, as the records of the topic have made them. Pure.
+//!
+//! A clone is cheap, so each request works on a state that no longer changes. Applying a record parses no
+//! schema, which keeps the start quick, and lets a text be served even if kavka cannot parse it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, OnceLock};
+
+use imbl::OrdMap;
+use md5::{Digest, Md5};
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use super::formats::{self, SchemaType};
+use super::records::{MARKER_KEY, Marker, RecordKey, Reference, SchemaValue, StoreRecord};
+use super::subject::{self, DEFAULT_CONTEXT};
+
+/// A writer looks for its own marker among this many.
+const MARKERS_MAX: usize = 64;
+
+/// What an id names. The versions that have the same id share it.
+#[derive(Debug, Default)]
+pub(super) struct StoredSchema {
+    pub(super) text: Box<str>,
+    /// It is `None` for a type that only a plug-in of a former registry knows.
+    pub(super) kind: Option<SchemaType>,
+    pub(super) references: Box<[Reference]>,
+    rare: Option<Box<RareFields>>,
+    // These three are computed when they are first needed.
+    guid: OnceLock<Uuid>,
+    rough_fingerprint: OnceLock<u64>,
+    /// The hashes of its identity and of its normalized text.
+    pub(super) hashes: OnceLock<[u64; 2]>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct RareFields {
+    unknown_type: Option<String>,
+    metadata: Option<Value>,
+    rule_set: Option<Value>,
+}
+
+impl StoredSchema {
+    pub(super) fn new(value: SchemaValue) -> Self {
+        let kind = (value.schema_type.as_deref()).map_or(Some(SchemaType::Avro), SchemaType::from_name);
+        let rare = RareFields {
+            unknown_type: value.schema_type.filter(|_| kind.is_none()),
+            metadata: value.metadata,
+            rule_set: value.rule_set,
+        };
+        let guid = value.guid.and_then(|text| Uuid::parse_str(&text).ok());
+        Self {
+            text: value.text.into(),
+            kind,
+            references: value.references.into(),
+            rare: (rare != RareFields::default()).then(|| Box::new(rare)),
+            guid: guid.map(OnceLock::from).unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// The value of `schemaType`, which is left out for Avro.
+    pub(super) fn type_name(&self) -> Option<&str> {
+        match self.kind {
+            Some(SchemaType::Avro) => None,
+            Some(kind) => Some(kind.name()),
+            None => self.rare.as_ref()?.unknown_type.as_deref(),
+        }
+    }
+
+    pub(super) fn metadata(&self) -> Option<&Value> {
+        self.rare.as_ref()?.metadata.as_ref()
+    }
+
+    pub(super) fn rule_set(&self) -> Option<&Value> {
+        self.rare.as_ref()?.rule_set.as_ref()
+    }
+
+    /// The one in its record, or else a digest of its content, so that all instances find the same.
+    pub(super) fn guid(&self) -> Uuid {
+        *self.guid.get_or_init(|| {
+            let mut digest = Md5::new_with_prefix(self.text.as_bytes());
+            for reference in &self.references {
+                digest.update(&reference.name);
+                digest.update(&reference.subject);
+                digest.update(reference.version.to_be_bytes());
+            }
+            for part in [self.metadata(), self.rule_set()].into_iter().flatten() {
+                digest.update(part.to_string());
+            }
+            Uuid::from_bytes(digest.finalize().into())
+        })
+    }
+
+    pub(super) fn rough_fingerprint(&self) -> u64 {
+        let compute = || formats::rough_fingerprint(self.kind.unwrap_or_default(), &self.text);
+        *self.rough_fingerprint.get_or_init(compute)
+    }
+
+    fn has_content_of(&self, other: &Self) -> bool {
+        (&self.text, self.kind, &self.references, &self.rare)
+            == (&other.text, other.kind, &other.references, &other.rare)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Version {
+    pub(super) number: i32,
+    pub(super) id: i32,
+    /// A softly deleted version is hidden, but its id is still served.
+    pub(super) is_deleted: bool,
+    /// True if its record had a GUID, which must then stay in it.
+    has_guid: bool,
+    pub(super) schema: Arc<StoredSchema>,
+    other_fields: Box<str>,
+}
+
+impl Version {
+    pub(super) fn new(number: i32, id: i32, schema: Arc<StoredSchema>) -> Self {
+        Self {
+            number,
+            id,
+            is_deleted: false,
+            has_guid: false,
+            schema,
+            other_fields: Box::default(),
+        }
+    }
+
+    /// A new version with the same schema.
+    pub(super) fn under_number(&self, number: i32) -> Self {
+        Self {
+            has_guid: self.has_guid,
+            ..Self::new(number, self.id, self.schema.clone())
+        }
+    }
+
+    fn to_value(&self) -> SchemaValue {
+        SchemaValue {
+            id: self.id,
+            schema_type: self.schema.type_name().map(str::to_owned),
+            references: self.schema.references.to_vec(),
+            metadata: self.schema.metadata().cloned(),
+            rule_set: self.schema.rule_set().cloned(),
+            guid: self.has_guid.then(|| self.schema.guid().to_string()),
+            text: self.schema.text.to_string(),
+            is_deleted: self.is_deleted,
+            other_fields: self.other_fields.to_string(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Context {
+    /// The subject and the number of each version that has this id.
+    users: OrdMap<i32, Vec<(Arc<str>, i32)>>,
+    highest_id: i32,
+    /// True once a version was deleted for good. The topic's schemas may then not show the highest id.
+    has_lost_ids: bool,
+}
+
+pub(super) type Fields = Map<String, Value>;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct State {
+    /// The versions of each subject, in the order of their numbers. No list is empty.
+    subjects: OrdMap<Arc<str>, Arc<Vec<Version>>>,
+    contexts: OrdMap<String, Context>,
+    /// The values of the records `Config` and `Mode`, and of `DeleteSubject`.
+    values: OrdMap<RecordKey, Arc<Fields>>,
+    /// The keys that some writer has spelled otherwise than kavka does. The last is the newest.
+    spellings: OrdMap<RecordKey, Vec<Vec<u8>>>,
+    pub(super) next_sequence: i32,
+    /// The nonce of each recent marker, with the value that `changes` had there.
+    pub(super) markers: VecDeque<(u64, u64)>,
+    /// The number of records that were applied, without markers and NOOPs.
+    pub(super) changes: u64,
+    /// The number of records that were not understood.
+    pub(super) skipped: u64,
+    pub(super) topic_id: Uuid,
+    /// The offset up to which the topic has been read.
+    pub(super) position: i64,
+}
+
+impl State {
+    /// An empty state, for a topic that begins at this offset.
+    pub(super) fn new(topic_id: Uuid, position: i64) -> Self {
+        Self {
+            topic_id,
+            position,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        if self.try_apply(key, value).is_none() {
+            self.skipped += 1;
+        }
+    }
+
+    fn try_apply(&mut self, spelling: &[u8], value: Option<&[u8]>) -> Option<()> {
+        let key = RecordKey::parse(spelling)?;
+        match (&key, value) {
+            (RecordKey::Noop, Some(value)) if spelling == MARKER_KEY => {
+                self.apply_marker(serde_json::from_slice(value).ok()?);
+                return Some(());
+            }
+            (RecordKey::Noop, _) => return Some(()),
+            (RecordKey::Schema(name, number), Some(value)) => {
+                self.put(name, *number, serde_json::from_slice(value).ok()?)
+            }
+            (RecordKey::Schema(name, number), None) => self.remove(name, *number),
+            (RecordKey::ClearSubject(scope), Some(_)) => self.remove_softly_deleted(scope),
+            (_, Some(value)) => {
+                let fields: Fields = serde_json::from_slice(value).ok()?;
+                if let RecordKey::DeleteSubject(name) = &key {
+                    self.delete_softly(name, fields.get("version")?.as_i64()?);
+                }
+                self.values.insert(key.clone(), Arc::new(fields));
+            }
+            (_, None) => drop(self.values.remove(&key)),
+        }
+        self.changes += 1;
+        if spelling != key.to_bytes() {
+            let mut spellings = self.spellings.remove(&key).unwrap_or_default();
+            spellings.retain(|known| known != spelling);
+            spellings.extend(value.map(|_| spelling.to_vec()));
+            self.spellings
+                .extend((!spellings.is_empty()).then_some((key, spellings)));
+        }
+        Some(())
+    }
+
+    fn apply_marker(&mut self, marker: Marker) {
+        self.next_sequence = marker.next_sequence;
+        self.markers.truncate(MARKERS_MAX - 1);
+        self.markers.push_front((marker.nonce, self.changes));
+        for (name, id) in marker.highest_ids {
+            let context = self.contexts.entry(name).or_default();
+            (context.highest_id, context.has_lost_ids) = (context.highest_id.max(id), true);
+        }
+    }
+
+    fn put(&mut self, name: &str, number: i32, mut value: SchemaValue) {
+        let (id, is_deleted, has_guid) = (value.id, value.is_deleted, value.guid.is_some());
+        let other_fields = std::mem::take(&mut value.other_fields).into();
+        let (schema, context_name) = (StoredSchema::new(value), subject::context_of(name));
+        let shared = self
+            .users_of(context_name, id)
+            .next()
+            .map(|(_, user)| &user.schema);
+        let shared = shared
+            .filter(|known| known.has_content_of(&schema) && (!has_guid || known.guid() == schema.guid()));
+        let schema = shared.cloned().unwrap_or_else(|| Arc::new(schema));
+        let version = Version {
+            number,
+            id,
+            is_deleted,
+            has_guid,
+            schema,
+            other_fields,
+        };
+        if self.version(name, number).is_some_and(|former| former.id != id) {
+            self.remove(name, number);
+        }
+        let name = self
+            .subjects
+            .get_key_value(name)
+            .map_or_else(|| name.into(), |(known, _)| known.clone());
+        let versions = Arc::make_mut(self.subjects.entry(name.clone()).or_default());
+        match versions.binary_search_by_key(&number, |it| it.number) {
+            Ok(index) => return versions[index] = version,
+            Err(index) => {
+                // Most subjects have one version, for which a list would otherwise reserve four.
+                versions.reserve_exact(usize::from(versions.is_empty()));
+                versions.insert(index, version);
+            }
+        }
+        let context = self.contexts.entry(context_name.to_owned()).or_default();
+        context.highest_id = context.highest_id.max(id);
+        context
+            .users
+            .entry(id)
+            .or_insert_with(|| Vec::with_capacity(1))
+            .push((name, number));
+    }
+
+    fn remove(&mut self, name: &str, number: i32) {
+        let Some(id) = self.version(name, number).map(|version| version.id) else {
+            return;
+        };
+        if let Some(versions) = self.subjects.get_mut(name).map(Arc::make_mut) {
+            versions.retain(|version| version.number != number);
+            if versions.is_empty() {
+                self.subjects.remove(name);
+            }
+        }
+        let context = self
+            .contexts
+            .entry(subject::context_of(name).to_owned())
+            .or_default();
+        context.has_lost_ids = true;
+        let mut users = context.users.remove(&id).unwrap_or_default();
+        users.retain(|user| (&*user.0, user.1) != (name, number));
+        context.users.extend((!users.is_empty()).then_some((id, users)));
+    }
+
+    fn delete_softly(&mut self, name: &str, up_to: i64) {
+        let versions = self.subjects.get_mut(name).map(Arc::make_mut);
+        for version in versions.into_iter().flatten() {
+            version.is_deleted |= i64::from(version.number) <= up_to;
+        }
+    }
+
+    /// Confluent's registry does this before an import, which may then use the ids of those versions.
+    fn remove_softly_deleted(&mut self, scope: &str) {
+        let deleted = self.versions_in(scope).filter(|(_, version)| version.is_deleted);
+        for (name, number) in Vec::from_iter(deleted.map(|(name, version)| (name.to_owned(), version.number)))
+        {
+            self.remove(&name, number);
+        }
+    }
+
+    pub(super) fn versions(&self, name: &str) -> &[Version] {
+        self.subjects.get(name).map_or(&[], |versions| versions)
+    }
+
+    pub(super) fn version(&self, name: &str, number: i32) -> Option<&Version> {
+        let versions = self.versions(name);
+        versions.get(versions.binary_search_by_key(&number, |it| it.number).ok()?)
+    }
+
+    /// The subjects whose full names begin with `prefix`, in order.
+    pub(super) fn subjects_from<'a>(
+        &'a self,
+        prefix: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a [Version])> + use<'a> {
+        let prefix = Arc::<str>::from(prefix);
+        let later = self
+            .subjects
+            .range(prefix.clone()..)
+            .map(|(name, versions)| (&**name, versions.as_slice()));
+        later.take_while(move |(name, _)| name.starts_with(&*prefix))
+    }
+
+    pub(super) fn versions_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = (&'a str, &'a Version)> {
+        let (context, own_name) = subject::split(scope);
+        let is_within =
+            move |name: &str| name == scope || own_name.is_empty() && subject::context_of(name) == context;
+        let subjects = self.subjects_from(scope).filter(move |(name, _)| is_within(name));
+        subjects.flat_map(|(name, versions)| versions.iter().map(move |version| (name, version)))
+    }
+
+    /// The versions that have this id, each with its subject.
+    pub(super) fn users_of<'a>(
+        &'a self,
+        context: &str,
+        id: i32,
+    ) -> impl Iterator<Item = (&'a str, &'a Version)> + use<'a> {
+        let users = self
+            .contexts
+            .get(context)
+            .and_then(|context| context.users.get(&id));
+        (users.into_iter().flatten())
+            .filter_map(|(name, number)| Some((&**name, self.version(name, *number)?)))
+    }
+
+    /// The default context, and those that have a subject.
+    pub(super) fn contexts(&self) -> impl Iterator<Item = &str> {
+        let used = self
+            .contexts
+            .iter()
+            .filter(|(name, it)| *name != DEFAULT_CONTEXT && !it.users.is_empty());
+        [DEFAULT_CONTEXT]
+            .into_iter()
+            .chain(used.map(|(name, _)| name.as_str()))
+    }
+
+    pub(super) fn highest_id(&self, context: &str) -> i32 {
+        self.contexts.get(context).map_or(0, |context| context.highest_id)
+    }
+
+    /// What a marker must keep.
+    pub(super) fn highest_lost_ids(&self) -> BTreeMap<String, i32> {
+        let lossy = self.contexts.iter().filter(|(_, context)| context.has_lost_ids);
+        lossy
+            .map(|(name, context)| (name.clone(), context.highest_id))
+            .collect()
+    }
+
+    pub(super) fn value(&self, key: &RecordKey) -> Option<&Fields> {
+        self.values.get(key).map(|fields| &**fields)
+    }
+
+    /// It keeps the key's spelling, so that compaction drops the older record, and a former registry can
+    /// delete the new one.
+    pub(super) fn record(&self, key: &RecordKey, value: Vec<u8>) -> StoreRecord {
+        let known = self
+            .spellings
+            .get(key)
+            .and_then(|spellings| spellings.last().cloned());
+        StoreRecord {
+            key: known.unwrap_or_else(|| key.to_bytes()),
+            value: Some(value),
+        }
+    }
+
+    pub(super) fn record_of_version(&self, name: &str, version: &Version) -> StoreRecord {
+        let key = RecordKey::Schema(name.to_owned(), version.number);
+        self.record(&key, version.to_value().to_bytes(name, version.number))
+    }
+
+    /// One for each spelling, because a record with another one would come back after compaction.
+    pub(super) fn tombstones(&self, key: &RecordKey) -> Vec<StoreRecord> {
+        let spellings = self.spellings.get(key).into_iter().flatten().cloned();
+        let keys = spellings.chain([key.to_bytes()]);
+        keys.map(|key| StoreRecord { key, value: None }).collect()
+    }
+}
