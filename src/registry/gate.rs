@@ -3,6 +3,7 @@
 //! A broker's listener checks the password, and the node's ACLs then decide with the client's own address.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,8 @@ use crate::telemetry::log_limiter::LogLimiter;
 /// A password that was changed or deleted works for this long.
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 const KNOWN_LOGINS_MAX: usize = 10_000;
-const LOGINS_AT_A_TIME: usize = 8;
+const LOGINS_AT_A_TIME: usize = 16;
+const LANES: usize = 256;
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
 
@@ -47,6 +49,8 @@ pub(super) struct Gate {
     /// The time of each good login, by a digest of its header.
     known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
     logins: Semaphore,
+    /// The clients of one address share one of these, so that their wrong passwords cannot keep all others waiting.
+    lanes: [Semaphore; LANES],
 }
 
 impl Gate {
@@ -58,6 +62,7 @@ impl Gate {
             salt: crate::io::random(),
             known: Mutex::default(),
             logins: Semaphore::new(LOGINS_AT_A_TIME),
+            lanes: std::array::from_fn(|_| Semaphore::new(2)),
         }
     }
 
@@ -105,7 +110,8 @@ impl Gate {
         (user, password): (String, String),
         client: IpAddr,
     ) -> RegistryResult<Principal> {
-        let _turn = self.logins.acquire().await;
+        let lane = self.known.lock().hasher().hash_one(client) as usize % LANES;
+        let _turns = (self.lanes[lane].acquire().await, self.logins.acquire().await);
         // Many clients of one user may have started together.
         if let Some(principal) = self.known_login(&digest) {
             return Ok(principal);

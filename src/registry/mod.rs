@@ -22,6 +22,7 @@ mod error;
 pub(crate) mod formats;
 mod gate;
 mod in_node;
+mod json;
 mod port;
 mod records;
 pub(crate) mod remote;

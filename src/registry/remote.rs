@@ -1,6 +1,7 @@
 //! Sends requests to another registry, or to another instance of this one.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use axum::http::{Request, header};
 use tokio::sync::Semaphore;
 use ureq::Agent;
 
-use super::service::Forwarder;
+use super::service::{ForwardFailure, Forwarder};
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
 use crate::config::ConfigError;
 use crate::io::threads;
@@ -16,7 +17,6 @@ use crate::security::https_client;
 
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this, a write still has time to be made without the writer.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each takes a thread.
 const FORWARDS_MAX: usize = 8;
@@ -27,6 +27,23 @@ pub(crate) enum RemoteError {
     Tls(#[from] ConfigError),
     #[error(transparent)]
     Request(#[from] ureq::Error),
+}
+
+impl RemoteError {
+    fn may_have_arrived(&self) -> bool {
+        use ureq::Error::{ConnectionFailed, HostNotFound, Io, Timeout};
+        match self {
+            Self::Request(Io(error)) => !matches!(
+                error.kind(),
+                ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable
+            ),
+            Self::Request(
+                ConnectionFailed | HostNotFound | Timeout(ureq::Timeout::Connect | ureq::Timeout::Resolve),
+            )
+            | Self::Tls(_) => false,
+            Self::Request(_) => true,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -102,10 +119,12 @@ pub(super) fn forwarder(ssl_keys: BTreeMap<String, String>) -> Forwarder {
                 let _turn = turn;
                 RemoteRegistry::new(&url, &ssl_keys, FORWARD_TIMEOUT)?.exchange(&request)
             });
-            exchange
-                .await
-                .map_err(|error| error.to_string())?
-                .map_err(|error| error.to_string())
+            let failure = |error: &dyn std::error::Error, may_have_arrived| ForwardFailure {
+                reason: error.to_string(),
+                may_have_arrived,
+            };
+            let answer = exchange.await.map_err(|error| failure(&error, true))?;
+            answer.map_err(|error| failure(&error, error.may_have_arrived()))
         })
     })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use axum::http::Method;
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -21,12 +22,20 @@ use crate::metrics::lower_priority;
 
 /// This many requests parse, compare or list at a time, each on a thread of low priority.
 const SLOW_REQUESTS_MAX: usize = 2;
+const LOOK_UP_PATIENCE: Duration = Duration::from_secs(1);
 /// A broker forgets a producer's sequence number after a day without a batch, and would then take any.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Sends a request to the instance at a URL. The error says why no answer came.
+/// Why no answer came from the writer.
+pub(crate) struct ForwardFailure {
+    pub(crate) reason: String,
+    /// False only if the request cannot have reached it.
+    pub(crate) may_have_arrived: bool,
+}
+
+/// Sends a request to the instance at a URL.
 pub(crate) type Forwarder =
-    Box<dyn Fn(String, ApiRequest) -> BoxFuture<'static, Result<ApiResponse, String>> + Send + Sync>;
+    Box<dyn Fn(String, ApiRequest) -> BoxFuture<'static, Result<ApiResponse, ForwardFailure>> + Send + Sync>;
 
 pub(crate) struct RegistrySettings {
     pub(crate) topic: TopicSettings,
@@ -63,6 +72,7 @@ pub(crate) struct Registry {
     defaults: Defaults,
     clock: Arc<dyn Clock>,
     forwarder: Forwarder,
+    is_eligible: bool,
     write_timeout: Duration,
     slow_requests: Arc<Semaphore>,
     /// Writes take turns, since all but one would be overtaken.
@@ -83,6 +93,7 @@ impl Registry {
         let cluster =
             Cluster::new(client).with_timeouts(2 * settings.request_timeout, settings.request_timeout);
         Arc::new(Self {
+            is_eligible: settings.identity.is_eligible,
             store: Store::new(cluster.clone(), settings.topic),
             member: Member::new(
                 cluster,
@@ -148,22 +159,40 @@ impl Registry {
         let call = Arc::new(Call::new(&request, caller)?);
         let mut state = self.store.loaded().await?;
         let mut outcome = self.decide(&state, &call).await;
-        // Another instance may just have acknowledged what the request misses.
-        if outcome.as_ref().is_err_and(|error| error.code.depends_on_state()) {
-            let known = std::mem::replace(&mut state, self.store.caught_up().await?);
-            if !Arc::ptr_eq(&known, &state) {
-                outcome = self.decide(&state, &call).await;
+        let newest = match &outcome {
+            // Another instance may just have acknowledged what the request misses.
+            Err(error) if error.code.depends_on_state() => Some(self.store.caught_up().await?),
+            // A producer must not get the id of a schema that was just deleted. But without brokers, a known id
+            // is better than none.
+            Ok(found) if found.records.is_empty() && request.method == Method::POST => {
+                timeout(LOOK_UP_PATIENCE, self.store.caught_up())
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
             }
+            _ => None,
+        };
+        if let Some(newest) = newest.filter(|newest| !Arc::ptr_eq(newest, &state)) {
+            (outcome, state) = (self.decide(&newest, &call).await, newest);
         }
         let outcome = outcome?;
         if outcome.records.is_empty() {
             return Ok(outcome.response);
         }
         let change = async {
-            let term = self.member.term().await;
-            match self.forward_if_due(term.writer, request, has_login).await? {
-                Some(response) => Ok(response),
-                None => self.write(term.number, &call, state, outcome).await,
+            let mut decided = (state, outcome);
+            loop {
+                let term = self.member.term().await;
+                let response = match self
+                    .forward_if_due(term.writer, request.clone(), has_login)
+                    .await?
+                {
+                    None => self.write(term.number, &call, &mut decided).await?,
+                    forwarded => forwarded,
+                };
+                if let Some(response) = response {
+                    return Ok(response);
+                }
             }
         };
         timeout(self.write_timeout, change)
@@ -205,8 +234,8 @@ impl Registry {
     }
 
     /// Returns `None` if this instance is to write by itself. That is safe beside any other instance of kavka,
-    /// and the election only spares them from overtaking each other. So it also does that if such a writer does
-    /// not answer, or would need the caller's password, which is never passed on.
+    /// and the election only spares them from overtaking each other. So it also does that if such a writer is
+    /// gone, or would need the caller's password, which is never passed on.
     async fn forward_if_due(
         &self,
         writer: Writer,
@@ -223,6 +252,12 @@ impl Registry {
             Writer::Other { url, .. } if was_forwarded => {
                 return Err(Code::Forwarding.because(format!("The writer is now {url}.")));
             }
+            // Whoever may join the group could pose as a former registry, and answer in this one's name.
+            Writer::Other { url, .. } if has_login && self.is_eligible => {
+                return Err(Code::NoWriter.because(format!(
+                    "The group has elected {url}, which is not kavka. A registry with logins forwards to it only with leader.eligibility=false."
+                )));
+            }
             Writer::Other { url, is_kavka } => (url, is_kavka),
         };
         match (self.forwarder)(url.clone(), request).await {
@@ -231,40 +266,41 @@ impl Registry {
                 let _ = self.store.caught_up().await;
                 Ok(Some(response))
             }
-            Err(_) if is_kavka => Ok(None),
-            Err(reason) => {
+            // A paused writer may still carry the request out, and a second deletion could hit a later version.
+            Err(failure) if is_kavka && !failure.may_have_arrived => Ok(None),
+            Err(ForwardFailure { reason, .. }) => {
                 Err(Code::Forwarding
                     .because(format!("Error while forwarding the request to {url}: {reason}")))
             }
         }
     }
 
-    /// `outcome` is what `state` has made of the call.
+    /// `decided` is a state, with what it has made of the call. This returns `None` if the term has ended,
+    /// since the next writer may be a former registry.
     async fn write(
         self: &Arc<Self>,
         term: u64,
         call: &Arc<Call>,
-        mut state: Arc<State>,
-        mut outcome: Outcome,
-    ) -> RegistryResult<ApiResponse> {
+        decided: &mut (Arc<State>, Outcome),
+    ) -> RegistryResult<Option<ApiResponse>> {
         let _turn = self.write_turn.acquire().await;
         let mut newest = match self.written_term.load(Ordering::Relaxed) == term {
             true => self.store.loaded().await?,
             false => self.write_marker(term).await?,
         };
         loop {
-            if !Arc::ptr_eq(&state, &newest) {
-                (outcome, state) = (self.decide(&newest, call).await?, newest);
+            if !Arc::ptr_eq(&decided.0, &newest) {
+                *decided = (newest.clone(), self.decide(&newest, call).await?);
             }
-            if outcome.records.is_empty() {
-                return Ok(outcome.response);
+            let Outcome { records, response } = &decided.1;
+            if records.is_empty() {
+                return Ok(Some(response.clone()));
             }
-            match self
-                .store
-                .append(&state, &outcome.records, self.clock.now_ms())
-                .await?
-            {
-                Appended::Written => return Ok(outcome.response),
+            if self.member.term().await.number != term {
+                return Ok(None);
+            }
+            match self.store.append(&newest, records, self.clock.now_ms()).await? {
+                Appended::Written => return Ok(Some(response.clone())),
                 Appended::Overtaken(later) => newest = later,
             }
         }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use md5::{Digest, Md5};
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -92,6 +92,17 @@ impl StoredSchema {
         })
     }
 
+    /// About the length of its JSON.
+    pub(super) fn size(&self) -> usize {
+        let parts = [self.metadata(), self.rule_set()].into_iter().flatten();
+        let references = self.references.iter().map(|it| it.name.len() + it.subject.len());
+        self.text.len()
+            + parts
+                .map(|part| part.to_string().len())
+                .chain(references)
+                .sum::<usize>()
+    }
+
     pub(super) fn rough_fingerprint(&self) -> u64 {
         let compute = || formats::rough_fingerprint(self.kind.unwrap_or_default(), &self.text);
         *self.rough_fingerprint.get_or_init(compute)
@@ -170,6 +181,9 @@ pub(crate) struct State {
     values: OrdMap<RecordKey, Arc<Fields>>,
     /// The keys that some writer has spelled otherwise than kavka does. The last is the newest.
     spellings: OrdMap<RecordKey, Vec<Vec<u8>>>,
+    /// The versions that a record `ClearSubject` has removed, although their own records are still there.
+    cleared: OrdSet<(String, i32)>,
+    /// The sequence number that kavka's next batch must have.
     pub(super) next_sequence: i32,
     /// The nonce of each recent marker, with the value that `changes` had there.
     pub(super) markers: VecDeque<(u64, u64)>,
@@ -221,6 +235,9 @@ impl State {
             (_, None) => drop(self.values.remove(&key)),
         }
         self.changes += 1;
+        if let (RecordKey::Schema(name, number), false) = (&key, self.cleared.is_empty()) {
+            self.cleared.remove(&(name.clone(), *number));
+        }
         if spelling != key.to_bytes() {
             let mut spellings = self.spellings.remove(&key).unwrap_or_default();
             spellings.retain(|known| known != spelling);
@@ -232,7 +249,6 @@ impl State {
     }
 
     fn apply_marker(&mut self, marker: Marker) {
-        self.next_sequence = marker.next_sequence;
         self.markers.truncate(MARKERS_MAX - 1);
         self.markers.push_front((marker.nonce, self.changes));
         for (name, id) in marker.highest_ids {
@@ -318,6 +334,7 @@ impl State {
         for (name, number) in Vec::from_iter(deleted.map(|(name, version)| (name.to_owned(), version.number)))
         {
             self.remove(&name, number);
+            self.cleared.insert((name, number));
         }
     }
 
@@ -376,6 +393,10 @@ impl State {
             .chain(used.map(|(name, _)| name.as_str()))
     }
 
+    pub(super) fn contexts_ever(&self) -> usize {
+        self.contexts.len()
+    }
+
     pub(super) fn highest_id(&self, context: &str) -> i32 {
         self.contexts.get(context).map_or(0, |context| context.highest_id)
     }
@@ -408,6 +429,16 @@ impl State {
     pub(super) fn record_of_version(&self, name: &str, version: &Version) -> StoreRecord {
         let key = RecordKey::Schema(name.to_owned(), version.number);
         self.record(&key, version.to_value().to_bytes(name, version.number))
+    }
+
+    /// Only the record of their subject's deletion hides cleared versions, so they must go before it does.
+    pub(super) fn tombstones_of_cleared(&self, name: &str) -> Vec<StoreRecord> {
+        let cleared = self
+            .cleared
+            .range((name.to_owned(), 0)..=(name.to_owned(), i32::MAX));
+        cleared
+            .flat_map(|(_, number)| self.tombstones(&RecordKey::Schema(name.to_owned(), *number)))
+            .collect()
     }
 
     /// One for each spelling, because a record with another one would come back after compaction.

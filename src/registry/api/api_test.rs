@@ -232,6 +232,10 @@ fn referenced_version_stays_as_long_as_an_id_needs_it() {
         1
     );
     assert_eq!(topic.get("/subjects/:.c:r/versions/1/referencedby"), json!([2]));
+    assert_eq!(
+        topic.get("/subjects/:.c:s/versions/1")["references"][0]["subject"],
+        ":.c:r"
+    );
     assert_eq!(topic.delete("/subjects/:.c:r"), 42206);
     topic.delete("/subjects/:.c:s");
     assert_eq!(topic.delete("/subjects/:.c:r"), json!([1]));
@@ -261,7 +265,7 @@ fn context_has_its_own_ids_and_settings() {
     assert_eq!(topic.get("/config")["compatibilityLevel"], "BACKWARD");
     assert_eq!(topic.delete("/contexts/c"), 42211);
     assert_eq!(
-        topic.ask("PUT /config", json!({ "defaultRuleSet": { "domainRules": [] } })),
+        topic.ask("PUT /config", json!({ "defaultRuleSet": { "domainRules": [1] } })),
         42203
     );
 }
@@ -319,6 +323,9 @@ fn metadata_makes_another_id_but_serializers_find_the_schema_without_it() {
     );
     assert_eq!(topic.ask("POST /subjects/s", avro(&[]))["id"], 2);
     assert_eq!(topic.register("t", avro(&[])), 1);
+    let mut padded = with(avro(&[]), contract);
+    padded["metadata"]["sensitive"] = json!([]);
+    assert_eq!(topic.register("u", padded), 2);
 }
 
 #[test]
@@ -445,4 +452,29 @@ proptest::proptest! {
             topic = if number == 0 { replay } else { topic };
         }
     }
+}
+
+#[test]
+fn version_that_a_former_registry_has_cleared_does_not_come_back() {
+    let mut topic = Topic::default();
+    topic.register("s", avro(&[]));
+    topic.register("s", avro(&["d"]));
+    topic.delete("/subjects/s");
+    topic.append(
+        r#"{"keytype":"CLEAR_SUBJECT","subject":"s","magic":0}"#,
+        Some("{}"),
+    );
+    assert_eq!(topic.register("s", avro(&["a"])), 3);
+    assert_eq!(topic.delete("/subjects/s"), json!([1]));
+    assert_eq!(topic.compacted().get("/subjects"), json!([]));
+}
+
+#[test]
+fn stored_config_with_rules_that_would_not_be_applied_forbids_new_versions() {
+    let mut topic = Topic::default();
+    let config = r#"{"compatibilityLevel":"NONE","defaultRuleSet":{"domainRules":[{"name":"encrypt"}]}}"#;
+    topic.append(r#"{"keytype":"CONFIG","magic":0}"#, Some(config));
+    assert_eq!(topic.register("s", avro(&[])), 42205);
+    topic.delete("/config");
+    assert_eq!(topic.compacted().register("s", avro(&[])), 1);
 }

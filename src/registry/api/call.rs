@@ -6,13 +6,17 @@ use axum::http::Method;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use super::ApiRequest;
 use crate::registry::error::{Code, RegistryResult};
+use crate::registry::json;
 use crate::registry::subject::{self, DEFAULT_CONTEXT};
 use crate::security::acl::AclOperation;
 
 const SUBJECT_BYTES_MAX: usize = 1000;
+/// A tree of JSON can take eighty times the memory of its text.
+const TREE_BYTES_MAX: usize = 64 * 1024;
 
 pub(crate) trait Permissions: Send + Sync {
     /// Without a topic, the question is about the cluster.
@@ -58,7 +62,10 @@ impl Call {
             segments,
             has_context: context.is_some(),
             context: context.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned()),
-            parameters: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+            // Python's client has its own spelling.
+            parameters: form_urlencoded::parse(query.replace("deleted_only=", "deletedOnly=").as_bytes())
+                .into_owned()
+                .collect(),
             body: request.body.clone(),
             caller,
         })
@@ -103,11 +110,7 @@ impl Call {
 
     /// Fields that kavka does not know are ignored, because each release of the clients adds some.
     pub(super) fn body<T: DeserializeOwned>(&self) -> RegistryResult<T> {
-        let text = self
-            .body
-            .strip_prefix("\u{feff}".as_bytes())
-            .unwrap_or(&self.body);
-        serde_json::from_slice(text).map_err(|error| {
+        json::parse(&self.body).map_err(|error| {
             Code::BadRequest.because(format!("The body is not the JSON that is expected here: {error}"))
         })
     }
@@ -151,6 +154,16 @@ impl Call {
         let resource = topic.map_or("the cluster".to_owned(), |topic| format!("the topic {topic}"));
         Err(Code::Forbidden.because(format!("This needs the permission {operation:?} on {resource}.")))
     }
+}
+
+/// The part of a body that is kept as a tree: a config, metadata or rules.
+pub(super) fn tree_of<T: DeserializeOwned>(part: &RawValue) -> RegistryResult<T> {
+    if part.get().len() > TREE_BYTES_MAX {
+        return Err(Code::TooLarge.because(format!(
+            "A config, metadata and rules may each have {TREE_BYTES_MAX} bytes."
+        )));
+    }
+    json::parse(part.get().as_bytes()).map_err(|error| Code::BadRequest.because(error.to_string()))
 }
 
 /// A context is written with or without its dot and its colons.

@@ -17,6 +17,9 @@ use crate::registry::state::Version;
 use crate::registry::subject;
 use crate::security::acl::AclOperation;
 
+const CONTEXTS_MAX: usize = 1000;
+const CONTEXT_BYTES_MAX: usize = 100;
+
 impl Case<'_> {
     pub(super) fn register(self, subject: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Write, subject)?;
@@ -45,6 +48,7 @@ impl Case<'_> {
             return Ok(receipt(known).into());
         }
         self.require_writable(subject)?;
+        self.require_room_for_context(subject::context_of(subject))?;
         let version = match (is_import, id) {
             (true, Some(id)) => self.imported_version(subject, &offer, id, number)?,
             (false, None) => self.next_version(subject, &offer, number)?,
@@ -63,6 +67,17 @@ impl Case<'_> {
         ))
     }
 
+    /// Each batch's marker may have to name every context, so their names and their number have limits.
+    fn require_room_for_context(self, context: &str) -> RegistryResult<()> {
+        let is_new = self.state.highest_id(context) == 0 && context != subject::DEFAULT_CONTEXT;
+        if is_new && (context.len() > CONTEXT_BYTES_MAX || self.state.contexts_ever() >= CONTEXTS_MAX) {
+            return Err(Code::InvalidSubject.because(format!(
+                "A registry has at most {CONTEXTS_MAX} contexts in its life, with names of {CONTEXT_BYTES_MAX} bytes."
+            )));
+        }
+        Ok(())
+    }
+
     fn next_number(self, subject: &str) -> RegistryResult<i32> {
         let last = self
             .state
@@ -74,6 +89,7 @@ impl Case<'_> {
     }
 
     fn next_version(self, subject: &str, offer: &Offer<'_>, wanted: Option<i32>) -> RegistryResult<Version> {
+        self.require_known_config(subject)?;
         let number = self.next_number(subject)?;
         if wanted.is_some_and(|wanted| wanted != number) {
             return Err(Code::InvalidSchema.because("Version is not one more than previous version"));
@@ -130,7 +146,7 @@ impl Case<'_> {
         };
         let number = version.number;
         self.require_deletable(subject, &[version])?;
-        let records = match (is_permanent, version.is_deleted) {
+        let mut records = match (is_permanent, version.is_deleted) {
             (false, false) => {
                 let mut deleted = version.clone();
                 deleted.is_deleted = true;
@@ -148,6 +164,7 @@ impl Case<'_> {
                 )));
             }
         };
+        records.extend(self.state.tombstones_of_cleared(subject));
         Ok(Outcome::after(records, number.into()))
     }
 
@@ -182,6 +199,7 @@ impl Case<'_> {
         };
         self.require_deletable(subject, &doomed)?;
         records.extend(self.removal_of_settings(subject));
+        records.extend(self.state.tombstones_of_cleared(subject));
         Ok(Outcome::after(
             records,
             doomed.iter().map(|version| version.number).collect(),

@@ -14,11 +14,20 @@ use crate::security::acl::AclOperation;
 
 /// `/schemas` has the texts too, so a client must ask for more page by page.
 const SCHEMAS_IN_LIST_MAX: usize = 1000;
+const LIST_BYTES_MAX: usize = 32 * 1024 * 1024;
 const ALL: usize = usize::MAX;
 
 impl<'a> Case<'a> {
     pub(super) fn list_contexts(self) -> RegistryResult<Outcome> {
-        Ok(json!(self.call.page(self.state.contexts(), ALL)).into())
+        let is_shown = |context: &&str| {
+            let scope = subject::join(context, "");
+            scope.is_empty()
+                || self
+                    .state
+                    .subjects_from(&scope)
+                    .any(|(name, _)| self.call.may_read(name))
+        };
+        Ok(json!(self.call.page(self.state.contexts().filter(is_shown), ALL)).into())
     }
 
     fn chosen_subjects(self) -> impl Iterator<Item = (&'a str, &'a [Version])> {
@@ -54,6 +63,16 @@ impl<'a> Case<'a> {
             shown.into_iter().skip(hidden).map(move |version| (name, version))
         });
         let page = self.call.page(versions, SCHEMAS_IN_LIST_MAX).into_iter();
+        if page
+            .clone()
+            .map(|(_, version)| version.schema.size())
+            .sum::<usize>()
+            > LIST_BYTES_MAX
+        {
+            return Err(
+                Code::TooLarge.because("These schemas are too large for one answer. Give a lower limit.")
+            );
+        }
         let shown: RegistryResult<Value> = page
             .map(|(name, version)| self.version_json(name, version))
             .collect();

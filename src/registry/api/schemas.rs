@@ -9,12 +9,15 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use twox_hash::XxHash3_64;
 
 use super::Case;
+use super::call::tree_of;
 use super::scopes::Level;
 use crate::registry::error::{Code, RegistryError, RegistryResult};
 use crate::registry::formats::{Budget, Dependency, SCHEMA_BYTES_MAX, Schema, SchemaType};
+use crate::registry::json::essence;
 use crate::registry::records::{Reference, SchemaValue};
 use crate::registry::state::{StoredSchema, Version};
 use crate::registry::subject;
@@ -34,8 +37,8 @@ pub(super) struct SchemaRequest {
     schema: Option<String>,
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
-    metadata: Option<Value>,
-    rule_set: Option<Value>,
+    metadata: Option<Box<RawValue>>,
+    rule_set: Option<Box<RawValue>>,
     pub(super) id: Option<i32>,
     pub(super) version: Option<i32>,
 }
@@ -73,13 +76,11 @@ impl<'a> Case<'a> {
         );
         let mut references = request.references.clone().unwrap_or_default();
         // Java's client sends an empty object for metadata or rules that it does not have.
-        let present = |value: &Option<Value>| {
-            value.clone().filter(|it| {
-                it.as_object()
-                    .is_none_or(|fields| fields.values().any(|field| !field.is_null()))
-            })
+        let present = |part: &Option<Box<RawValue>>| {
+            let tree: Option<Value> = part.as_deref().map(tree_of).transpose()?;
+            RegistryResult::Ok(tree.filter(|tree| essence(tree).is_some()))
         };
-        let (metadata, rule_set) = (present(&request.metadata), present(&request.rule_set));
+        let (metadata, rule_set) = (present(&request.metadata)?, present(&request.rule_set)?);
         if text.trim().is_empty() {
             // New metadata or rules alone make a version with the latest schema.
             let latest = self
@@ -226,7 +227,7 @@ impl<'a> Offer<'a> {
     pub(super) fn find_among<'v>(&self, versions: &[&'v Version]) -> RegistryResult<Option<&'v Version>> {
         let is_bare = self.given.metadata().is_none() && self.given.rule_set().is_none();
         for version in versions.iter().rev() {
-            if (is_bare || self.has_contract_of(&version.schema)) && self.has_schema_of(&version.schema)? {
+            if self.has_schema_of(&version.schema)? && (is_bare || self.has_contract_of(&version.schema)) {
                 return Ok(Some(version));
             }
         }
@@ -235,11 +236,13 @@ impl<'a> Offer<'a> {
 
     /// True if one id may name both. `stored` must lie in the same context.
     pub(super) fn is_same_as(&self, stored: &StoredSchema) -> RegistryResult<bool> {
-        Ok(self.has_contract_of(stored) && self.has_schema_of(stored)?)
+        Ok(self.has_schema_of(stored)? && self.has_contract_of(stored))
     }
 
     fn has_contract_of(&self, stored: &StoredSchema) -> bool {
-        self.given.metadata() == stored.metadata() && self.given.rule_set() == stored.rule_set()
+        let contract =
+            |schema: &StoredSchema| [schema.metadata(), schema.rule_set()].map(|part| essence(part?));
+        contract(&self.given) == contract(stored)
     }
 
     /// The cheap comparisons come first, because a registration asks this of every schema in its context.
@@ -288,7 +291,7 @@ impl<'a> Offer<'a> {
             .case
             .config_field(self.subject, "compatibilityGroup")
             .and_then(Value::as_str);
-        let group_of = |schema: &StoredSchema| Some(schema.metadata()?["properties"][group?].clone());
+        let group_of = |schema: &StoredSchema| essence(&schema.metadata()?["properties"][group?]);
         let rivals = earlier
             .iter()
             .rev()

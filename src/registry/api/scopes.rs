@@ -3,12 +3,14 @@
 //! What a subject does not set comes from its context, and then from the registry's defaults.
 
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::call::context_named;
+use super::call::{context_named, tree_of};
 use super::views::no_such_subject;
 use super::{Case, Outcome};
 use crate::registry::error::{Code, RegistryResult};
+use crate::registry::json::essence;
 use crate::registry::records::{RecordKey, StoreRecord};
 use crate::registry::state::Fields;
 use crate::registry::subject;
@@ -132,6 +134,14 @@ fn context_scope(scope: &str) -> String {
     subject::join(subject::context_of(scope), "")
 }
 
+fn lacking_field<'v>(value_of: impl Fn(&str) -> Option<&'v Value>) -> Option<&'static str> {
+    LACKING_FIELDS.into_iter().find(|name| {
+        value_of(name)
+            .and_then(essence)
+            .is_some_and(|value| value != false)
+    })
+}
+
 fn is_context(scope: &str) -> bool {
     subject::split(scope).1.is_empty()
 }
@@ -193,6 +203,15 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// A former registry may have stored such a config. A version without its rules could lack an encryption.
+    pub(super) fn require_known_config(self, subject: &str) -> RegistryResult<()> {
+        lacking_field(|name| self.config_field(subject, name)).map_or(Ok(()), |name| {
+            Err(Code::NotPermitted.because(format!(
+                "The config of {subject} has {name}, which this registry does not act on. Delete that config."
+            )))
+        })
+    }
+
     /// True if the answer is to show what is in force, and not only what the scope sets itself.
     fn shows_inherited(self, scope: &str) -> RegistryResult<bool> {
         if !is_context(scope) {
@@ -226,14 +245,12 @@ impl<'a> Case<'a> {
     /// The fields that the request leaves out stay as they are.
     pub(super) fn set_config(self, scope: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::AlterConfigs, scope)?;
-        let (mut given, mut answer) = (self.call.body::<Fields>()?, Fields::new());
+        let (mut given, mut answer) = (
+            tree_of::<Fields>(&self.call.body::<Box<RawValue>>()?)?,
+            Fields::new(),
+        );
         given.retain(|_, value| !value.is_null());
-        let is_asked_for = |name: &&str| {
-            given
-                .get(*name)
-                .is_some_and(|value| *value != false && *value != json!({}))
-        };
-        if let Some(name) = LACKING_FIELDS.into_iter().find(is_asked_for) {
+        if let Some(name) = lacking_field(|name| given.get(name)) {
             return Err(Code::InvalidConfig.because(format!("This registry does not act on {name}.")));
         }
         let mut config = self.own_config(scope).cloned().unwrap_or_default();

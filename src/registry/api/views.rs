@@ -6,6 +6,7 @@ use super::Case;
 use crate::registry::error::{Code, RegistryError, RegistryResult};
 use crate::registry::formats::SchemaType;
 use crate::registry::state::Version;
+use crate::registry::subject;
 
 impl<'a> Case<'a> {
     /// With `format=serialized`, Protobuf is shown as a descriptor in Base64.
@@ -27,13 +28,18 @@ impl<'a> Case<'a> {
 
     pub(super) fn schema_json(self, subject: &str, version: &Version) -> RegistryResult<Value> {
         let schema = &version.schema;
+        // A client asks for a referenced subject as it is shown, in the context of its own URL.
+        let (context, mut references) = (subject::context_of(subject), schema.references.to_vec());
+        for reference in references.iter_mut().filter(|_| context != self.call.context) {
+            reference.subject = subject::qualified(context, &reference.subject);
+        }
         let mut shown =
             json!({ "schema": self.text_of(subject, version)?, "guid": schema.guid().to_string() });
         for (name, value) in [
             ("schemaType", json!(schema.type_name())),
             (
                 "references",
-                json!(Some(&schema.references).filter(|all| !all.is_empty())),
+                json!(Some(references).filter(|all| !all.is_empty())),
             ),
             ("metadata", json!(schema.metadata())),
             ("ruleSet", json!(schema.rule_set())),

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::registry::CLIENT_ID;
+use crate::registry::{CLIENT_ID, json};
 
 /// Karapace has 2, and goes by other rules.
 const VERSION: i64 = 1;
@@ -65,7 +65,7 @@ pub(in crate::registry) enum Writer {
 /// does not understand, one of those is chosen, so that a former registry goes on writing until it is gone.
 pub(super) fn assignment(members: &[(&str, &[u8])]) -> String {
     let members = members.iter().map(|(id, metadata)| {
-        let metadata: Value = serde_json::from_slice(metadata).unwrap_or_default();
+        let metadata: Value = json::parse(metadata).unwrap_or_default();
         (
             Identity::of(&metadata).map(|identity| identity.url()),
             *id,
@@ -79,7 +79,7 @@ pub(super) fn assignment(members: &[(&str, &[u8])]) -> String {
 }
 
 pub(super) fn writer_in(assignment: &[u8], own_member_id: &str) -> Writer {
-    let assignment: Value = serde_json::from_slice(assignment).unwrap_or_default();
+    let assignment: Value = json::parse(assignment).unwrap_or_default();
     let (id, identity) = (
         assignment["master"].as_str(),
         Identity::of(&assignment["master_identity"]),

@@ -12,13 +12,15 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use super::writer::PRODUCER_ID;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::admin::topics::NewTopic;
 use crate::cluster_client::consumer::{Slice, SliceRequest};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::common::TopicPartition;
 use crate::common::ConfigResource;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::record::Batches;
 use crate::registry::error::{Code, RegistryResult};
 use crate::registry::state::State;
 
@@ -207,7 +209,7 @@ impl Store {
 
     /// A damaged batch is an error, because its ids would be given again if it were skipped.
     fn apply(&self, slice: Slice, state: &mut State) -> ClusterResult<()> {
-        let wanted = state.position..i64::MAX;
+        let (wanted, bytes) = (state.position..i64::MAX, slice.bytes.clone());
         let reading = slice.read(self.partition.clone(), wanted, INFLATED_BYTES_MAX, |record| {
             state.apply(record.fields.key.unwrap_or_default(), record.fields.value);
         })?;
@@ -216,6 +218,17 @@ impl Store {
                 "the batch at offset {} is damaged: {error}",
                 offsets.start
             )));
+        }
+        // A copy of the topic has the markers too, so only the header tells that a batch is kavka's own.
+        for (header, _) in Batches::of_bytes(&bytes).flatten() {
+            if header.producer_id == PRODUCER_ID && header.base_offset < reading.reached {
+                // Sequence numbers begin at 0 again after the largest `i32`.
+                state.next_sequence = header
+                    .base_sequence
+                    .wrapping_add(header.last_offset_delta)
+                    .wrapping_add(1)
+                    & i32::MAX;
+            }
         }
         state.position = state.position.max(reading.reached);
         Ok(())

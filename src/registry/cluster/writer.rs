@@ -1,9 +1,9 @@
 //! Appends a batch to the topic, but only if kavka has appended none since the state that it rests on.
 //!
-//! All instances act as one idempotent producer. Each batch ends with a marker that holds the next sequence
-//! number, so a writer knows that number only if it has read the last batch. Say that A is paused with a batch
-//! for the number 7, and B takes over and writes 7. The broker then drops A's batch, as a duplicate or as out
-//! of order. A does not find its nonce in the markers, and decides again.
+//! All instances act as one idempotent producer. A writer knows the next sequence number only if it has read
+//! the last batch. Say that A is paused with a batch for the number 7, and B takes over and writes 7. The
+//! broker then drops A's batch, as a duplicate or as out of order. Each batch ends with a marker. A does not
+//! find its nonce in the markers, and decides again.
 //!
 //! A transactional id would fence A too. But its commit markers and aborted records would lie in the topic,
 //! and the readers of other registries expect neither.
@@ -23,7 +23,7 @@ use crate::registry::records::{MARKER_KEY, Marker, StoreRecord};
 use crate::registry::state::State;
 
 /// A cluster hands out producer ids from 0 upwards, and never comes near this one.
-const PRODUCER_ID: i64 = 1 << 62;
+pub(super) const PRODUCER_ID: i64 = 1 << 62;
 /// A batch that has not been read back after this time is sent again.
 const READ_BACK_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -112,8 +112,6 @@ fn batch_after(state: &State, records: &[StoreRecord], nonce: u64, now_ms: i64) 
         after.apply(key, value.as_deref());
     }
     let marker = Marker {
-        // Sequence numbers begin at 0 again after the largest `i32`.
-        next_sequence: state.next_sequence.wrapping_add(records.len() as i32 + 1) & i32::MAX,
         nonce,
         highest_ids: after.highest_lost_ids(),
     };

@@ -1,0 +1,64 @@
+//! Reads the JSON that strangers send. Pure.
+
+use serde::de::{DeserializeOwned, Error};
+use serde_json::Value;
+
+/// serde_json reads the string under a key that begins so as further JSON, with a new limit on the depth. So
+/// a short text could overflow the stack.
+const RESERVED_KEY: &str = "$serde_json::";
+
+pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    let text = str::from_utf8(bytes).map_err(serde_json::Error::custom)?;
+    // The key may be written with escapes such as `\u0024`.
+    let mut parts = text.split("\\u00");
+    let mut unescaped = parts.next().unwrap_or_default().to_owned();
+    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(2)) {
+        unescaped.extend(u8::from_str_radix(digits, 16).map(char::from));
+        unescaped.push_str(rest);
+    }
+    if unescaped.contains(RESERVED_KEY) {
+        return Err(serde_json::Error::custom(format!("{RESERVED_KEY} is reserved")));
+    }
+    serde_json::from_str(text.trim_start_matches('\u{feff}'))
+}
+
+/// Drops the members that are null or empty, which each client writes in its own way. It returns `None` if
+/// nothing is left.
+pub(super) fn essence(value: &Value) -> Option<Value> {
+    match value {
+        Value::Null => None,
+        Value::Array(items) if items.is_empty() => None,
+        Value::Array(items) => Some(
+            items
+                .iter()
+                .map(|item| essence(item).unwrap_or_default())
+                .collect(),
+        ),
+        Value::Object(members) => {
+            let members = members
+                .iter()
+                .filter_map(|(name, member)| Some((name.clone(), essence(member)?)));
+            Some(serde_json::Map::from_iter(members))
+                .filter(|left| !left.is_empty())
+                .map(Value::Object)
+        }
+        other => Some(other.clone()),
+    }
+}
+
+#[cfg(test)]
+mod json_test {
+    use super::*;
+
+    #[test]
+    fn key_that_would_begin_a_further_parser_is_refused() {
+        for key in [
+            "$serde_json::private::RawValue",
+            r"\u0024serde\u005Fjson::private::RawValue",
+        ] {
+            let text = format!(r#"{{"{key}":"[1]"}}"#);
+            assert!(serde_json::from_str::<Value>(&text).unwrap().is_array());
+            assert!(parse::<Value>(text.as_bytes()).is_err());
+        }
+    }
+}
