@@ -22,6 +22,8 @@ pub(crate) enum Rule {
     AskAllReplicas,
     /// No replica counts on a segment that was announced before tiering was switched off.
     RetireSegments,
+    /// The schema registry numbers its batches, so that a broker refuses one that rests on an old state.
+    RefuseLateSchemas,
 }
 
 #[cfg(test)]

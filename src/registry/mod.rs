@@ -32,6 +32,13 @@ mod subject;
 
 pub(crate) use api::{ApiRequest, ApiResponse};
 pub(crate) use in_node::NodeRegistry;
+// The simulation runs instances without their ports.
+#[cfg(test)]
+pub(crate) use {
+    api::Permissions,
+    cluster::Identity,
+    service::{ForwardFailure, Forwarder, Registry, RegistrySettings},
+};
 
 /// Quotas and the log of requests know the registry by this name, and the ids of its members begin with it.
 const CLIENT_ID: &str = "kavka-schema-registry";

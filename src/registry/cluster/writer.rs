@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::Store;
 use crate::cluster_client::ClusterError;
+use crate::io::switches::{Rule, is_off};
 use crate::protocol::ErrorCode;
 use crate::record::{BatchBuilder, BatchOptions};
 use crate::registry::error::{Code, RegistryError, RegistryResult};
@@ -65,7 +66,10 @@ impl Store {
                 return Err(self.refusal(&error));
             }
             // The batch that has overtaken ours may be lost again, if its broker fails before it is committed.
-            let next = self.state_where(|later| later.next_sequence != state.next_sequence);
+            let next = self.state_where(|later| match is_off(Rule::RefuseLateSchemas) {
+                true => later.position > state.position,
+                false => later.next_sequence != state.next_sequence,
+            });
             if let Ok(later) = timeout(READ_BACK_PATIENCE, next).await {
                 break later;
             }
@@ -100,11 +104,14 @@ impl Store {
 }
 
 fn batch_after(state: &State, records: &[StoreRecord], nonce: u64, now_ms: i64) -> RegistryResult<Bytes> {
-    let mut builder = BatchBuilder::new(BatchOptions {
-        producer_id: PRODUCER_ID,
-        producer_epoch: 0,
-        base_sequence: state.next_sequence,
-        ..BatchOptions::default()
+    let mut builder = BatchBuilder::new(match is_off(Rule::RefuseLateSchemas) {
+        true => BatchOptions::default(),
+        false => BatchOptions {
+            producer_id: PRODUCER_ID,
+            producer_epoch: 0,
+            base_sequence: state.next_sequence,
+            ..BatchOptions::default()
+        },
     });
     let mut after = state.clone();
     for StoreRecord { key, value } in records {

@@ -139,3 +139,24 @@ impl Machine {
         }
     }
 }
+
+/// A machine for a client that faults can strike, such as an instance of the schema registry.
+#[derive(Default)]
+pub struct Guest {
+    pub process: Option<Process>,
+    pub paused_until_ms: i64,
+}
+
+impl Guest {
+    /// Like [`Machine::run`].
+    pub fn run(&mut self, host: HostId, network: &SimNetwork, has_packets: bool) {
+        match &mut self.process {
+            Some(process) if self.paused_until_ms > now_ms() => process.skip_turn(),
+            Some(process) if has_packets || process.is_behind() => return process.run(),
+            _ => {}
+        }
+        if has_packets {
+            network.deliver(host);
+        }
+    }
+}

@@ -7,6 +7,7 @@
 //! faults       strikes at random; `scenarios_test` strikes by plan
 //! workloads/   the clients, each with its own topics and verdict
 //! invariants/  judges every partition after every step of a node
+//! registry/    runs of their own, with instances of the schema registry as the clients
 //! ```
 //!
 //! A run injects faults for a while, then heals everything and demands that the cluster recovers. A failure
@@ -23,6 +24,7 @@ mod log_files;
 mod machine;
 mod metadata_moves_test;
 mod process;
+mod registry;
 mod rolls_test;
 mod scenarios_test;
 mod setup;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::bucket::SimBucket;
 use super::invariants::Invariants;
 use super::log_files;
-use super::machine::{Machine, NEVER, RunningNode};
+use super::machine::{Guest, Machine, NEVER, RunningNode};
 use super::process::Process;
 use super::setup::{METADATA_DIR, Setup};
 use super::workloads::client::Client;
@@ -34,6 +34,7 @@ pub struct World {
     /// The object store of tiered storage.
     pub bucket: SimBucket,
     pub machines: BTreeMap<HostId, Machine>,
+    pub guests: BTreeMap<HostId, Guest>,
     pub invariants: Rc<RefCell<Invariants>>,
     clients: Process,
     lost_voter: Option<HostId>,
@@ -47,6 +48,7 @@ impl World {
         let machine = |id| (id, Machine::new(id, setup.config(id, id)));
         let mut world = Self {
             machines: setup.nodes().into_iter().map(machine).collect(),
+            guests: BTreeMap::new(),
             invariants: Rc::new(RefCell::new(Invariants::new(&setup, bucket.clone()))),
             clients: Process::new(CLIENTS, &network),
             lost_voter: None,
@@ -137,6 +139,9 @@ impl World {
         let receivers = self.network.advance_to(now_ms);
         if receivers.contains(&CLIENTS) || self.clients.is_behind() {
             self.clients.run();
+        }
+        for (host, guest) in &mut self.guests {
+            guest.run(*host, &self.network, receivers.contains(host));
         }
         let mut has_run = Vec::new();
         for machine in self.machines.values_mut() {

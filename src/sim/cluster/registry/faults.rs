@@ -1,0 +1,186 @@
+//! Strikes the instances of the registry, and in some runs the brokers. No fault destroys what is on a disk.
+
+use super::super::setup::pick;
+use super::super::world::World;
+use super::instances::Instances;
+use crate::io::sim_network::{Delays, HostId};
+use crate::sim::isolation::{note, now_ms};
+use crate::sim::scheduler::Scheduler;
+
+const FAULT_PHASE_MS: i64 = 4000;
+/// How long a fault that is aimed at a decision waits for one.
+const DECISION_WAIT_MS: i64 = 400;
+
+/// The end of a fault.
+enum Sequel {
+    Mend(Vec<(HostId, HostId)>),
+    Start(HostId),
+}
+
+struct Injector<'a> {
+    world: &'a mut World,
+    instances: &'a Instances,
+    hosts: &'a [HostId],
+    sequels: Scheduler<Sequel>,
+    jitter_ms: i64,
+    /// Only one instance is away for long at a time, so that the others write meanwhile.
+    long_fault_ends_ms: i64,
+}
+
+/// Returns when all faults are over, although instances and nodes may still be on their way back.
+pub fn inject(world: &mut World, instances: &Instances, hosts: &[HostId]) {
+    let mut injector = Injector {
+        world,
+        instances,
+        hosts,
+        sequels: Scheduler::new(),
+        jitter_ms: 0,
+        long_fault_ends_ms: 0,
+    };
+    let (end_ms, strikes_brokers) = (now_ms() + FAULT_PHASE_MS, fastrand::u8(..3) > 0);
+    injector.run_for(1);
+    while now_ms() < end_ms {
+        match fastrand::u8(..8) {
+            0 => injector.change_network(),
+            1 | 2 if strikes_brokers => injector.strike_broker(),
+            3 => injector.strike_instance(pick(hosts)),
+            _ => injector.strike_decider(),
+        }
+        injector.run_for(fastrand::i64(50..800));
+    }
+    injector.heal();
+}
+
+impl Injector<'_> {
+    fn run_for(&mut self, duration_ms: i64) {
+        for _ in 0..duration_ms {
+            self.world.run_for(1);
+            self.follow_up(now_ms());
+        }
+    }
+
+    fn follow_up(&mut self, until_ms: i64) {
+        while let Some(sequel) = self.sequels.next_until(until_ms) {
+            match sequel {
+                Sequel::Mend(links) => self.world.network.mend(&links),
+                Sequel::Start(host) => self.instances.start(self.world, host),
+            }
+        }
+    }
+
+    /// An instance is away for a moment, for longer than its session, or for longer than a tombstone lives.
+    fn absence_ms(&mut self) -> i64 {
+        if now_ms() < self.long_fault_ends_ms || fastrand::u8(..3) == 0 {
+            return fastrand::i64(10..500);
+        }
+        let duration_ms = pick(&[1500, 1500, 2800]) + fastrand::i64(0..500);
+        self.long_fault_ends_ms = now_ms() + duration_ms;
+        duration_ms
+    }
+
+    /// Strikes an instance that has decided on a batch, and has not sent it yet.
+    fn strike_decider(&mut self) {
+        // An earlier decision may be in the topic by now.
+        self.instances.take_decider();
+        for _ in 0..DECISION_WAIT_MS {
+            self.run_for(1);
+            if let Some(host) = self.instances.take_decider() {
+                note(format_args!("instance {host} is about to write"));
+                return self.strike_instance(host);
+            }
+        }
+    }
+
+    /// For an instance that is about to write, the delays put each fault at its worst moment.
+    fn strike_instance(&mut self, host: HostId) {
+        match fastrand::u8(..7) {
+            0..3 => {
+                let duration_ms = self.absence_ms();
+                note(format_args!("instance {host} is paused for {duration_ms} ms"));
+                let guest = self.world.guests.get_mut(&host).unwrap();
+                guest.paused_until_ms = guest.paused_until_ms.max(now_ms() + duration_ms);
+            }
+            3 | 4 => {
+                // The request for the metadata gets through, so the batch is sent and waits at the cut.
+                self.run_for(1 + self.jitter_ms);
+                let mut links = Vec::from_iter(self.world.setup.brokers.iter().map(|id| (host, *id)));
+                if fastrand::bool() {
+                    links = both_ways(host, &[&self.world.setup.brokers[..], self.hosts].concat());
+                }
+                let duration_ms = self.absence_ms();
+                self.cut(links, duration_ms);
+            }
+            5 => {
+                self.run_for(fastrand::i64(0..6));
+                note(format_args!("instance {host} is killed"));
+                if let Some(process) = self.world.guests.get_mut(&host).unwrap().process.take() {
+                    process.end(());
+                }
+                let duration_ms = self.absence_ms();
+                self.sequels.after(duration_ms, Sequel::Start(host));
+            }
+            _ => {
+                self.run_for(fastrand::i64(2..6));
+                note(format_args!("the connections of instance {host} are reset"));
+                self.world.network.reset(|client, _| client == host);
+            }
+        }
+    }
+
+    /// A broker is away for a moment, or for longer than its session.
+    fn strike_broker(&mut self) {
+        let id = pick(&self.world.setup.brokers);
+        let duration_ms = pick(&[10, 10, 1600]) + fastrand::i64(0..400);
+        match fastrand::u8(..4) {
+            0 => {
+                self.world.kill(id);
+                self.world.restart_after(id, duration_ms);
+            }
+            1 => {
+                self.world.stop(id);
+                self.world.restart_after(id, duration_ms);
+            }
+            2 => self.world.pause(id, duration_ms),
+            _ => {
+                // The instances that still reach it take it for the leader after it was deposed.
+                let mut others = self.world.setup.nodes();
+                others.extend(self.hosts.iter().copied().filter(|_| fastrand::bool()));
+                self.cut(both_ways(id, &others), duration_ms);
+            }
+        }
+    }
+
+    fn cut(&mut self, links: Vec<(HostId, HostId)>, duration_ms: i64) {
+        note(format_args!("the links {links:?} are cut for {duration_ms} ms"));
+        self.world.network.cut(&links);
+        self.sequels.after(duration_ms, Sequel::Mend(links));
+    }
+
+    fn change_network(&mut self) {
+        self.jitter_ms = pick(&[0, 3, 10]);
+        let delays = Delays {
+            jitter_ms: self.jitter_ms,
+            late_per_mille: pick(&[0, 5, 20]),
+        };
+        note(format_args!("{delays:?}"));
+        self.world.network.set_delays(delays);
+    }
+
+    fn heal(mut self) {
+        self.world.network.set_delays(Delays::default());
+        self.follow_up(i64::MAX);
+        for guest in self.world.guests.values_mut() {
+            guest.paused_until_ms = 0;
+        }
+        for machine in self.world.machines.values_mut() {
+            machine.starts_at_ms = machine.starts_at_ms.min(now_ms());
+            machine.node.iter_mut().for_each(|node| node.paused_until_ms = 0);
+        }
+        note("the faults are over");
+    }
+}
+
+fn both_ways(host: HostId, others: &[HostId]) -> Vec<(HostId, HostId)> {
+    let others = others.iter().copied().filter(|other| *other != host);
+    others.flat_map(|other| [(host, other), (other, host)]).collect()
+}

@@ -1,0 +1,195 @@
+//! Runs each instance of the registry on a machine of its own. In the place of HTTP, a request and its
+//! response are the two frames of one connection, so that they meet the faults of the network too.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use axum::http::Method;
+use bytes::Bytes;
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use super::super::process::Process;
+use super::super::setup::BROKER_PORT;
+use super::super::workloads::client::pause;
+use super::super::world::World;
+use crate::client::{Address, Connector};
+use crate::cluster_client::ClientSettings;
+use crate::io::clock::Clock;
+use crate::io::sim_network::{HostId, SimHost, SimStream};
+use crate::registry::{
+    ApiRequest, ApiResponse, ForwardFailure, Forwarder, Identity, Permissions, Registry, RegistrySettings,
+};
+use crate::security::acl::AclOperation;
+use crate::sim::isolation::note;
+
+const PORT: u16 = 8081;
+const SESSION_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(300);
+const NOBODY: HostId = -1;
+
+pub struct Instances {
+    /// With logins nothing is forwarded, so all instances write and overtake each other.
+    has_logins: bool,
+    last_decider: Arc<AtomicI32>,
+}
+
+impl Instances {
+    pub fn random() -> Self {
+        let has_logins = fastrand::u8(..4) == 0;
+        note(format_args!("the users have logins: {has_logins}"));
+        Self {
+            has_logins,
+            last_decider: Arc::new(AtomicI32::new(NOBODY)),
+        }
+    }
+
+    /// It does nothing if an instance runs there.
+    pub fn start(&self, world: &mut World, host: HostId) {
+        let guest = world.guests.entry(host).or_default();
+        if guest.process.is_some() {
+            return;
+        }
+        note(format_args!("instance {host} starts"));
+        let process = Process::new(host, &world.network);
+        let clock = Arc::new(TelltaleClock {
+            clock: process.clock(Arc::default()),
+            host,
+            last_decider: self.last_decider.clone(),
+        });
+        process.spawn(run(host, world.setup.brokers.clone(), clock, self.has_logins));
+        guest.process = Some(process);
+        guest.paused_until_ms = 0;
+    }
+
+    /// The last instance that has decided on a batch since the previous call.
+    pub fn take_decider(&self) -> Option<HostId> {
+        Some(self.last_decider.swap(NOBODY, Ordering::Relaxed)).filter(|host| *host != NOBODY)
+    }
+}
+
+/// A registry reads its clock only to stamp a batch. It has then decided, and sends its Produce request after
+/// one round trip for the metadata.
+struct TelltaleClock {
+    clock: Arc<dyn Clock>,
+    host: HostId,
+    last_decider: Arc<AtomicI32>,
+}
+
+impl Clock for TelltaleClock {
+    fn now_ms(&self) -> i64 {
+        self.last_decider.store(self.host, Ordering::Relaxed);
+        self.clock.now_ms()
+    }
+
+    fn monotonic_ms(&self) -> i64 {
+        self.clock.monotonic_ms()
+    }
+}
+
+struct SuperUser;
+
+impl Permissions for SuperUser {
+    fn allow(&self, _: AclOperation, _: Option<&str>) -> bool {
+        true
+    }
+}
+
+async fn run(host: HostId, brokers: Vec<HostId>, clock: Arc<TelltaleClock>, has_logins: bool) {
+    let mut settings = RegistrySettings::new(Identity {
+        host: SimHost::ip_of(host).to_string(),
+        port: PORT,
+        is_eligible: true,
+        scheme: "http".to_owned(),
+    });
+    settings.session_timeout = SESSION_TIMEOUT;
+    settings.request_timeout = REQUEST_TIMEOUT;
+    let connector = Connector::new("registry", REQUEST_TIMEOUT);
+    let mut client = ClientSettings::without_bootstrap(connector, REQUEST_TIMEOUT);
+    let address = |id: HostId| Address::new(SimHost::ip_of(id).to_string(), BROKER_PORT);
+    client.bootstrap.extend(brokers.into_iter().map(address));
+    let forwarder: Forwarder = Box::new(|url, request| Box::pin(forward(url, request)));
+    let registry = Registry::new(settings, client, clock, forwarder);
+    let running = registry.clone();
+    spawn_local(async move { Box::pin(running.run()).await });
+    let listener = SimHost::current().unwrap().bind(PORT);
+    listener.listen();
+    loop {
+        let stream = listener.accept().await;
+        spawn_local(serve(registry.clone(), stream, has_logins));
+    }
+}
+
+async fn serve(registry: Arc<Registry>, stream: SimStream, has_login: bool) {
+    let Some(frame) = stream.receive().await else {
+        return;
+    };
+    let text = String::from_utf8_lossy(&frame);
+    let parts = Vec::from_iter(text.splitn(4, ' '));
+    let request = ApiRequest {
+        method: Method::from_bytes(parts[0].as_bytes()).unwrap(),
+        target: parts[1].to_owned(),
+        is_forwarded: parts[2] == "true",
+        body: Bytes::copy_from_slice(parts[3].as_bytes()),
+    };
+    let caller = has_login.then(|| Arc::new(SuperUser) as Arc<dyn Permissions>);
+    // A server drops a request whose client has gone, but only if it notices.
+    let notices_end = fastrand::bool();
+    tokio::select! {
+        biased;
+        response = Box::pin(registry.handle(request, caller)) => {
+            let frame = [&response.status.to_be_bytes()[..], &response.body[..]].concat();
+            stream.send(Bytes::from(frame));
+        }
+        () = stream.closed(), if notices_end => {}
+    }
+}
+
+/// Apart from the faults of the network, it is sometimes slow, and sometimes loses the answer.
+async fn forward(url: String, request: ApiRequest) -> Result<ApiResponse, ForwardFailure> {
+    if fastrand::u8(..20) == 0 {
+        pause(1..300).await;
+    }
+    let (ip, _) = url.trim_start_matches("http://").split_once(':').unwrap();
+    let response = exchange(ip, request, FORWARD_TIMEOUT).await?;
+    match fastrand::u8(..20) {
+        0 => Err(failure(true)),
+        _ => Ok(response),
+    }
+}
+
+fn failure(may_have_arrived: bool) -> ForwardFailure {
+    ForwardFailure {
+        reason: "no answer came".to_owned(),
+        may_have_arrived,
+    }
+}
+
+/// `patience` holds for the connection, and then for the answer.
+pub async fn exchange(
+    ip: &str,
+    request: ApiRequest,
+    patience: Duration,
+) -> Result<ApiResponse, ForwardFailure> {
+    let frame = format!(
+        "{} {} {} {}",
+        request.method,
+        request.target,
+        request.is_forwarded,
+        String::from_utf8_lossy(&request.body)
+    );
+    let host = SimHost::current().unwrap();
+    let Ok(Ok(stream)) = timeout(patience, host.connect(ip, PORT)).await else {
+        return Err(failure(false));
+    };
+    stream.send(Bytes::from(frame));
+    let Ok(Some(answer)) = timeout(patience, stream.receive()).await else {
+        return Err(failure(true));
+    };
+    Ok(ApiResponse {
+        status: u16::from_be_bytes([answer[0], answer[1]]),
+        body: answer.slice(2..),
+    })
+}

@@ -1,0 +1,163 @@
+//! Instances of the real schema registry, as clients of a small simulated cluster.
+//!
+//! ```text
+//! instances   a registry in a process of its own, and the requests that reach it over the network
+//! users       register, delete, configure and read at random instances
+//! faults      strikes instances and brokers, but never loses a committed record
+//! judge       replays every record that was ever committed, and compares the answers with that
+//! ```
+//!
+//! Of an instance, only HTTP is replaced. A run has few nodes and few seconds, so that a seed is cheap.
+
+mod faults;
+mod instances;
+mod judge;
+mod users;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use super::setup::{Setup, pick, shuffled};
+use super::workloads::Activities;
+use super::workloads::admin::Topic;
+use super::world::World;
+use crate::io::sim_network::HostId;
+use crate::io::switches::{Rule, switch_off};
+use crate::metadata::ConfigResource;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+use crate::sim::isolation::{Isolated, now_ms};
+use crate::sim::seeds::run_seeds;
+use instances::Instances;
+use judge::{EXPIRED_TOMBSTONE, Judge, TWO_SCHEMAS};
+use users::User;
+
+const SCHEMAS: Topic = Topic {
+    name: "_schemas",
+    partitions: 1,
+    is_compacted: true,
+};
+/// The record of the registry's group would not fit into the small segments of a compacted topic.
+const GROUPS: Topic = Topic {
+    name: GROUP_METADATA_TOPIC,
+    partitions: 1,
+    is_compacted: false,
+};
+/// A tombstone must outlive twice an instance's request timeout, or the instance could miss it unawares.
+const SCHEMAS_CONFIGS: [(&str, &str); 2] = [
+    ("delete.retention.ms", "1200"),
+    ("internal.segment.bytes", "2000"),
+];
+/// This instance starts only at the end, and so knows nothing but what compaction has left.
+const FRESH: HostId = 10;
+const USERS: usize = 3;
+const AGREEMENT_MS_MAX: i64 = 10_000;
+
+/// Starts one node, or two brokers with a controller that no fault strikes.
+fn start_cluster() -> World {
+    let (brokers, voters) = match fastrand::bool() {
+        true => (vec![1], vec![1]),
+        false => (vec![1, 2], vec![5]),
+    };
+    let mut world = World::start(Setup {
+        replicas: brokers.len(),
+        brokers,
+        voters,
+        min_isr: 1,
+        has_unclean_elections: false,
+        session_ms: 1500,
+        replica_lag_ms: 800,
+        segment_bytes: 100_000,
+        log_dir_count: 1,
+        ..Setup::random()
+    });
+    let brokers = world.setup.brokers.clone();
+    world.complete("the topics are created", async move |mut admin| {
+        for topic in [GROUPS, SCHEMAS] {
+            admin.create_topic(topic, || shuffled(&brokers)).await;
+        }
+        let topic = ConfigResource::topic(SCHEMAS.name);
+        admin.alter_configs_until_set(&topic, &SCHEMAS_CONFIGS).await;
+    });
+    world
+}
+
+fn simulate(_seed: u64) {
+    let mut world = start_cluster();
+    let judge = Rc::new(RefCell::new(Judge::new(world.invariants.clone())));
+    let (instances, mut activities) = (Instances::random(), Activities::default());
+    let hosts = Vec::from_iter(FRESH + 1..=FRESH + pick(&[2, 2, 3]));
+    for host in &hosts {
+        instances.start(&mut world, *host);
+    }
+    for _ in 0..USERS {
+        let (judge, hosts) = (judge.clone(), hosts.clone());
+        activities.spawn(&world, "a user of the registry", async move |_, activity| {
+            users::keep_asking(&judge, &hosts, activity).await;
+        });
+    }
+    world.run_for(500);
+    faults::inject(&mut world, &instances, &hosts);
+    activities.finish(&mut world);
+    judge.borrow_mut().note_compaction(&world);
+    instances.start(&mut world, FRESH);
+    let all = Vec::from_iter([FRESH].into_iter().chain(hosts));
+    for host in &all {
+        let user = User::new(&judge, *host);
+        world.complete(&format!("instance {host} writes"), async move |_| {
+            user.make_it_write().await;
+        });
+    }
+    for host in all {
+        await_agreement(&mut world, &judge, host);
+    }
+}
+
+/// A request that was given up may still change the topic, so a difference counts only if it lasts.
+fn await_agreement(world: &mut World, judge: &Rc<RefCell<Judge>>, host: HostId) {
+    let deadline_ms = now_ms() + AGREEMENT_MS_MAX;
+    loop {
+        let user = User::new(judge, host);
+        let found = world.complete("an instance is surveyed", async move |_| user.survey().await);
+        let expected = judge.borrow_mut().facts();
+        if found.as_ref() == Some(&expected) {
+            return;
+        }
+        if now_ms() >= deadline_ms {
+            let found = found.unwrap_or_else(|| panic!("instance {host} gives no answer"));
+            panic!(
+                "instance {host} lacks {:?}, and wrongly has {:?}",
+                Vec::from_iter(expected.difference(&found)),
+                Vec::from_iter(found.difference(&expected))
+            );
+        }
+        world.run_for(100);
+    }
+}
+
+#[test]
+fn registry_keeps_its_ids_and_its_schemas() {
+    let simulation = Isolated::new(simulate);
+    run_seeds(6, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn compaction_goes_as_far_as_to_remove_tombstones() {
+    let simulation = Isolated::new(simulate);
+    assert!((0..20).any(|seed| simulation.run(seed).history.contains(EXPIRED_TOMBSTONE)));
+}
+
+#[test]
+fn id_names_two_schemas_if_brokers_take_late_batches() {
+    let simulation = Isolated::new(|seed| {
+        switch_off(Some(Rule::RefuseLateSchemas));
+        simulate(seed);
+    });
+    let mut violations = (0..20).filter_map(|seed| simulation.run(seed).violation);
+    assert!(violations.any(|violation| violation.contains(TWO_SCHEMAS)));
+}
+
+#[test]
+fn same_seed_gives_the_same_run() {
+    let simulation = Isolated::new(simulate);
+    assert_eq!(simulation.run(1), simulation.run(1));
+}

@@ -1,0 +1,221 @@
+//! Sends the requests of the registry's users, and shows each answer to the judge.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use axum::http::Method;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::super::setup::pick;
+use super::super::workloads::Activity;
+use super::super::workloads::client::pause;
+use super::instances::exchange;
+use super::judge::{Change, Fact, Id, Judge, id_in, may_be_deleted, schema_in, text_of, version_in};
+use crate::io::sim_network::{HostId, SimHost};
+use crate::registry::ApiRequest;
+use crate::sim::isolation::now_ms;
+
+/// It is shorter than an instance's timeouts, so a request can take effect long after it was given up.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// This many schemas are registered again and again.
+const KNOWN_SCHEMAS: u32 = 3;
+/// Most of its schemas are erased, so often only the registry's own record knows its highest id.
+const FLEETING_CONTEXT: &str = ":.fleeting:";
+
+fn choose_subject() -> String {
+    // A name goes out of use after a second, so that its tombstones stay the last records of their keys.
+    let brief = format!("brief-{}", now_ms() / 1000);
+    match fastrand::u8(..6) {
+        0 | 1 => pick(&["kept-a", "kept-b", ":.other:kept"]).to_owned(),
+        2 | 3 => brief,
+        4 => format!(":.other:{brief}"),
+        _ => format!("{FLEETING_CONTEXT}{brief}"),
+    }
+}
+
+fn new_schema() -> String {
+    format!("f{}", fastrand::u32(KNOWN_SCHEMAS..))
+}
+
+pub async fn keep_asking(judge: &Rc<RefCell<Judge>>, hosts: &[HostId], activity: &Activity) {
+    let user = || User::new(judge, pick(hosts));
+    while activity.goes_on() {
+        let subject = choose_subject();
+        let outcome = match fastrand::u8(..8) {
+            0 => user().set_level(&subject).await,
+            1 => user().read_some_id().await,
+            choice => {
+                let schema = match choice {
+                    2 | 3 => format!("f{}", fastrand::u32(..KNOWN_SCHEMAS)),
+                    _ => new_schema(),
+                };
+                let version = user().register(&subject, &schema).await;
+                if version.is_some() && may_be_deleted(&subject) && fastrand::u8(..3) > 0 {
+                    let doomed = version.filter(|_| fastrand::bool());
+                    user().delete(&subject, doomed, false).await;
+                    pause(1..100).await;
+                    if fastrand::u8(..5) > 0 {
+                        user().delete(&subject, doomed, true).await;
+                    }
+                }
+                version.map(drop)
+            }
+        };
+        if outcome.is_some() {
+            activity.count_success();
+        }
+        pause(20..200).await;
+    }
+}
+
+/// Asks one instance. Its methods return `None` if that has failed, or has not answered.
+pub struct User {
+    judge: Rc<RefCell<Judge>>,
+    host: HostId,
+    /// An instance does not pass on a request that claims to be forwarded.
+    claims_forwarding: bool,
+}
+
+impl User {
+    pub fn new(judge: &Rc<RefCell<Judge>>, host: HostId) -> Self {
+        Self {
+            judge: judge.clone(),
+            host,
+            claims_forwarding: false,
+        }
+    }
+
+    /// Returns the status and the body. An empty body is `Value::Null`.
+    async fn ask(&self, method: Method, target: String, body: Value) -> Option<(u16, Value)> {
+        let request = ApiRequest {
+            method,
+            target,
+            body: match body {
+                Value::Null => Bytes::new(),
+                body => Bytes::from(body.to_string()),
+            },
+            is_forwarded: self.claims_forwarding,
+        };
+        let ip = SimHost::ip_of(self.host).to_string();
+        let response = exchange(&ip, request, PATIENCE).await.ok()?;
+        let answer: Value = serde_json::from_slice(&response.body).unwrap();
+        (response.status < 500).then_some((response.status, answer))
+    }
+
+    /// For a request that no state is a reason to refuse.
+    async fn demand(&self, method: Method, target: String, body: Value) -> Option<Value> {
+        let (status, answer) = self.ask(method, target.clone(), body).await?;
+        assert_eq!(
+            status, 200,
+            "instance {} answers {target} with {answer}",
+            self.host
+        );
+        Some(answer)
+    }
+
+    /// The inner option is `None` for 404.
+    async fn look_up(&self, target: String) -> Option<Option<Value>> {
+        let (status, answer) = self.ask(Method::GET, target, Value::Null).await?;
+        assert!(matches!(status, 200 | 404), "{answer}");
+        Some((status == 200).then_some(answer))
+    }
+
+    /// Returns the version's number. With the default of their one field, all schemas are compatible.
+    async fn register(&self, subject: &str, schema: &str) -> Option<i64> {
+        let field = json!({ "name": schema, "type": "int", "default": 0 });
+        let text = json!({ "type": "record", "name": "R", "fields": [field] }).to_string();
+        let (target, body) = (format!("/subjects/{subject}/versions"), json!({ "schema": text }));
+        let answer = self.demand(Method::POST, target, body).await?;
+        let number = answer["version"].as_i64().unwrap();
+        let id = id_in(subject, answer["id"].as_i64().unwrap());
+        let mut judge = self.judge.borrow_mut();
+        judge.check_answer(&id, schema);
+        // The answer may name a version that was there before.
+        judge.check_acknowledgement(&Change::Registered((subject.to_owned(), number), id), 0);
+        Some(number)
+    }
+
+    /// Deletes one version or all. What other users have done meanwhile may make that fail.
+    async fn delete(&self, subject: &str, version: Option<i64>, is_permanent: bool) {
+        let path = version.map_or_else(String::new, |number| format!("/versions/{number}"));
+        let target = format!("/subjects/{subject}{path}?permanent={is_permanent}");
+        let end = self.judge.borrow_mut().catch_up();
+        let answer = self.ask(Method::DELETE, target, Value::Null).await;
+        let numbers = match answer.filter(|_| is_permanent) {
+            Some((200, Value::Array(numbers))) => numbers,
+            Some((200, number)) => vec![number],
+            _ => Vec::new(),
+        };
+        for number in numbers {
+            let change = Change::Erased((subject.to_owned(), number.as_i64().unwrap()));
+            self.judge.borrow_mut().check_acknowledgement(&change, end);
+        }
+    }
+
+    async fn set_level(&self, subject: &str) -> Option<()> {
+        let level = pick(&["NONE", "BACKWARD", "FORWARD", "FULL"]);
+        let (target, body) = (format!("/config/{subject}"), json!({ "compatibility": level }));
+        let end = self.judge.borrow_mut().catch_up();
+        self.demand(Method::PUT, target, body).await?;
+        let change = Change::Configured(subject.to_owned(), level.to_owned());
+        self.judge.borrow_mut().check_acknowledgement(&change, end);
+        Some(())
+    }
+
+    async fn read_some_id(&self) -> Option<()> {
+        self.judge.borrow_mut().catch_up();
+        let ids = self.judge.borrow().ids();
+        self.read_id(fastrand::choice(ids)?).await.map(drop)
+    }
+
+    /// The inner option is `None` for 404.
+    async fn read_id(&self, id: Id) -> Option<Option<Fact>> {
+        let end = self.judge.borrow_mut().catch_up();
+        let target = format!("/schemas/ids/{}?subject={}", id.1, id.0);
+        let Some(answer) = self.look_up(target).await? else {
+            self.judge.borrow().check_missing(&id, end);
+            return Some(None);
+        };
+        let schema = schema_in(&answer);
+        self.judge.borrow_mut().check_answer(&id, &schema);
+        Some(Some(Fact::Schema(id, schema)))
+    }
+
+    /// The inner option is `None` for 404.
+    async fn read_level(&self, subject: String) -> Option<Option<Fact>> {
+        let answer = self.look_up(format!("/config/{subject}")).await?;
+        Some(answer.map(|answer| Fact::Level(subject, text_of(&answer["compatibilityLevel"]))))
+    }
+
+    /// Retries until the instance itself has given a new id.
+    pub async fn make_it_write(mut self) {
+        self.claims_forwarding = true;
+        let subject = format!("{FLEETING_CONTEXT}last");
+        while self.register(&subject, &new_schema()).await.is_none() {
+            pause(20..100).await;
+        }
+    }
+
+    /// Lists all versions, and asks for each id and each level that has ever existed.
+    pub async fn survey(self) -> Option<BTreeSet<Fact>> {
+        let target = "/schemas?deleted=true".to_owned();
+        let listed = self.demand(Method::GET, target, Value::Null).await?;
+        let mut facts = BTreeSet::new();
+        for entry in listed.as_array().unwrap() {
+            let (place, version) = version_in(entry);
+            facts.insert(Fact::Version(place, version));
+        }
+        let ids = self.judge.borrow().ids();
+        let subjects = self.judge.borrow().configured_subjects();
+        let schemas = join_all(ids.into_iter().map(|id| self.read_id(id))).await;
+        let levels = join_all(subjects.into_iter().map(|subject| self.read_level(subject))).await;
+        for answer in schemas.into_iter().chain(levels) {
+            facts.extend(answer?);
+        }
+        Some(facts)
+    }
+}
