@@ -166,6 +166,8 @@ impl<'de> Visitor<'de> for SchemaValue {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Marker {
+    /// The sequence number with which its batch begins.
+    pub(super) sequence: i32,
     /// By this random number a writer recognizes its own batch.
     pub(super) nonce: u64,
     /// The highest id of each context in which a schema was deleted for good, so that no id is given again.

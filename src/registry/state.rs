@@ -170,6 +170,14 @@ struct Context {
     has_lost_ids: bool,
 }
 
+#[derive(Debug, Clone)]
+pub(super) struct SeenMarker {
+    pub(super) sequence: i32,
+    pub(super) nonce: u64,
+    /// The value that [`State::changes`] had there.
+    pub(super) changes: u64,
+}
+
 pub(super) type Fields = Map<String, Value>;
 
 #[derive(Debug, Clone, Default)]
@@ -185,8 +193,8 @@ pub(crate) struct State {
     cleared: OrdSet<(String, i32)>,
     /// The sequence number that kavka's next batch must have.
     pub(super) next_sequence: i32,
-    /// The nonce of each recent marker, with the value that `changes` had there.
-    pub(super) markers: VecDeque<(u64, u64)>,
+    /// The newest comes first.
+    pub(super) markers: VecDeque<SeenMarker>,
     /// The number of records that were applied, without markers and NOOPs.
     pub(super) changes: u64,
     /// The number of records that were not understood.
@@ -250,7 +258,11 @@ impl State {
 
     fn apply_marker(&mut self, marker: Marker) {
         self.markers.truncate(MARKERS_MAX - 1);
-        self.markers.push_front((marker.nonce, self.changes));
+        self.markers.push_front(SeenMarker {
+            sequence: marker.sequence,
+            nonce: marker.nonce,
+            changes: self.changes,
+        });
         for (name, id) in marker.highest_ids {
             let context = self.contexts.entry(name).or_default();
             (context.highest_id, context.has_lost_ids) = (context.highest_id.max(id), true);

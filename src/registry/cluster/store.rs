@@ -110,16 +110,22 @@ impl Store {
         let absence_max = (self.check_topic().await? / 2).max(2 * request_timeout);
         let mut state = State::new(topic_id, self.offset_at(EARLIEST).await?);
         let mut unpublished_below = Some(self.offset_at(LATEST).await?);
-        let mut last_fetch = Instant::now();
+        let (mut last_fetch, mut last_record) = (Instant::now(), Instant::now());
         loop {
-            let (began, position) = (Instant::now(), state.position);
+            let (began, position, epoch) = (Instant::now(), state.position, leader.epoch);
             let wait = if unpublished_below.is_some() {
                 Duration::ZERO
             } else {
                 request_timeout / 2
             };
             let fetched = self.fetch(&state, leader, wait).await;
-            if leader.topic_id != topic_id || last_fetch.elapsed() > absence_max {
+            // The empty answers of a former leader may have hidden that this reader was cut off.
+            let last_contact = if leader.epoch == epoch {
+                last_fetch
+            } else {
+                last_record
+            };
+            if leader.topic_id != topic_id || last_contact.elapsed() > absence_max {
                 return Ok(());
             }
             let slice = match fetched {
@@ -137,6 +143,9 @@ impl Store {
             let end = slice.last_stable_offset;
             self.apply(slice, &mut state)?;
             (last_fetch, *self.trouble.lock()) = (began, None);
+            if state.position > position {
+                last_record = began;
+            }
             if state.position >= end.max(unpublished_below.unwrap_or(0)) {
                 let is_first = unpublished_below.take().is_some();
                 if is_first

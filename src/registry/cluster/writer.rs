@@ -2,8 +2,8 @@
 //!
 //! All instances act as one idempotent producer. A writer knows the next sequence number only if it has read
 //! the last batch. Say that A is paused with a batch for the number 7, and B takes over and writes 7. The
-//! broker then drops A's batch, as a duplicate or as out of order. Each batch ends with a marker. A does not
-//! find its nonce in the markers, and decides again.
+//! broker then drops A's batch, as a duplicate or as out of order. Each batch ends with a marker. A finds
+//! B's nonce in the one for 7, and decides again.
 //!
 //! A transactional id would fence A too. But its commit markers and aborted records would lie in the topic,
 //! and the readers of other registries expect neither.
@@ -74,9 +74,16 @@ impl Store {
                 break later;
             }
         };
-        match later.markers.iter().find(|(written, _)| *written == nonce) {
-            None => Ok(Appended::Overtaken(later)),
-            Some((_, changes)) if records.is_empty() || *changes == state.changes + records.len() as u64 => {
+        let own = later.markers.iter().find(|marker| marker.nonce == nonce);
+        let has_rival = later
+            .markers
+            .iter()
+            .any(|marker| marker.sequence == state.next_sequence);
+        match own {
+            None if has_rival || records.is_empty() => Ok(Appended::Overtaken(later)),
+            // This instance was away for so long that the marker is gone. A deletion must not be made twice.
+            None => Err(Code::TimedOut.because("It is unknown whether the change has taken effect.")),
+            Some(own) if records.is_empty() || own.changes == state.changes + records.len() as u64 => {
                 Ok(Appended::Written)
             }
             Some(_) => {
@@ -119,6 +126,7 @@ fn batch_after(state: &State, records: &[StoreRecord], nonce: u64, now_ms: i64) 
         after.apply(key, value.as_deref());
     }
     let marker = Marker {
+        sequence: state.next_sequence,
         nonce,
         highest_ids: after.highest_lost_ids(),
     };
