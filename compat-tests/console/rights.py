@@ -70,6 +70,9 @@ LOOKS = [
         "users", "configs --describe --entity-type users --entity-name shown-user", "shown-user", "iterations"
     ),
     Look("quotas", "configs --describe --entity-type clients", "shown-client"),
+    Look("schemas", "schemas list", "shown-value"),
+    Look("schema?subject=shown-value", "schemas show shown-value", '"long"'),
+    Look("schema-diff?subject=shown-value&from=1&to=2", "schemas show shown-value", '"long"'),
 ]
 
 
@@ -85,6 +88,8 @@ class Change:
     probe: str
     evidence: str
     prepare: Callable[[Stage, str], object] = lambda stage, name: None
+    # The form is only checked at first, and the answer has it again.
+    is_sent_twice: bool = False
 
 
 def topic(stage: Stage, name: str) -> None:
@@ -110,6 +115,10 @@ def records_file(stage: Stage, name: str) -> None:
     topic(stage, name)
     partition = {"topic": name, "partition": 0, "offset": 1}
     (stage.directory / name).write_text(json.dumps({"version": 1, "partitions": [partition]}))
+
+
+def schema(stage: Stage, name: str, text: str = '"int"') -> None:
+    stage.tool(f"schemas register {name} - --type avro", given=text)
 
 
 def by_tool(words: str) -> Callable[[Stage, str], object]:
@@ -246,6 +255,15 @@ CHANGES = [
         "!1234",
         by_tool(QUOTA),
     ),
+    Change(
+        ["schema-register?subject=@"],
+        {"type": "AVRO", "schema": '"int"'},
+        "schemas register @ DIR/int.avsc",
+        "schemas list",
+        "@",
+        is_sent_twice=True,
+    ),
+    Change(["schema-delete?subject=@"], {}, "schemas delete @", "schemas list", "!@", schema),
 ]
 
 
@@ -280,7 +298,10 @@ class Comparison:
             (key, value) for key, value in form.fields if key != "entry" or name in value or "shown" in value
         ]
         fields = {key: str(value).replace("@", name) for key, value in change.fields.items()}
-        return visitor.submit(Form(form.action, token + kept), **fields).status
+        answer = visitor.submit(Form(form.action, token + kept), **fields)
+        if change.is_sent_twice and answer.status == 200:
+            answer = visitor.submit(answer.changes[0], **fields)
+        return answer.status
 
     def change(self, change: Change, user: str) -> tuple[bool, bool]:
         in_console, in_tool = (f"{way}.{CHANGES.index(change)}.{user}.x" for way in ("console", "tool"))
@@ -319,7 +340,7 @@ def differences(page: str, judge: Callable[[str], tuple[bool, bool]]) -> list[st
 def console_allows_what_the_tools_allow() -> None:
     covered = [look.page for look in LOOKS] + [page for change in CHANGES for page in change.pages]
     expect({page.split("?")[0] for page in covered}, routes(), "the routes of this test")
-    stage = Stage(USERS, [Node(SPARE_BROKER, roles=BROKER)])
+    stage = Stage(USERS, [Node(SPARE_BROKER, roles=BROKER)], registry=True)
     with stage:
         for user, permissions in USERS.items():
             for permission in permissions:
@@ -330,6 +351,9 @@ def console_allows_what_the_tools_allow() -> None:
         group(stage, "shown-group")
         by_tool(SCRAM)(stage, "shown-user")
         by_tool(QUOTA)(stage, "shown-client")
+        schema(stage, "shown-value")
+        schema(stage, "shown-value", '"long"')
+        (stage.directory / "int.avsc").write_text('"int"')
         both, found = Comparison(stage), []
         for look in LOOKS:
             found += differences(look.page, functools.partial(both.look, look))

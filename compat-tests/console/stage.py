@@ -1,6 +1,7 @@
 """Three nodes on which users log in, and only ACLs let them do anything."""
 
 import subprocess
+import tempfile
 from collections.abc import Iterable
 
 import servers
@@ -8,11 +9,13 @@ from cluster import TEST_PROPERTIES, Cluster, Node
 from secured import AUTHORIZER, PLAIN_MODULE, jaas, password_of, plain
 from web import serve_console
 
+REGISTRY = "kavka.schema.registry.listener"
+
 
 class Stage(Cluster):
     """Node 1 serves the console, and node 2 a read-only one. The nodes and the tests are super users."""
 
-    def __init__(self, users: Iterable[str], more: Iterable[Node] = ()) -> None:
+    def __init__(self, users: Iterable[str], more: Iterable[Node] = (), *, registry: bool = False) -> None:
         nodes = [Node(1), Node(2), Node(3), *more]
         properties = {
             **TEST_PROPERTIES,
@@ -28,11 +31,18 @@ class Stage(Cluster):
             node.other_ports["USERS"] = servers.free_ports(1)[0]
         serve_console(nodes[0], broker_listener_name="USERS")
         serve_console(nodes[1], broker_listener_name="USERS", read_only=True)
+        if registry:
+            nodes[0].properties[REGISTRY] = f"127.0.0.1:{servers.free_ports(1)[0]}"
         super().__init__(nodes, properties=properties)
 
     def command(self, words: str | list[str], user: str | None = None) -> list[str]:
         """A tool's command line. The words of a text are parted by blanks."""
         command = [str(servers.kavka_binary()), *(words.split() if isinstance(words, str) else words)]
+        if command[1] == "schemas":
+            name = user or "admin"
+            with tempfile.NamedTemporaryFile("w", dir=self.directory, delete=False) as file:
+                file.write(f"basic.auth.user.info={name}:{password_of(name)}")
+            return [*command, "--url", str(self[1].properties[REGISTRY]), "--command-config", file.name]
         if not user:
             return [*command, "--bootstrap-server", self[1].address]
         login = jaas(PLAIN_MODULE, username=user, password=password_of(user))

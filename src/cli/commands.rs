@@ -5,7 +5,9 @@ use clap::Command;
 use super::basic_command::{BasicCommand, titled};
 use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
 use crate::tools::shell::{Manner, Tool};
-use crate::tools::{cluster, configs, consume, groups, health, partitions, produce, security, topics};
+use crate::tools::{
+    cluster, configs, consume, groups, health, partitions, produce, schemas, security, topics,
+};
 use crate::{balance, console};
 
 pub(super) enum Entry {
@@ -47,6 +49,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     node_scripts::TOOLS,
     setup::TOOLS,
     partitions::TOOLS,
+    schemas::TOOLS,
     security::TOOLS,
     balance::TOOLS,
     console::TOOLS,

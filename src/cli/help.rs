@@ -26,7 +26,7 @@ const SUBJECTS: [(&str, &str); 8] = [
         "Groups",
         "groups consumer-groups share-groups streams-groups streams-application-reset",
     ),
-    ("Schemas", "schema-registry"),
+    ("Schemas", "schemas schema-registry"),
     (
         "Settings and security",
         "configs client-metrics acls delegation-tokens",

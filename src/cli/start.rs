@@ -64,7 +64,9 @@ pub(super) fn run_node(
     let registry = NodeRegistry::open(&config)?;
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
-    let mut observers = Vec::from_iter(console.map(NodeConsole::start).transpose()?);
+    let own_registry = registry.as_ref().map(NodeRegistry::for_console);
+    let console = console.map(|console| console.start(own_registry));
+    let mut observers = Vec::from_iter(console.transpose()?);
     if let Some(registry) = registry {
         let connector = Connector::new("", Duration::from_secs(5));
         let connector = own_connector(&config, &config.inter_broker_listener_name, connector)?;

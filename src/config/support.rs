@@ -240,6 +240,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.console.listener",
     "kavka.console.proxy.url",
     "kavka.console.read.only",
+    "kavka.console.schema.registry.url",
     "kavka.schema.registry.allow.insecure",
     "kavka.schema.registry.broker.listener.name",
     "kavka.schema.registry.compatibility.level",

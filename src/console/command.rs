@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use clap::Command;
 
 use super::gate::{Entrance, Site, SiteSettings, secret};
-use super::server::{self, Backend, Port};
+use super::server::{self, Backend, Port, SchemaSource};
 use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
 use crate::cluster_client::{ClientSettings, Properties};
 use crate::common::web_port::{ListenAddress, PASSWORD_MECHANISMS};
@@ -16,6 +16,7 @@ use crate::config::java::jvm_options::system_property;
 use crate::io::http::TlsSource;
 use crate::io::signals::StopSignals;
 use crate::metrics;
+use crate::registry::client::RegistryClient;
 use crate::security::tls::HttpsServerTls;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::files::read_text;
@@ -46,6 +47,11 @@ fn flags(command: Command) -> Command {
                 "Where to serve. The default is localhost:9280, or else a free port.",
             ),
             switch("read-only", "Refuses all changes."),
+            value(
+                "schema-registry",
+                "URL",
+                "A schema registry whose subjects the console shows.",
+            ),
             file(
                 "tls-certificate",
                 "Serves https with this chain of certificates, in PEM.",
@@ -73,6 +79,9 @@ fn flags(command: Command) -> Command {
 async fn run(call: &Call) -> ToolResult {
     let mut signals = StopSignals::listen()?;
     let mut port = port(call)?;
+    let registry_url = call.flags.text("schema-registry")?;
+    let registry = registry_url.map(|url| RegistryClient::remote(url, &BTreeMap::new(), None));
+    let schemas = registry.transpose()?.map(SchemaSource::Named);
     let mut properties = call.client_properties()?;
     properties.set_if_absent("client.id", CLIENT_ID);
     let (entrance, client) = entrance(call, properties, port.site.is_local())?;
@@ -96,6 +105,7 @@ async fn run(call: &Call) -> ToolResult {
         entrance,
         client,
         node: None,
+        schemas,
         is_read_only: call.flags.has("read-only"),
     };
     tokio::select! {

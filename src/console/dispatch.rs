@@ -2,6 +2,7 @@
 //!
 //! Only a few pages are made at a time, and only a few large forms are read. A *turn* is a permit for one.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -68,7 +69,12 @@ fn is_from_elsewhere(request: &Request) -> bool {
 impl Console {
     /// First finds the session, or answers with a login. Then it lets the route make its reply, and puts the
     /// frame around a page. `wanted` is where the browser goes after a login.
-    pub(super) async fn respond(self: Rc<Self>, browser: Browser, request: Request) -> Response {
+    pub(super) async fn respond(
+        self: Rc<Self>,
+        browser: Browser,
+        peer: IpAddr,
+        request: Request,
+    ) -> Response {
         let name = self.site.page_of(request.uri().path()).to_owned();
         let query = request.uri().query().unwrap_or_default();
         let query = match Fields::read(query.as_bytes(), QUERY_FIELDS_MAX) {
@@ -104,6 +110,8 @@ impl Console {
             cluster: self.sessions.cluster_of(&session, self.monotonic_ms()),
             console: self.clone(),
             session: session.clone(),
+            browser,
+            peer,
             here,
             query,
             form: Fields::default(),
@@ -113,7 +121,7 @@ impl Console {
             return self.log_out(&session, request).await;
         }
         let outcome = match route {
-            Some(route) => self.visit(route, visit, browser, request).await,
+            Some(route) => self.visit(route, visit, request).await,
             None => Err(Problem::not_found("The console has no page at this address.")),
         };
         let section = route.map_or(Section::None, |route| route.section);
@@ -131,24 +139,23 @@ impl Console {
             }
             Err(problem) => Page::of_problem(problem, section, is_post),
         };
+        self.framed(page, section, &session, notice)
+    }
+
+    fn framed(&self, page: Page, section: Section, session: &Session, notice: Option<String>) -> Response {
         let frame = Frame {
             section,
             user: session.user.as_deref(),
             form_token: self.shared_session.is_none().then_some(&session.form_token),
             is_read_only: self.is_read_only,
+            has_schemas: self.schemas.is_some(),
             notice,
         };
         responses::html(page.status(), layout::page(&frame, page))
     }
 
     /// Reads the form and runs the route, within the limits on pages and on large forms at a time.
-    async fn visit(
-        &self,
-        route: &'static Route,
-        mut visit: Visit,
-        browser: Browser,
-        request: Request,
-    ) -> ConsoleResult {
+    async fn visit(&self, route: &'static Route, mut visit: Visit, request: Request) -> ConsoleResult {
         if route.effect != Effect::Shows && self.is_read_only {
             return Err(Problem::denied("This console is read-only."));
         }
@@ -167,9 +174,9 @@ impl Console {
         let turns = (turn.map_err(|_| late())?, turn_at_form);
         // The brokers go on with a request whose browser has left, so the page keeps its turn until it ends.
         let showing = spawn_local(async move {
-            let outcome = timeout_at(deadline, show(route, &visit, browser)).await;
+            let outcome = timeout_at(deadline, show(route, &visit)).await;
             if route.effect == Effect::Changes && CHANGES.admits_now() {
-                log_change(&visit, browser, outcome.as_ref().ok());
+                log_change(&visit, outcome.as_ref().ok());
             }
             visit.cluster.close_spare_connections();
             drop(turns);
@@ -231,15 +238,15 @@ fn link_of(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
     Link::to(path).with_all(kept.cloned())
 }
 
-async fn show(route: &Route, visit: &Visit, browser: Browser) -> ConsoleResult {
+async fn show(route: &Route, visit: &Visit) -> ConsoleResult {
     // This notices a login that is no longer valid, which a page would take for a part that is missing.
     visit.cluster.make_first_contact().await?;
-    addresses::check_acls(&visit.console, &visit.session, &visit.cluster, browser).await?;
+    addresses::check_acls(&visit.console, &visit.session, &visit.cluster, visit.browser).await?;
     (route.handle)(visit).await
 }
 
 /// `outcome` is `None` if no answer came in time.
-fn log_change(visit: &Visit, browser: Browser, outcome: Option<&ConsoleResult>) {
+fn log_change(visit: &Visit, outcome: Option<&ConsoleResult>) {
     let short = |text: &str| String::from_iter(text.chars().take(LOGGED_CHARS_MAX));
     let outcome = short(match outcome {
         Some(Ok(Reply::Done(_, text))) => text,
@@ -252,6 +259,7 @@ fn log_change(visit: &Visit, browser: Browser, outcome: Option<&ConsoleResult>) 
         None => "No answer came in time.",
     });
     let (user, action) = (visit.session.user.as_deref(), short(&visit.here.below("")));
+    let browser = visit.browser;
     tracing::info!(user, %browser, action, outcome, "the console was asked for a change");
 }
 

@@ -2,6 +2,7 @@
 //!
 //! It never uses the node's own login or certificate. It is a client of one listener, like any other.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::DEFAULT_ADDRESS;
 use super::gate::{Entrance, Site, SiteError, SiteSettings};
-use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port};
+use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port, SchemaSource};
 use crate::client::{Address, Connector};
 use crate::cluster_client::ClientSettings;
 use crate::common::node_view::{NodeView, Observer};
@@ -18,6 +19,8 @@ use crate::config::{ConfigError, Endpoint, KafkaConfig, authorizer_config};
 use crate::io::http::TlsSource;
 use crate::io::threads;
 use crate::metrics::{self, lower_priority};
+use crate::registry::OwnRegistry;
+use crate::registry::client::RegistryClient;
 use crate::security::acl::Authorizer;
 use crate::security::tls::HttpsServerTls;
 
@@ -26,6 +29,7 @@ const BROKER_LISTENER: &str = "kavka.console.broker.listener.name";
 const HOST_NAMES: &str = "kavka.console.host.names";
 const PROXY_URL: &str = "kavka.console.proxy.url";
 const READ_ONLY: &str = "kavka.console.read.only";
+const REGISTRY_URL: &str = "kavka.console.schema.registry.url";
 const ALLOW_INSECURE: &str = "kavka.console.allow.insecure";
 /// The console's own `ssl.` keys look like those of a listener with this name.
 const TLS_NAME: &str = "console";
@@ -46,6 +50,7 @@ pub(crate) struct NodeConsole {
     entrance: Entrance,
     connector: Connector,
     authorizer: Option<Authorizer>,
+    named_registry: Option<RegistryClient>,
     is_read_only: bool,
 }
 
@@ -109,13 +114,21 @@ impl NodeConsole {
             entrance,
             connector: connector(config, endpoint)?,
             authorizer: Authorizer::from_config(config),
+            named_registry: named_registry(config)?,
             is_read_only: config.get(READ_ONLY)?,
         })
     }
 
     /// Serves the port until the process ends. The node calls the returned observer with a view of itself
     /// once it serves its listeners, and the pages work from then on.
-    pub(crate) fn start(self) -> io::Result<Observer> {
+    pub(crate) fn start(mut self, own_registry: Option<OwnRegistry>) -> io::Result<Observer> {
+        let schemas = match own_registry {
+            Some(registry) => Some(SchemaSource::Own {
+                registry,
+                listener: self.listener_name.clone(),
+            }),
+            None => self.named_registry.take().map(SchemaSource::Named),
+        };
         let (sender, observed) = oneshot::channel::<Arc<dyn NodeView>>();
         let url = self.port.site.url();
         let backend = async move {
@@ -135,6 +148,7 @@ impl NodeConsole {
                     observation,
                     authorizer: self.authorizer,
                 }),
+                schemas,
                 is_read_only: self.is_read_only,
             }
         };
@@ -163,6 +177,7 @@ fn refuse_misspelled_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
         HOST_NAMES,
         PROXY_URL,
         READ_ONLY,
+        REGISTRY_URL,
         ALLOW_INSECURE,
     ];
     let mut keys = config.file_properties().keys();
@@ -253,6 +268,14 @@ fn connector(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Connector, Con
         Connector::new(super::CLIENT_ID, CALL_TIMEOUT),
         Connector::with_tls,
     ))
+}
+
+fn named_registry(config: &KafkaConfig) -> Result<Option<RegistryClient>, ConfigError> {
+    let url = config.original(REGISTRY_URL).filter(|url| !url.trim().is_empty());
+    let client = url.map(|url| RegistryClient::remote(url, &BTreeMap::new(), None));
+    client
+        .transpose()
+        .map_err(|error| ConfigError::rule(format!("{REGISTRY_URL}: {error}")))
 }
 
 fn tls_of_port(config: &KafkaConfig) -> Result<TlsSource, ConfigError> {

@@ -1,6 +1,7 @@
 //! The console: web pages about a cluster, served by a node or by `kavka console`.
 //!
-//! It is a Kafka client that logs in as its user, so the brokers decide what that user may see and do.
+//! It is a Kafka client that logs in as its user, so the brokers decide what that user may see and do. The
+//! schema registry of its own node decides by the same ACLs.
 //!
 //! ```text
 //! command, in_node   the two ways to start it: flags, or the settings of a node

@@ -7,6 +7,7 @@ use super::link::Link;
 use super::view::Page;
 use crate::cluster_client::ClusterError;
 use crate::protocol::ErrorCode;
+use crate::registry::client::RegistryCallError;
 use crate::tools::shell::ToolError;
 
 pub(super) type ConsoleResult<T = Reply> = Result<T, Problem>;
@@ -113,6 +114,25 @@ impl From<&ClusterError> for Problem {
 impl From<ClusterError> for Problem {
     fn from(error: ClusterError) -> Self {
         Self::from(&error)
+    }
+}
+
+impl From<RegistryCallError> for Problem {
+    fn from(error: RegistryCallError) -> Self {
+        let kind = match &error {
+            // This is not about the user's login, so it must not end the session.
+            RegistryCallError::Refused { status: 401, .. } => {
+                return Self::denied("The schema registry needs a login, and the console passes none on.");
+            }
+            RegistryCallError::Refused { status: 403, .. } => ProblemKind::Denied,
+            RegistryCallError::Refused { status: 404, .. } => ProblemKind::NotFound,
+            RegistryCallError::Refused { status: 500.., .. }
+            | RegistryCallError::Unreachable { .. }
+            | RegistryCallError::Stopped
+            | RegistryCallError::Foreign(_) => ProblemKind::Unavailable,
+            _ => ProblemKind::Invalid,
+        };
+        Self::new(kind, error.to_string())
     }
 }
 

@@ -29,6 +29,8 @@ use crate::cluster_client::ClientSettings;
 use crate::common::node_view::NodeView;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::http::{ConnectionEnds, HttpServer, TlsSource};
+use crate::registry::OwnRegistry;
+use crate::registry::client::RegistryClient;
 use crate::security::acl::Authorizer;
 
 /// A page is opened when brokers are gone, so it must not wait for them as long as a tool does.
@@ -56,12 +58,21 @@ pub(super) struct OwnNode {
     pub(super) authorizer: Option<Authorizer>,
 }
 
+/// The schema registry that the pages show. Only the settings choose it, and never a request.
+pub(super) enum SchemaSource {
+    /// That of the console's node. `listener` is the one at which the console's users log in.
+    Own { registry: OwnRegistry, listener: String },
+    /// Any registry, by its URL. It does not learn who the user is.
+    Named(RegistryClient),
+}
+
 pub(super) struct Backend {
     /// How users log in.
     pub(super) entrance: Entrance,
     /// It has no login if each user brings one.
     pub(super) client: ClientSettings,
     pub(super) node: Option<OwnNode>,
+    pub(super) schemas: Option<SchemaSource>,
     pub(super) is_read_only: bool,
 }
 
@@ -70,6 +81,7 @@ pub(super) struct Console {
     pub(super) entrance: Entrance,
     pub(super) client: ClientSettings,
     pub(super) node: Option<OwnNode>,
+    pub(super) schemas: Option<SchemaSource>,
     pub(super) is_read_only: bool,
     pub(super) traffic: RefCell<TrafficHistory>,
     pub(super) sessions: Sessions,
@@ -157,6 +169,7 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
     let Some(ends) = request.extensions().get::<ConnectionEnds>() else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
+    let peer = ends.peer.ip().to_canonical();
     let browser = match site.admit(request.method(), request.headers(), *ends) {
         Ok(browser) => browser,
         Err(refusal) => return (refusal.status(), refusal.message).into_response(),
@@ -178,7 +191,7 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
         );
     };
     match addresses::check_connection_limits(&console, browser) {
-        Ok(()) => console.respond(browser, request).await,
+        Ok(()) => console.respond(browser, peer, request).await,
         Err(refusal) => (refusal.status(), refusal.message).into_response(),
     }
 }
@@ -199,6 +212,7 @@ impl Console {
             entrance: backend.entrance,
             client,
             node: backend.node,
+            schemas: backend.schemas,
             is_read_only: backend.is_read_only,
             traffic: RefCell::default(),
             sessions: Sessions::default(),

@@ -1,11 +1,12 @@
 //! One request of a user who has been let in.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use tokio::sync::SemaphorePermit;
 
 use super::fields::Fields;
-use super::gate::Session;
+use super::gate::{Browser, Session};
 use super::history::Point;
 use super::link::Link;
 use super::reply::{ConsoleResult, Problem};
@@ -15,6 +16,9 @@ use crate::cluster_client::Cluster;
 pub(super) struct Visit {
     pub(super) console: Rc<Console>,
     pub(super) session: Rc<Session>,
+    pub(super) browser: Browser,
+    /// The other end of the connection, which is the browser or a proxy.
+    pub(super) peer: IpAddr,
     /// It is logged in as the user. A call gives up after a few seconds.
     pub(super) cluster: Cluster,
     /// The address that was asked for.

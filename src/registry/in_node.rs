@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
 
 use super::api::Level;
 use super::cluster::Identity;
+use super::for_console::{OwnRegistry, RunningRegistry};
 use super::gate::{Gate, LOGIN_TIMEOUT, LoginListener};
 use super::port::RegistryPort;
 use super::service::{Registry, RegistrySettings};
@@ -37,6 +39,7 @@ pub(crate) struct NodeRegistry {
     ssl_keys: BTreeMap<String, String>,
     login: Option<LoginListener>,
     inter_broker_listener: String,
+    running: watch::Sender<Option<RunningRegistry>>,
 }
 
 impl NodeRegistry {
@@ -94,7 +97,19 @@ impl NodeRegistry {
             ssl_keys,
             login,
             inter_broker_listener: config.inter_broker_listener_name.clone(),
+            running: watch::Sender::new(None),
         }))
+    }
+
+    pub(crate) fn for_console(&self) -> OwnRegistry {
+        let is_optional = |value: &String| matches!(value.to_lowercase().trim(), "none" | "requested");
+        OwnRegistry {
+            running: self.running.subscribe(),
+            login_listener: self.login.as_ref().map(|login| login.name.clone()),
+            is_loopback: self.port.is_loopback,
+            requires_certificate: self.settings.identity.scheme == "https"
+                && !self.ssl_keys.get("ssl.client.auth").is_none_or(is_optional),
+        }
     }
 
     /// Serves the port from when the node calls the returned observer until the process ends. `connector` has
@@ -150,6 +165,11 @@ impl NodeRegistry {
             remote::forwarder(self.ssl_keys),
         );
         let _server = self.port.serve(registry.clone(), gate, connections_max)?;
+        self.running.send_replace(Some(RunningRegistry {
+            registry: registry.clone(),
+            runtime: Handle::current(),
+            node: node.clone(),
+        }));
         Ok(registry.run().await)
     }
 }

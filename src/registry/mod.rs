@@ -9,7 +9,8 @@
 //! api/             what a request means, given the state (pure)
 //! state, records   the subjects in memory, and the JSON of the topic (pure)
 //! formats/         Avro, Protobuf and JSON Schema (pure)
-//! remote           the client of another registry
+//! client, remote   the typed calls of the tool and the console, and HTTP to another registry
+//! for_console      lets the console of the same node in, on the conditions of the port
 //! ```
 //!
 //! No id may ever name two schemas. The election alone cannot ensure that, because a paused writer does not
@@ -17,8 +18,10 @@
 
 pub(crate) mod alone;
 mod api;
+pub(crate) mod client;
 mod cluster;
 mod error;
+mod for_console;
 pub(crate) mod formats;
 mod gate;
 mod in_node;
@@ -30,7 +33,8 @@ mod service;
 mod state;
 mod subject;
 
-pub(crate) use api::{ApiRequest, ApiResponse};
+pub(crate) use api::{ApiRequest, ApiResponse, Level};
+pub(crate) use for_console::{ConsoleGuest, NoAdmission, OwnRegistry};
 pub(crate) use in_node::NodeRegistry;
 // The simulation runs instances without their ports.
 #[cfg(test)]

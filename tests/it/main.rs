@@ -43,6 +43,7 @@ mod restart_topics;
 mod roles;
 mod sasl;
 mod schema_registry;
+mod schema_tools;
 mod share;
 mod streams_groups;
 mod strimzi;

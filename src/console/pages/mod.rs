@@ -10,6 +10,7 @@ mod groups;
 mod lag;
 mod moves;
 mod records;
+mod schemas;
 mod topics;
 
 use futures_util::future::LocalBoxFuture;
@@ -23,6 +24,7 @@ static FOLDERS: &[&[Route]] = &[
     configs::ROUTES,
     topics::ROUTES,
     records::ROUTES,
+    schemas::ROUTES,
     groups::ROUTES,
     moves::ROUTES,
     access::ROUTES,

@@ -13,16 +13,18 @@ pub(crate) enum Section {
     Overview,
     Brokers,
     Topics,
+    Schemas,
     Groups,
     Moves,
     Access,
     None,
 }
 
-const NAVIGATION: [(Section, &str, &str); 6] = [
+const NAVIGATION: [(Section, &str, &str); 7] = [
     (Section::Overview, "", "Overview"),
     (Section::Brokers, "brokers", "Brokers"),
     (Section::Topics, "topics", "Topics"),
+    (Section::Schemas, "schemas", "Schemas"),
     (Section::Groups, "groups", "Groups"),
     (Section::Moves, "moves", "Moves"),
     (Section::Access, "access", "Access"),
@@ -129,6 +131,7 @@ pub(crate) struct Frame<'a> {
     /// It is `None` if there is no session to end.
     pub(crate) form_token: Option<&'a String>,
     pub(crate) is_read_only: bool,
+    pub(crate) has_schemas: bool,
     pub(crate) notice: Option<String>,
 }
 
@@ -171,11 +174,14 @@ pub(crate) fn porch(title: &str, content: Markup, waits: bool) -> Markup {
 }
 
 fn bar(frame: &Frame<'_>) -> Markup {
+    let sections = NAVIGATION
+        .into_iter()
+        .filter(|it| it.0 != Section::Schemas || frame.has_schemas);
     html! {
         header.bar {
             a.brand href=(Link::to("")) { (brand()) }
             nav aria-label="Sections" {
-                @for (section, path, name) in NAVIGATION {
+                @for (section, path, name) in sections {
                     a href=(Link::to(path)) aria-current=[(section == frame.section).then_some("page")] { (name) }
                 }
             }

@@ -1,6 +1,7 @@
 //! Reads the files that flags name, as editors and shells really save them.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::Path;
 
 use super::{ToolError, ToolResult, encoding};
@@ -8,7 +9,18 @@ use crate::config::properties;
 
 /// Reads UTF-8, or UTF-16 as PowerShell writes it, and drops a byte-order mark. Line ends stay as they are.
 pub(crate) fn read_text(path: &str) -> ToolResult<String> {
-    String::from_utf8(read(Path::new(path))?).map_err(|error| {
+    as_text(read(Path::new(path))?, path)
+}
+
+/// Reads all of stdin, as [`read_text`] reads a file.
+pub(crate) fn read_stdin() -> ToolResult<String> {
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes)?;
+    as_text(encoding::decode_file(bytes), "stdin")
+}
+
+fn as_text(bytes: Vec<u8>, path: &str) -> ToolResult<String> {
+    String::from_utf8(bytes).map_err(|error| {
         let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
         let line = 1 + valid.filter(|byte| **byte == b'\n').count();
         ToolError::Failed(format!(

@@ -17,7 +17,7 @@ mod browse;
 mod choice;
 mod filter;
 mod found;
-mod payload;
+pub(super) mod payload;
 mod produce;
 mod reading;
 mod row;

@@ -112,12 +112,12 @@ pub(super) fn shown(payload: Option<&Payload>, format: Format) -> Markup {
     }
 }
 
-pub(super) fn check_json(text: &str) -> serde_json::Result<()> {
+pub(crate) fn check_json(text: &str) -> serde_json::Result<()> {
     serde_json::from_str::<&RawValue>(text).map(drop)
 }
 
 /// Keeps lines and tabs, and spells out what is invisible or is not UTF-8.
-fn spelled_out(bytes: &[u8]) -> String {
+pub(crate) fn spelled_out(bytes: &[u8]) -> String {
     let mut written = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
@@ -154,7 +154,7 @@ pub(super) fn parse_hex(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Changes only the blanks outside of strings. The text may end anywhere.
-fn indented(json: &str) -> String {
+pub(crate) fn indented(json: &str) -> String {
     let mut written = String::with_capacity(json.len());
     let (mut depth, mut previous, mut is_in_string, mut is_escaped) = (0_usize, ' ', false, false);
     for letter in json.chars() {

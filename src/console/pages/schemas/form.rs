@@ -1,0 +1,159 @@
+//! The form for a new subject or version.
+//!
+//! Sending it only checks the schema. The page with a good verdict has the form again, with a fingerprint of
+//! what was checked. The schema is saved if that comes back and still fits.
+
+use maud::{Markup, html};
+
+use super::{link, page_under, registry_of, texts};
+use crate::console::link::Link;
+use crate::console::pages::confirmation;
+use crate::console::reply::{ConsoleResult, Problem, Reply};
+use crate::console::view::{Page, Tone, forms, text, widgets};
+use crate::console::visit::Visit;
+use crate::registry::client::{RegistryClient, SchemaReference, SchemaText, SubjectVersion};
+use crate::registry::formats::SchemaType;
+
+const TYPES: [(&str, &str); 3] = [
+    ("AVRO", "Avro"),
+    ("PROTOBUF", "Protobuf"),
+    ("JSON", "JSON Schema"),
+];
+const REASONS_MAX: usize = 100;
+
+/// What the fields hold.
+#[derive(Default)]
+struct SchemaDraft {
+    kind: String,
+    text: String,
+    references: String,
+}
+
+impl SchemaDraft {
+    fn schema(&self) -> ConsoleResult<SchemaText> {
+        let kind = SchemaType::from_name(&self.kind);
+        let kind = kind.ok_or_else(|| Problem::invalid("Choose the type of the schema."))?;
+        let lines = self
+            .references
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty());
+        let references = lines.map(SchemaReference::parse).collect::<Result<Vec<_>, _>>()?;
+        Ok(SchemaText::new(kind, &self.text, references))
+    }
+}
+
+async fn latest_of(registry: &RegistryClient, subject: &str) -> ConsoleResult<Option<SubjectVersion>> {
+    match registry.version(subject, None).await {
+        Ok(latest) => Ok(Some(latest)),
+        Err(error) if error.is_missing_subject() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// A new version begins as a copy of the latest.
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
+    let registry = registry_of(visit).await?;
+    let latest = match visit.query.exact("subject") {
+        Some(subject) => latest_of(&registry, subject).await?,
+        None => None,
+    };
+    let draft = latest.map_or_else(SchemaDraft::default, |latest| SchemaDraft {
+        kind: latest.schema.type_name().to_owned(),
+        text: texts::readable(&latest.schema).unwrap_or_default(),
+        references: texts::reference_lines(&latest.schema),
+    });
+    Ok(page(visit, &draft, html! {}, None).into())
+}
+
+pub(super) async fn check_or_save(visit: &Visit) -> ConsoleResult {
+    let sent = |name: &str| visit.form.exact(name).unwrap_or_default().to_owned();
+    let draft = SchemaDraft {
+        kind: sent("type"),
+        text: sent("schema"),
+        references: sent("references"),
+    };
+    let outcome = attempt(visit, &draft).await;
+    outcome.or_else(|problem| Ok(page(visit, &draft, html! {}, None).failed(problem).into()))
+}
+
+async fn attempt(visit: &Visit, draft: &SchemaDraft) -> ConsoleResult {
+    let registry = registry_of(visit).await?;
+    let subject = visit.query.exact("subject").or(visit.form.text("subject"));
+    let subject = subject.ok_or_else(|| Problem::invalid("The subject needs a name."))?;
+    let schema = draft.schema()?;
+    let latest = latest_of(&registry, subject).await?;
+    let checked =
+        confirmation::fingerprint((subject, &schema, latest.as_ref().map(|it| (it.version, it.id))));
+    if confirmation::require_unchanged(&visit.form, checked).is_ok() {
+        let id = registry.register(subject, &schema, false).await?;
+        let done = format!("The subject {subject} has this schema with the id {id}.");
+        return Ok(Reply::Done(link("schema", subject), done));
+    }
+    let verdict = registry.check(subject, &schema, false).await?;
+    let good_news = latest
+        .as_ref()
+        .map_or("The subject is new.", |_| "The schema is compatible.");
+    let reasons = verdict.reasons.iter().take(REASONS_MAX);
+    let findings = html! {
+        @if verdict.is_compatible {
+            (widgets::notice(Tone::Good, html! {
+                strong { (good_news) }
+                " Nothing is saved yet. If you change the form, it is checked again first."
+            }))
+        } @else {
+            (widgets::card("Reasons", html! {
+                .padded { ul { @for reason in reasons { li { (text::name(reason)) } } } }
+            }))
+        }
+        @if let Some(latest) = &latest {
+            (widgets::card(format!("Difference from version {}", latest.version), html! {
+                .padded { (texts::difference(&latest.schema, &schema)) }
+            }))
+        }
+    };
+    if !verdict.is_compatible {
+        let problem =
+            Problem::invalid("The schema is not compatible with this subject, so it cannot be saved.");
+        return Ok(page(visit, draft, findings, None).failed(problem).into());
+    }
+    Ok(page(visit, draft, findings, Some(checked)).into())
+}
+
+/// `checked` is the fingerprint of a draft that may be saved.
+fn page(visit: &Visit, draft: &SchemaDraft, findings: Markup, checked: Option<u64>) -> Page {
+    let subject = visit.query.exact("subject");
+    let (action, back) = match subject {
+        Some(subject) => (link("schema-register", subject), link("schema", subject)),
+        None => (Link::to("schema-register"), Link::to("schemas")),
+    };
+    let label = if checked.is_some() {
+        "Save the schema"
+    } else {
+        "Check the schema"
+    };
+    let fields = html! {
+        @if let Some(fingerprint) = checked { (confirmation::seen(fingerprint)) }
+        .row {
+            @if subject.is_none() {
+                (forms::field("Subject", Some("Serializers use TOPIC-value and TOPIC-key."), html! {
+                    input name="subject" value=[visit.form.exact("subject")] autocomplete="off"
+                        spellcheck="false" required;
+                }))
+            }
+            (forms::field("Type", None, forms::select("type", &TYPES, Some(draft.kind.as_str()))))
+        }
+        (forms::field("Schema", None, html! {
+            textarea name="schema" rows="18" spellcheck="false" required { "\n" (draft.text) }
+        }))
+        (forms::field("References", Some("One NAME=SUBJECT:VERSION on each line."), html! {
+            textarea name="references" rows="2" spellcheck="false" { "\n" (draft.references) }
+        }))
+        (forms::submit(label, &back))
+    };
+    let body = html! { (findings) .card { .padded { (forms::post(visit, &action, fields)) } } };
+    match subject {
+        Some(subject) => page_under(subject, "Add a version", body),
+        None => Page::new("Add a subject", body).under(back, "Schemas"),
+    }
+}

@@ -1,0 +1,75 @@
+//! The subjects of a schema registry.
+//!
+//! ```text
+//! list       all subjects, a page at a time
+//! subject    one subject with its versions, and the difference between two of them
+//! form       a new subject or version, which is checked before it can be saved
+//! deletion   deletes a subject or a version softly
+//! texts      a schema as indented text, and what differs between two (pure)
+//! diff       the lines that differ between two texts (pure)
+//! ```
+
+mod deletion;
+mod diff;
+mod form;
+mod list;
+mod subject;
+mod texts;
+
+use maud::Markup;
+
+use super::Route;
+use crate::console::gate::Browser;
+use crate::console::link::Link;
+use crate::console::reply::{ConsoleResult, Problem};
+use crate::console::server::SchemaSource;
+use crate::console::view::Page;
+use crate::console::view::Section::Schemas;
+use crate::console::visit::Visit;
+use crate::registry::client::RegistryClient;
+use crate::registry::{ConsoleGuest, NoAdmission};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("schemas", Schemas, |visit| Box::pin(list::show(visit))),
+    Route::shows("schema", Schemas, |visit| Box::pin(subject::show(visit))),
+    Route::shows("schema-diff", Schemas, |visit| Box::pin(subject::compare(visit))),
+    Route::prepares("schema-register", Schemas, |visit| Box::pin(form::show(visit))),
+    Route::changes("schema-register", Schemas, |visit| {
+        Box::pin(form::check_or_save(visit))
+    }),
+    Route::prepares("schema-delete", Schemas, |visit| {
+        Box::pin(deletion::preview(visit))
+    }),
+    Route::changes("schema-delete", Schemas, |visit| {
+        Box::pin(deletion::delete(visit))
+    }),
+];
+
+async fn registry_of(visit: &Visit) -> ConsoleResult<RegistryClient> {
+    let (registry, listener) = match &visit.console.schemas {
+        None => return Err(Problem::not_found("This console has no schema registry.")),
+        Some(SchemaSource::Named(client)) => return Ok(client.clone()),
+        Some(SchemaSource::Own { registry, listener }) => (registry, listener.as_str()),
+    };
+    // Behind a proxy, this is the proxy's address. But then no user gets here whose ACLs name a host.
+    let guest = ConsoleGuest {
+        listener,
+        user: visit.session.user.as_deref(),
+        address: visit.peer,
+        is_on_this_machine: visit.browser == Browser::OnThisMachine,
+    };
+    registry.client_for(guest).await.map_err(|refusal| match refusal {
+        NoAdmission::Stopped => Problem::unavailable(refusal.to_string()),
+        _ => Problem::denied(refusal.to_string()),
+    })
+}
+
+fn link(path: &'static str, subject: &str) -> Link {
+    Link::to(path).with("subject", subject)
+}
+
+fn page_under(subject: &str, title: &str, body: Markup) -> Page {
+    Page::new(title, body)
+        .under(Link::to("schemas"), "Schemas")
+        .under(link("schema", subject), subject)
+}

@@ -1,0 +1,66 @@
+//! A schema as indented text, and what differs between two. Pure.
+
+use maud::{Markup, html};
+
+use super::diff::{self, LineFate};
+use crate::console::pages::records::payload::{check_json, indented, spelled_out};
+use crate::registry::client::SchemaText;
+use crate::registry::formats::SCHEMA_BYTES_MAX;
+
+/// Returns `None` if it is too long for a page, which only another registry allows.
+pub(super) fn readable(schema: &SchemaText) -> Option<String> {
+    let text = Some(schema.text.as_str()).filter(|text| text.len() <= SCHEMA_BYTES_MAX)?;
+    let json = check_json(text).ok().map(|()| indented(text));
+    let json = json.filter(|json| json.len() <= SCHEMA_BYTES_MAX);
+    Some(json.unwrap_or_else(|| text.replace("\r\n", "\n")))
+}
+
+pub(super) fn reference_lines(schema: &SchemaText) -> String {
+    String::from_iter(
+        schema
+            .references()
+            .iter()
+            .map(|reference| reference.to_string() + "\n"),
+    )
+}
+
+pub(super) fn whole(schema: &SchemaText) -> Markup {
+    match readable(schema) {
+        Some(text) => html! { pre { (spelled_out(text.as_bytes())) } },
+        None => {
+            html! { p.muted { "This schema is too long for a page." } }
+        }
+    }
+}
+
+/// The type and the references are compared too, as the first lines.
+pub(super) fn difference(old: &SchemaText, new: &SchemaText) -> Markup {
+    let compared = |schema: &SchemaText| {
+        let text = readable(schema)?;
+        Some(format!(
+            "{}\n{}{text}",
+            schema.type_name(),
+            reference_lines(schema)
+        ))
+    };
+    let texts = compared(old).zip(compared(new));
+    let Some(lines) = texts.as_ref().and_then(|(old, new)| diff::lines(old, new)) else {
+        return html! { p.muted { "These schemas are too long, or differ too much, for a page." } };
+    };
+    if lines.iter().all(|(fate, _)| *fate == LineFate::Skipped) {
+        return html! { p.muted { "The types, the references and the texts are the same." } };
+    }
+    html! {
+        pre.diff {
+            @for (fate, line) in &lines {
+                @let shown = spelled_out(line.as_bytes());
+                @match fate {
+                    LineFate::Kept => span { "  " (shown) "\n" },
+                    LineFate::Removed => del.bad { "- " (shown) "\n" },
+                    LineFate::Added => ins.good { "+ " (shown) "\n" },
+                    LineFate::Skipped => span.muted { "  …\n" },
+                }
+            }
+        }
+    }
+}

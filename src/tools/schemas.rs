@@ -1,0 +1,312 @@
+//! `kavka schemas`: the subjects of any schema registry with Confluent's API.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use clap::{Arg, Command, ValueHint};
+use serde_json::{Value, json};
+
+use super::shell::flags::{file, switch, value};
+use super::shell::java_style::joined;
+use super::shell::{Call, Syntax, Tool, ToolError, ToolResult, files};
+use crate::config::providers::ConfigProviders;
+use crate::registry::Level;
+use crate::registry::client::{RegistryCallError, RegistryClient, SchemaReference, SchemaText};
+use crate::registry::formats::SchemaType;
+
+pub(crate) const TOOLS: &[Tool] = &[TOOL];
+
+const TOOL: Tool = Tool {
+    name: "schemas",
+    classes: &[],
+    summary: "lists, shows, registers, checks and deletes the schemas of a registry",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+const DEFAULT_URL: &str = "http://localhost:8081";
+/// Serializers take each of their keys with this prefix too, and those of TLS only with it.
+const PREFIX: &str = "schema.registry.";
+const LOGIN: &str = "basic.auth.user.info";
+
+fn flags(command: Command) -> Command {
+    let connection = [
+        value(
+            "url",
+            "URL",
+            "The registry. The default is the variable SCHEMA_REGISTRY_URL, or else http://localhost:8081.",
+        ),
+        file(
+            "command-config",
+            "The serializers' schema.registry.url, basic.auth.user.info and schema.registry.ssl.* in a file.",
+        ),
+    ];
+    let subject = Arg::new("subject")
+        .value_name("SUBJECT")
+        .help("The subject, such as orders-value.");
+    let offer = [
+        subject.clone().required(true),
+        Arg::new("file")
+            .value_name("FILE")
+            .value_hint(ValueHint::FilePath)
+            .help("The file with the schema, or - for stdin.")
+            .required(true),
+        value(
+            "type",
+            "TYPE",
+            "The type, unless the file ends in .avsc, .proto or .json.",
+        )
+        .value_parser(["avro", "protobuf", "json"])
+        .ignore_case(true),
+        value(
+            "reference",
+            "NAME=SUBJECT:VERSION",
+            "A schema to which this one refers. It may be repeated.",
+        ),
+        switch("normalize", "Has the registry normalize the schema first."),
+    ];
+    let levels = format!("The new level: {}.", Level::NAMES.join(", "));
+    command
+        .args(connection.map(|flag| flag.global(true).help_heading("Connection")))
+        .subcommand_required(true)
+        .subcommands([
+            Command::new("list").about("Lists the subjects."),
+            Command::new("show").about("Prints a schema.").args([
+                subject.clone().required_unless_present("id"),
+                value("version", "NUMBER", "The version. The default is the latest."),
+                value("id", "ID", "The id of a schema, in place of a subject.")
+                    .conflicts_with_all(["subject", "version"]),
+            ]),
+            Command::new("register")
+                .about("Adds a schema to a subject, unless it is there, and prints its id.")
+                .args(offer.clone()),
+            Command::new("check")
+                .about("Says whether a schema is compatible with a subject, and exits with 1 if not.")
+                .args(offer),
+            Command::new("delete")
+                .about("Deletes a subject or a version softly, so that its ids still work.")
+                .args([
+                    subject.clone().required(true),
+                    value("version", "NUMBER", "Deletes only this version."),
+                    switch("permanent", "Removes for good what was deleted softly before."),
+                ]),
+            Command::new("level")
+                .about("Shows or sets the level of compatibility of a subject, or else of the registry.")
+                .args([subject, Arg::new("level").value_name("LEVEL").help(levels)]),
+        ])
+}
+
+impl From<RegistryCallError> for ToolError {
+    fn from(error: RegistryCallError) -> Self {
+        Self::Failed(match &error {
+            // With https, the cause is more likely a certificate.
+            RegistryCallError::Unreachable { url, .. } if url.starts_with("http:") => format!(
+                "{error} A node serves one with kavka.schema.registry.listener=localhost:8081, and --url \
+                 names another."
+            ),
+            RegistryCallError::Refused { status: 401, .. } => format!(
+                "The schema registry needs a valid login, as {LOGIN}=USER:PASSWORD in the file of \
+                 --command-config. It says: {error}"
+            ),
+            _ => error.to_string(),
+        })
+    }
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let registry = registry_of(call)?;
+    match call.flags.subcommand().unwrap_or_default() {
+        "list" => list(call, &registry).await,
+        "show" => show(call, &registry).await,
+        "register" => register(call, &registry).await,
+        "check" => check(call, &registry).await,
+        "delete" => delete(call, &registry).await,
+        _ => level(call, &registry).await,
+    }
+}
+
+fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
+    let given = match call.flags.text("command-config")? {
+        Some(path) => files::read_properties(path)?,
+        None => BTreeMap::new(),
+    };
+    let properties = ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?;
+    let property = |key: &str| {
+        properties
+            .get(key)
+            .map(|text| text.trim())
+            .filter(|text| !text.is_empty())
+    };
+    let ssl_keys = properties.iter().filter_map(|(key, text)| {
+        let key = key.strip_prefix(PREFIX).filter(|key| key.starts_with("ssl."))?;
+        Some((key.to_owned(), text.clone()))
+    });
+    let variable = std::env::var("SCHEMA_REGISTRY_URL")
+        .ok()
+        .filter(|url| !url.trim().is_empty());
+    let url = call
+        .flags
+        .text("url")?
+        .or(property("schema.registry.url"))
+        .or(variable.as_deref());
+    let login = property(&format!("{PREFIX}{LOGIN}")).or(property(LOGIN));
+    Ok(RegistryClient::remote(
+        url.unwrap_or(DEFAULT_URL),
+        &BTreeMap::from_iter(ssl_keys),
+        login,
+    )?)
+}
+
+fn print(call: &Call, document: &Value, text: &str) {
+    match call.out.is_json() {
+        true => call.out.json(document),
+        false => call.out.print(text),
+    }
+}
+
+async fn list(call: &Call, registry: &RegistryClient) -> ToolResult {
+    let subjects = registry.subjects().await?;
+    let lines = String::from_iter(subjects.iter().flat_map(|subject| [subject.as_str(), "\n"]));
+    print(call, &json!({ "subjects": subjects }), &lines);
+    Ok(())
+}
+
+/// Only the schema goes to stdout, so that it can be saved and registered again.
+async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
+    let (place, id, schema) = match call.flags.number::<u32>("id")? {
+        Some(id) => (None, id, registry.schema_with_id(id).await?),
+        None => {
+            let number = match call.flags.text("version")? {
+                Some("latest") => None,
+                _ => call.flags.number::<u32>("version")?,
+            };
+            let found = registry.version(call.flags.required("subject")?, number).await?;
+            (Some((found.subject, found.version)), found.id, found.schema)
+        }
+    };
+    if !call.out.is_json() {
+        let version = place
+            .as_ref()
+            .map(|(subject, version)| format!("{subject}, version {version}, "));
+        call.out.note(&format!(
+            "{}id {id}, {}",
+            version.unwrap_or_default(),
+            schema.type_name()
+        ));
+        for reference in schema.references() {
+            call.out.note(&format!("refers to {reference}"));
+        }
+    }
+    let (subject, version) = place.unzip();
+    let document = json!({
+        "subject": subject,
+        "version": version,
+        "id": id,
+        "type": schema.type_name(),
+        "references": schema.references(),
+        "schema": schema.text,
+    });
+    print(
+        call,
+        &document,
+        &format!("{}\n", schema.text.trim_end().replace("\r\n", "\n")),
+    );
+    Ok(())
+}
+
+/// The schema that the command line brings.
+fn offered_schema(call: &Call) -> ToolResult<SchemaText> {
+    let path = call.flags.required("file")?;
+    let ending = Path::new(path).extension().and_then(|ending| ending.to_str());
+    let name = call.flags.text("type")?.or(ending).unwrap_or_default();
+    let kind = match name.to_ascii_lowercase().as_str() {
+        "avro" | "avsc" => SchemaType::Avro,
+        "protobuf" | "proto" => SchemaType::Protobuf,
+        "json" => SchemaType::Json,
+        _ => misuse!("Give --type avro, protobuf or json, or a file that ends in .avsc, .proto or .json."),
+    };
+    let references = call
+        .flags
+        .texts("reference")
+        .iter()
+        .map(|text| SchemaReference::parse(text));
+    let references = references.collect::<Result<Vec<_>, _>>()?;
+    let text = match path {
+        "-" => files::read_stdin()?,
+        _ => files::read_text(path)?,
+    };
+    Ok(SchemaText::new(kind, &text, references))
+}
+
+async fn register(call: &Call, registry: &RegistryClient) -> ToolResult {
+    let (subject, schema) = (call.flags.required("subject")?, offered_schema(call)?);
+    let id = registry
+        .register(subject, &schema, call.flags.has("normalize"))
+        .await?;
+    print(
+        call,
+        &json!({ "id": id }),
+        &format!("{subject} has this schema with the id {id}.\n"),
+    );
+    Ok(())
+}
+
+async fn check(call: &Call, registry: &RegistryClient) -> ToolResult {
+    let (subject, schema) = (call.flags.required("subject")?, offered_schema(call)?);
+    let verdict = registry
+        .check(subject, &schema, call.flags.has("normalize"))
+        .await?;
+    let not = if verdict.is_compatible { "" } else { "not " };
+    let reasons = joined(verdict.reasons.iter().map(|reason| format!("- {reason}\n")), "");
+    let document = json!({ "is_compatible": verdict.is_compatible, "reasons": verdict.reasons });
+    print(
+        call,
+        &document,
+        &format!("The schema is {not}compatible with {subject}.\n{reasons}"),
+    );
+    match verdict.is_compatible {
+        true => Ok(()),
+        false => Err(ToolError::Exit(1)),
+    }
+}
+
+async fn delete(call: &Call, registry: &RegistryClient) -> ToolResult {
+    let (subject, is_permanent) = (call.flags.required("subject")?, call.flags.has("permanent"));
+    let versions = registry
+        .delete(subject, call.flags.number("version")?, is_permanent)
+        .await?;
+    let manner = if is_permanent { "for good" } else { "softly" };
+    let noun = if versions.len() == 1 {
+        "version"
+    } else {
+        "versions"
+    };
+    let text = format!(
+        "Deleted {noun} {} of {subject} {manner}.\n",
+        joined(&versions, ", ")
+    );
+    print(call, &json!({ "versions": versions }), &text);
+    Ok(())
+}
+
+async fn level(call: &Call, registry: &RegistryClient) -> ToolResult {
+    // One word is a level only in capitals, so that a look at a subject named `full` changes nothing.
+    let (subject, wanted) = match (call.flags.text("subject")?, call.flags.text("level")?) {
+        (Some(word), None) if Level::NAMES.contains(&word) => (None, Some(word)),
+        words => words,
+    };
+    let (verb, level) = match wanted.map(str::to_ascii_uppercase) {
+        Some(wanted) => {
+            registry.set_level(subject, &wanted).await?;
+            ("is now", wanted)
+        }
+        None => ("is", registry.level(subject).await?),
+    };
+    let scope = subject.map_or_else(|| "the registry".to_owned(), |name| format!("the subject {name}"));
+    let text = format!("The level of {scope} {verb} {level}.\n");
+    print(call, &json!({ "subject": subject, "level": level }), &text);
+    Ok(())
+}

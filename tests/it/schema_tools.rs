@@ -1,0 +1,375 @@
+//! `kavka schemas`, and the console's pages about schemas.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::schema_registry::{Http, node_with_registry};
+use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::ports::Port;
+use crate::support::tool::{self, Printed};
+
+const ID: &str = r#"{"name":"id","type":"long"}"#;
+const OPTIONAL: &str = r#"{"name":"note","type":"string","default":"</textarea><b>"}"#;
+const REQUIRED: &str = r#"{"name":"price","type":"int"}"#;
+
+fn order(fields: &[&str]) -> String {
+    format!(
+        r#"{{"type":"record","name":"Order","fields":[{}]}}"#,
+        fields.join(",")
+    )
+}
+
+/// Runs `kavka schemas` in the node's folder. `line` is split at its blanks.
+fn schemas(node: &Node, registry: &Port, line: &str, stdin: &str) -> Printed {
+    let mut command = kavka_command(&[]);
+    command.arg("schemas").args(line.split(' ')).stdin(Stdio::piped());
+    command.current_dir(node.properties_path().parent().unwrap());
+    command.env("SCHEMA_REGISTRY_URL", format!("http://127.0.0.1:{registry}"));
+    let mut child = command.spawn().unwrap();
+    // A refused command line may end the tool before it reads.
+    let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
+    let output = child.wait_with_output().unwrap();
+    Printed {
+        code: output.status.code().unwrap(),
+        stdout: String::from_utf8(output.stdout).unwrap(),
+        stderr: String::from_utf8(output.stderr).unwrap(),
+    }
+}
+
+fn save(node: &Node, name: &str, text: &str) {
+    std::fs::write(node.properties_path().with_file_name(name), text).unwrap();
+}
+
+#[track_caller]
+fn assert_fails(printed: &Printed, words: &str) {
+    let is_one_line = printed
+        .stderr
+        .lines()
+        .filter(|line| !line.contains("--help"))
+        .count()
+        == 1;
+    assert!(
+        printed.code == 1 && is_one_line && printed.stderr.contains(words),
+        "{printed:?}"
+    );
+}
+
+/// A client of the console that keeps its cookie.
+struct Visitor {
+    port: u16,
+    cookie: String,
+}
+
+#[derive(Debug)]
+struct ShownPage {
+    status: u16,
+    html: String,
+}
+
+impl ShownPage {
+    #[track_caller]
+    fn says(self, status: u16, words: &str) -> Self {
+        assert!(
+            self.status == status && self.html.contains(words),
+            "no {words}: {self:?}"
+        );
+        self
+    }
+
+    fn hidden_field(&self, name: &str) -> Option<&str> {
+        let (_, rest) = self.html.split_once(&format!("name=\"{name}\" value=\""))?;
+        rest.split('"').next()
+    }
+}
+
+impl Visitor {
+    fn at(port: &Port) -> Self {
+        let mut visitor = Self {
+            port: port.number(),
+            cookie: String::new(),
+        };
+        wait_until("the console serves its pages", || {
+            visitor.get("topics").status != 503
+        });
+        visitor
+    }
+
+    fn send(&mut self, method: &str, page: &str, fields: &[(&str, &str)]) -> ShownPage {
+        let body = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(fields)
+            .finish();
+        let host = format!("127.0.0.1:{}", self.port);
+        let request = format!(
+            "{method} /{page} HTTP/1.1\r\nHost: {host}\r\nOrigin: http://{host}\r\nCookie: a=b; {}\r\n\
+             Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
+            self.cookie,
+            body.len()
+        );
+        let (mut stream, mut response) = (TcpStream::connect(&host).unwrap(), String::new());
+        stream.write_all(request.as_bytes()).unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, html) = response.split_once("\r\n\r\n").unwrap();
+        for (name, value) in head.lines().filter_map(|line| line.split_once(": ")) {
+            if name.eq_ignore_ascii_case("set-cookie") {
+                self.cookie = value.split(';').next().unwrap().to_owned();
+            }
+        }
+        ShownPage {
+            status: head.split(' ').nth(1).unwrap().parse().unwrap(),
+            html: html.to_owned(),
+        }
+    }
+
+    fn get(&mut self, page: &str) -> ShownPage {
+        self.send("GET", page, &[])
+    }
+
+    /// Sends the form of `from` with its hidden fields.
+    fn submit(&mut self, page: &str, from: &ShownPage, fields: &[(&str, &str)]) -> ShownPage {
+        let mut all = fields.to_vec();
+        for name in ["form-token", "seen"] {
+            all.extend(from.hidden_field(name).map(|value| (name, value)));
+        }
+        self.send("POST", page, &all)
+    }
+
+    fn logged_in(mut self, user: &str, password: &str) -> Self {
+        self.send("POST", "login", &[("user", user), ("password", password)])
+            .says(303, "");
+        self
+    }
+}
+
+/// `kavka console`. It is killed when dropped.
+struct LoneConsole(Child, Port);
+
+impl LoneConsole {
+    fn start(node: &Node, flags: &[&str]) -> Self {
+        let (mut command, port) = (kavka_command(&[]), Port::free());
+        command.args(["console", "--bootstrap-server", &node.address().to_string()]);
+        command
+            .args(["--listen", &format!("127.0.0.1:{port}")])
+            .args(flags);
+        let mut console = Self(command.spawn().unwrap(), port);
+        let mut line = String::new();
+        BufReader::new(console.0.stdout.as_mut().unwrap())
+            .read_line(&mut line)
+            .unwrap();
+        assert!(line.starts_with("The console is at"), "{line}");
+        console
+    }
+}
+
+impl Drop for LoneConsole {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn tool_registers_shows_checks_and_deletes() {
+    let (node, port) = node_with_registry(&[]);
+    let run = |line: &str| schemas(&node, &port, line, "");
+    let json_of = |line: &str| {
+        let printed = run(&format!("{line} --output json"));
+        serde_json::from_str::<Value>(&printed.stdout).unwrap_or_else(|_| panic!("{printed:?}"))
+    };
+    save(&node, "first.avsc", &format!("\u{feff}{}\r\n", order(&[ID])));
+    save(&node, "bad.avsc", &order(&[ID, REQUIRED]));
+    assert_eq!(run("check a/b first.avsc").code, 0);
+    assert_eq!(json_of("register a/b first.avsc"), json!({ "id": 1 }));
+    let second = schemas(
+        &node,
+        &port,
+        "register a/b - --type AVRO",
+        &order(&[ID, OPTIONAL]),
+    );
+    assert_eq!(
+        second.stdout, "a/b has this schema with the id 2.\n",
+        "{second:?}"
+    );
+    assert_eq!(run("show a/b --version 1").stdout, order(&[ID]) + "\n");
+    assert_eq!(run("show --id 2").stdout, run("show a/b --version latest").stdout);
+
+    let checked = run("check a/b bad.avsc");
+    assert!(
+        checked.code == 1 && checked.stdout.contains("price"),
+        "{checked:?}"
+    );
+    assert_fails(&run("register a/b bad.avsc"), "incompatible");
+    assert_eq!(json_of("level a/b none")["level"], "NONE");
+    assert_eq!(run("check a/b bad.avsc").code, 0);
+    assert_eq!(
+        run("level FULL").stdout,
+        "The level of the registry is now FULL.\n"
+    );
+    assert_eq!(
+        json_of("level other"),
+        json!({ "subject": "other", "level": "FULL" })
+    );
+    // The two blanks enclose an empty subject, which must not stand for the whole registry.
+    assert_fails(&run("level  NONE"), "needs a name");
+
+    save(&node, "list.avsc", r#"{"type":"array","items":"Order"}"#);
+    assert_eq!(
+        json_of("register list list.avsc --reference Order=a/b:1 --normalize")["id"],
+        3
+    );
+    let reference = json!({ "name": "Order", "subject": "a/b", "version": 1 });
+    assert_eq!(json_of("show list")["references"][0], reference);
+    assert_eq!(run("list").stdout, "a/b\nlist\n");
+    assert_fails(&run("delete a/b"), "references exist");
+    assert_fails(&run("delete list --permanent"), "not deleted first");
+    assert_eq!(json_of("delete a/b --version 2"), json!({ "versions": [2] }));
+    assert_eq!(run("delete list").stdout, "Deleted version 1 of list softly.\n");
+    assert_eq!(run("delete list --permanent").code, 0);
+    assert_fails(&run("show --id 3"), "not found");
+
+    assert_fails(&run("register a/b -"), "--type");
+    assert_fails(&run("list --url http://user:secret@127.0.0.1"), "holds no login");
+    let nobody = Port::free();
+    assert_fails(
+        &run(&format!("list --url 127.0.0.1:{nobody}")),
+        "kavka.schema.registry.listener",
+    );
+}
+
+#[test]
+fn console_checks_before_it_saves_and_previews_a_deletion() {
+    const FORM: &str = "schema-register?subject=orders";
+    const DELETION: &str = "schema-delete?subject=orders";
+    let console = Port::free();
+    let address = format!("127.0.0.1:{console}");
+    let (node, port) = node_with_registry(&[("kavka.console.listener", address.as_str())]);
+    let mut visitor = Visitor::at(&console);
+    visitor.get("topics").says(200, "./schemas");
+    let [first, second, bad] = [order(&[ID]), order(&[ID, OPTIONAL]), order(&[ID, REQUIRED])];
+
+    let form = visitor.get("schema-register").says(200, "Check the schema");
+    let fields = [
+        ("subject", "orders"),
+        ("type", "AVRO"),
+        ("schema", first.as_str()),
+    ];
+    let checked = visitor
+        .submit("schema-register", &form, &fields)
+        .says(200, "Save the schema");
+    assert_eq!(Http::to(&port).get("/subjects"), json!([]));
+    visitor.submit("schema-register", &checked, &fields).says(303, "");
+    let stale_deletion = visitor.get(DELETION).says(200, "1 version");
+
+    let form = visitor.get(FORM).says(200, "&quot;Order&quot;");
+    let [good, bad] = [&second, &bad].map(|text| [("type", "AVRO"), ("schema", text.as_str())]);
+    let checked = visitor.submit(FORM, &form, &good).says(200, "is compatible");
+    assert!(!checked.html.contains("<b>"), "{checked:?}");
+    // The verdict on one text does not hold for another.
+    let refused = visitor
+        .submit(FORM, &checked, &bad)
+        .says(400, "is not compatible");
+    assert!(refused.hidden_field("seen").is_none());
+    visitor.submit(FORM, &checked, &good).says(303, "");
+    visitor.get("schemas").says(200, "subject=orders");
+    visitor
+        .get("schema?subject=orders")
+        .says(200, "BACKWARD")
+        .says(200, "&lt;b&gt;");
+    let difference = visitor
+        .get("schema-diff?subject=orders&from=1&to=2")
+        .says(200, "<ins ");
+    assert!(!difference.html.contains("<del ") && !difference.html.contains("<b>"));
+
+    let url = format!("http://127.0.0.1:{port}");
+    let named = LoneConsole::start(&node, &["--read-only", "--schema-registry", &url]);
+    let mut reader = Visitor::at(&named.1);
+    let page = reader.get("schema?subject=orders").says(200, "Version 2");
+    assert!(!page.html.contains("schema-delete") && !page.html.contains("schema-register"));
+    reader.get(FORM).says(403, "read-only");
+    let without = LoneConsole::start(&node, &[]);
+    assert!(!Visitor::at(&without.1).get("topics").html.contains("./schemas"));
+
+    visitor
+        .submit(DELETION, &stale_deletion, &[])
+        .says(400, "has changed");
+    let deletion = visitor.get(DELETION).says(200, "2 versions");
+    visitor.submit(DELETION, &deletion, &[]).says(303, "");
+    assert_eq!(Http::to(&port).get("/subjects"), json!([]));
+}
+
+/// The registry takes the users of the listener USERS. Returns the ports of the registry, of the console, and
+/// of two listeners.
+fn node_with_users(console_listener: &str, more: &[(&str, &str)]) -> (Node, [Port; 4]) {
+    let (mut node, ports) = (Node::new(Vec::new(), more), [(); 4].map(|()| Port::free()));
+    let [registry, console, users, other] = ports.each_ref().map(|port| format!("127.0.0.1:{port}"));
+    let (broker, controller) = (node.address(), node.controller_address());
+    let listeners = format!("PLAINTEXT://{broker},USERS://{users},OTHER://{other},CONTROLLER://{controller}");
+    let passwords =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=a user_app=b;";
+    node.configure(&[
+        ("listeners", listeners.as_str()),
+        ("advertised.listeners", listeners.as_str()),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT,OTHER:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        ),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("listener.name.users.plain.sasl.jaas.config", passwords),
+        ("listener.name.other.plain.sasl.jaas.config", passwords),
+        ("kavka.schema.registry.listener", registry.as_str()),
+        ("kavka.schema.registry.broker.listener.name", "USERS"),
+        ("kavka.console.listener", console.as_str()),
+        ("kavka.console.broker.listener.name", console_listener),
+    ]);
+    node.start_again();
+    (node, ports)
+}
+
+#[test]
+fn tool_and_console_act_with_the_rights_of_their_user() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let settings = [
+        ("authorizer.class.name", authorizer),
+        ("super.users", "User:admin;User:ANONYMOUS"),
+    ];
+    let (node, ports) = node_with_users("USERS", &settings);
+    let run = |line: &str| schemas(&node, &ports[0], line, "");
+    save(&node, "order.avsc", &order(&[ID]));
+    save(
+        &node,
+        "admin.properties",
+        "\u{feff}basic.auth.user.info=admin:a\r\n",
+    );
+    assert_fails(&run("list"), "basic.auth.user.info");
+    for subject in ["orders-value", "secret-value"] {
+        let printed = run(&format!(
+            "register {subject} order.avsc --command-config admin.properties"
+        ));
+        assert_eq!(printed.code, 0, "{printed:?}");
+    }
+    let acl = "acls --add --allow-principal User:app --allow-host 127.0.0.1 --operation Read --topic orders";
+    assert_eq!(tool::run(node.address(), acl).code, 0);
+
+    let mut app = Visitor::at(&ports[1]).logged_in("app", "b");
+    wait_until("the ACL applies", || {
+        app.get("schemas").html.contains("orders-value")
+    });
+    assert!(!app.get("schemas").html.contains("secret-value"));
+    app.get("schema?subject=secret-value").says(403, "Describe");
+    let page = "schema-delete?subject=orders-value";
+    let deletion = app.get(page).says(200, "1 version");
+    app.submit(page, &deletion, &[]).says(403, "permission Delete");
+}
+
+#[test]
+fn console_at_another_listener_gets_nothing_from_the_registry() {
+    let (_node, ports) = node_with_users("PLAINTEXT", &[]);
+    Visitor::at(&ports[1])
+        .get("schemas")
+        .says(403, "a login at the listener USERS");
+    let (_node, ports) = node_with_users("OTHER", &[]);
+    let mut namesake = Visitor::at(&ports[1]).logged_in("admin", "a");
+    namesake.get("schemas").says(403, "a login at the listener USERS");
+}
