@@ -49,7 +49,8 @@ pub(super) struct Gate {
     /// The time of each good login, by a digest of its header.
     known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
     logins: Semaphore,
-    /// The clients of one address share one of these, so that their wrong passwords cannot keep all others waiting.
+    /// The clients of one address share one of these, so that their wrong passwords cannot keep all others
+    /// waiting.
     lanes: [Semaphore; LANES],
 }
 

@@ -14,7 +14,8 @@
 //! ```
 //!
 //! No id may ever name two schemas. The election alone cannot ensure that, because a paused writer does not
-//! know that it has lost it. `cluster/writer.rs` has the broker refuse every write that rests on an old state.
+//! know that it has lost it. `cluster/writer.rs` has the broker refuse every write that rests on an old
+//! state.
 
 pub(crate) mod alone;
 mod api;

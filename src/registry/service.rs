@@ -162,8 +162,8 @@ impl Registry {
         let newest = match &outcome {
             // Another instance may just have acknowledged what the request misses.
             Err(error) if error.code.depends_on_state() => Some(self.store.caught_up().await?),
-            // A producer must not get the id of a schema that was just deleted. But without brokers, a known id
-            // is better than none.
+            // A producer must not get the id of a schema that was just deleted. But without brokers, a known
+            // id is better than none.
             Ok(found) if found.records.is_empty() && request.method == Method::POST => {
                 timeout(LOOK_UP_PATIENCE, self.store.caught_up())
                     .await
@@ -233,9 +233,9 @@ impl Registry {
             .unwrap_or_else(|error| Err(Code::Store.because(error.to_string())))
     }
 
-    /// Returns `None` if this instance is to write by itself. That is safe beside any other instance of kavka,
-    /// and the election only spares them from overtaking each other. So it also does that if such a writer is
-    /// gone, or would need the caller's password, which is never passed on.
+    /// Returns `None` if this instance is to write by itself. That is safe beside any other instance of
+    /// kavka, and the election only spares them from overtaking each other. So it also does that if such a
+    /// writer is gone, or would need the caller's password, which is never passed on.
     async fn forward_if_due(
         &self,
         writer: Writer,
@@ -266,7 +266,8 @@ impl Registry {
                 let _ = self.store.caught_up().await;
                 Ok(Some(response))
             }
-            // A paused writer may still carry the request out, and a second deletion could hit a later version.
+            // A paused writer may still carry the request out, and a second deletion could hit a later
+            // version.
             Err(failure) if is_kavka && !failure.may_have_arrived => Ok(None),
             Err(ForwardFailure { reason, .. }) => {
                 Err(Code::Forwarding

@@ -1,4 +1,5 @@
-//! Produces one record or one batch in one request, for a caller that wants its offset. It never creates a topic.
+//! Produces one record or one batch in one request, for a caller that wants its offset. It never creates a
+//! topic.
 
 use bytes::Bytes;
 use uuid::Uuid;

@@ -36,7 +36,8 @@ impl Case<'_> {
                 id.is_none_or(|id| id == it.id) && number.is_none_or(|number| number == it.number)
             });
         }
-        // A serializer registers its schema at each start, and must get its id also in a mode that forbids changes.
+        // A serializer registers its schema at each start, and must get its id also in a mode that forbids
+        // changes.
         if let Some(known) = offer.find_among(&live)? {
             if id.is_some_and(|id| id != known.id) {
                 let reason = format!(

@@ -110,8 +110,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Each context has its own ids. A consumer names the subject that it expects. If it names no context, and
-    /// only another one has the id under that subject, it means that one.
+    /// Each context has its own ids. A consumer names the subject that it expects. If it names no context,
+    /// and only another one has the id under that subject, it means that one.
     fn context_of_id(self, id: i32) -> String {
         let wanted = subject::qualified(
             &self.call.context,

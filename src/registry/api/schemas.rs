@@ -283,10 +283,12 @@ impl<'a> Offer<'a> {
             && parse().is_ok_and(|schema| self.form_of(&schema) == offered.form))
     }
 
-    /// Why the subject's level forbids it after `earlier`, whose last is the newest. It is empty if it does not.
+    /// Why the subject's level forbids it after `earlier`, whose last is the newest. It is empty if it does
+    /// not.
     pub(super) fn incompatibilities(&self, earlier: &[&'a Version]) -> RegistryResult<Vec<String>> {
         let (new, level) = (&self.parsed()?.schema, self.case.level_of(self.subject)?);
-        // With this setting, only versions with the same value of one property in their metadata are compared.
+        // With this setting, only versions with the same value of one property in their metadata are
+        // compared.
         let group = self
             .case
             .config_field(self.subject, "compatibilityGroup")

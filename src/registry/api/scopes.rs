@@ -84,7 +84,8 @@ impl Level {
 pub(super) enum Mode {
     ReadWrite,
     ReadOnly,
-    /// In a context, it holds even for subjects with a mode of their own. In the default one, it holds for all.
+    /// In a context, it holds even for subjects with a mode of their own. In the default one, it holds for
+    /// all.
     ReadOnlyOverride,
     /// Schemas come with their ids, and are not checked against each other.
     Import,

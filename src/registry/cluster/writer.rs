@@ -65,7 +65,8 @@ impl Store {
             {
                 return Err(self.refusal(&error));
             }
-            // The batch that has overtaken ours may be lost again, if its broker fails before it is committed.
+            // The batch that has overtaken ours may be lost again, if its broker fails before it is
+            // committed.
             let next = self.state_where(|later| match is_off(Rule::RefuseLateSchemas) {
                 true => later.position > state.position,
                 false => later.next_sequence != state.next_sequence,
