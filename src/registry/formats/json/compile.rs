@@ -8,7 +8,7 @@ use std::ptr;
 use indexmap::IndexMap;
 
 use super::super::value::Value;
-use super::super::{Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
+use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
 use super::number::Number;
 use super::{
     ALL_TYPES, ANYTHING, ARRAY, BOOLEAN, Count, INTEGER, Json, NOTHING, NULL, NUMBER, Node, OBJECT, Rules,
@@ -23,7 +23,7 @@ const DRAFTS: [(&str, u16); 5] = [
     ("2020-12", 2020),
 ];
 /// The keywords that apply a schema to the same value, and so decide which of its parts count as evaluated.
-const IN_PLACE: [&str; 8] = [
+const IN_PLACE: [&str; 9] = [
     "allOf",
     "anyOf",
     "oneOf",
@@ -32,6 +32,7 @@ const IN_PLACE: [&str; 8] = [
     "$dynamicRef",
     "$recursiveRef",
     "dependentSchemas",
+    "dependencies",
 ];
 
 impl Json {
@@ -144,7 +145,6 @@ impl<'a> Part<'a> {
         let required = self.read("required", Value::texts)?.unwrap_or_default();
         Ok(Box::new(Rules {
             forbidden_types: self.read("type", types)?.map_or(0, |types| ALL_TYPES & !types),
-            values: self.read("enum", Value::items)?.map(by_text),
             minimum: self.bounds("minimum", "exclusiveMinimum")?,
             maximum: self.bounds("maximum", "exclusiveMaximum")?,
             multiple_of: self
@@ -171,6 +171,7 @@ struct Compiler<'a> {
     resources: HashMap<String, (&'a Value, Scope)>,
     /// The nodes that wait for the target of their `$ref`.
     references: Vec<(usize, &'a str, Scope)>,
+    budget: Budget,
     validates: bool,
 }
 
@@ -273,6 +274,10 @@ impl<'a> Compiler<'a> {
         }
         let part = self.part(value, outer)?;
         let mut rules = part.scalar_rules()?;
+        rules.values = part
+            .read("enum", Value::items)?
+            .map(|values| self.by_text(values))
+            .transpose()?;
         self.array_rules(&part, &mut rules)?;
         self.object_rules(&part, &mut rules)?;
         let mut all = self.combinations(&part)?;
@@ -298,6 +303,17 @@ impl<'a> Compiler<'a> {
         };
         self.compiled.insert(value, index);
         Ok(index)
+    }
+
+    /// A `$ref` may lead into a value, which is then copied again, so the copies have a budget.
+    fn by_text(&mut self, values: &[Value]) -> Outcome<IndexMap<String, Value>> {
+        let entry = |value: &Value| {
+            let mut text = String::new();
+            value.write(&mut text, true, Number::spell);
+            self.budget.spend(text.len())?;
+            Ok((text, value.clone()))
+        };
+        values.iter().map(entry).collect()
     }
 
     fn child(&mut self, part: &Part<'a>, keyword: &str) -> Outcome<Option<usize>> {
@@ -376,7 +392,7 @@ impl<'a> Compiler<'a> {
             ]));
         }
         if let Some(value) = part.get("const") {
-            let values = Some(by_text(std::slice::from_ref(value)));
+            let values = Some(self.by_text(std::slice::from_ref(value))?);
             nodes.push(Node::Rules(Box::new(Rules {
                 values,
                 ..Rules::default()
@@ -458,15 +474,6 @@ fn types(value: &Value) -> Option<u8> {
         };
         Some(types | named)
     })
-}
-
-fn by_text(values: &[Value]) -> IndexMap<String, Value> {
-    let entry = |value: &Value| {
-        let mut text = String::new();
-        value.write(&mut text, true, Number::spell);
-        (text, value.clone())
-    };
-    values.iter().map(entry).collect()
 }
 
 /// Resolves a URI against a base, which may itself be just the name of a dependency.

@@ -42,7 +42,7 @@ pub(super) struct Given {
     /// Below a negation the roles change, and the nodes here are the reader's.
     pub is_swapped: bool,
     /// The nodes that the value fulfils, with each `All` replaced by its parts.
-    nodes: Vec<usize>,
+    pub nodes: Vec<usize>,
     /// Each `One` whose branch is known, with the place of that branch. The value fulfils no other.
     chosen: Vec<(usize, usize)>,
     pub types: u8,
@@ -288,6 +288,7 @@ impl<'a> Prover<'a> {
     }
 
     fn branches(&mut self, branches: &[usize], is_exclusive: bool, given: &Given) -> Outcome<bool> {
+        let rivals = if is_exclusive { branches } else { &[] };
         let places = branches.iter().enumerate().cycle();
         for (place, branch) in places
             .skip(self.next_branch % branches.len().max(1))
@@ -296,7 +297,7 @@ impl<'a> Prover<'a> {
             if !self.trial(|own| own.covers(*branch, given))? {
                 continue;
             }
-            for (other, branch) in branches.iter().enumerate().filter(|_| is_exclusive) {
+            for (other, branch) in rivals.iter().enumerate() {
                 if other != place && !self.trial(|own| own.excludes(*branch, given, other))? {
                     let what = "a value of WRITER may match several branches of a oneOf in READER";
                     return Ok(self.walk.fail("COMBINED_TYPE_SUBSCHEMAS_CHANGED", what, "oneOf"));
@@ -314,11 +315,7 @@ impl<'a> Prover<'a> {
         self.walk.fail("COMBINED_TYPE_SUBSCHEMAS_CHANGED", what, "");
         // If only one branch has the right type, the user wants to know what is wrong with it.
         let mut similar = Vec::new();
-        for branch in branches
-            .iter()
-            .filter(|_| !self.walk.is_trial)
-            .collect::<Vec<_>>()
-        {
+        for branch in if self.walk.is_trial { &[] } else { branches } {
             if self.given(!given.is_swapped, &[*branch])?.types & given.types != 0 {
                 similar.push(*branch);
             }

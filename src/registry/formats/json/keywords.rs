@@ -279,6 +279,7 @@ impl<'a> Prover<'a> {
 
     /// What is known about a property of an object.
     pub(super) fn property(&mut self, object: &Given, name: &str) -> Outcome<Given> {
+        self.walk.budget.spend(object.nodes.len())?;
         let mut nodes = Vec::new();
         for rules in self.rules(object) {
             nodes.extend(self.applying(rules, name, false)?);

@@ -136,7 +136,9 @@ impl Protobuf {
             // A descriptor can say things that no text can, but it is the text that is stored.
             let text = schema.print(false);
             check_size("The canonical text", text.len(), SCHEMA_BYTES_MAX)?;
-            return Self::parse(&text, dependencies, is_new);
+            let printed = Self::parse(&text, dependencies, is_new)?;
+            let is_same = sum_of(&printed.file) == sum_of(&schema.file);
+            return is_same.then_some(printed).ok_or_else(wire::malformed);
         } else if is_new {
             check_size("The normalized text", schema.print(true).len(), SCHEMA_BYTES_MAX)?;
         }

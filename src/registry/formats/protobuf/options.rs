@@ -78,7 +78,13 @@ impl Linker {
                 is_source_only,
             }));
         }
-        // A nearer scope may hide the first part of a full name.
+        self.anchor_hidden_names(item, scope)?;
+        item.options.extend(unknown);
+        self.budget.spend(0)
+    }
+
+    /// A nearer scope may hide the first part of a full name, which then needs a dot before it.
+    fn anchor_hidden_names(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
         for name in item.options.iter_mut().flat_map(|setting| &mut setting.path) {
             if let Some(full) = name.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'))
                 && self.find(scope, full, &[Kind::Extension])?.as_deref() != Some(full)
@@ -86,8 +92,7 @@ impl Linker {
                 name.insert(1, '.');
             }
         }
-        item.options.extend(unknown);
-        self.budget.spend(0)
+        Ok(())
     }
 }
 

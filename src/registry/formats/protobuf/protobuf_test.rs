@@ -1,3 +1,6 @@
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+
 use super::super::tests::{PROTOBUF, kinds, parse, refusal};
 use super::super::{Dependency, Schema, SchemaType};
 
@@ -48,6 +51,15 @@ fn a_text_and_its_descriptor_have_one_identity() {
         .map(|text| proto3(&format!("message M {{ {text} }}")));
     assert_ne!(one.identity(), two.identity());
     assert_eq!(one.normalized(), two.normalized());
+}
+
+#[test]
+fn a_descriptor_that_no_text_describes_is_refused() {
+    let schema = parse(SchemaType::Protobuf, "message M { optional group G = 1 {} }");
+    let mut bytes = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();
+    let name_of_field = bytes.iter().position(|byte| *byte == b'g').unwrap();
+    bytes[name_of_field] = b'h';
+    assert!(refusal(SchemaType::Protobuf, &BASE64_STANDARD.encode(bytes)).contains("malformed"));
 }
 
 #[test]
