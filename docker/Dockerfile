@@ -104,4 +104,4 @@ USER 1000:1000
 ENV PATH=/usr/local/bin:/usr/bin:/bin
 VOLUME ["/var/lib/kafka/data", "/mnt/shared/config"]
 ENTRYPOINT ["kavka-entrypoint"]
-CMD ["docker-run"]
+CMD ["kavka-start"]
