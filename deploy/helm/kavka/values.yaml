@@ -112,6 +112,11 @@ external:
   # Without TLS or SCRAM, everybody who reaches these ports may do everything. This accepts that.
   allowUnauthenticated: false
 
+# The schema registry on port 8081 of the brokers and of their Service. It needs both tls and scram, or neither.
+# Its further settings go into config.
+schemaRegistry:
+  enabled: false
+
 # The page of metrics on port 9404. It asks for no login.
 metrics:
   enabled: false

@@ -17,6 +17,8 @@ OUTSIDE = {"enabled": True, "host": "kafka-{id}.example.com", "allowUnauthentica
 NODE_PORTS = OUTSIDE | {"type": "NodePort"}
 HIGH_IDS = {"brokerSets": {"a": SET | {"firstId": 2767}}}
 EVERYTHING = TLS | {"scram": SCRAM, "external": OUTSIDE, "brokerSets": {"a": SET}}
+REGISTRY = {"schemaRegistry": {"enabled": True}}
+LEVEL = "kavka.schema.registry.compatibility.level"
 S3 = {"url": "s3://bucket/a"}
 SECRET_KEY = "rsm.config.storage.aws.secret.access.key"
 AZURE = {"url": "az://b"}
@@ -35,7 +37,7 @@ RELEASED: list[tuple[Values, str]] = [
     ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "fbcf84b9b8232b8f"),
 ]
 # `helm upgrade --reuse-values` from that chart leaves these out.
-NEWER_KEYS = ["tieredStorage", "serviceAccount", "extraVolumes", "extraVolumeMounts", "openShift"]
+NEWER_KEYS = ["tieredStorage", "serviceAccount", "extraVolumes", "extraVolumeMounts", "openShift", *REGISTRY]
 
 # The values of each option, and texts that they must add to the rendering.
 OPTIONS: list[tuple[Values, list[str]]] = [
@@ -118,6 +120,11 @@ OPTIONS: list[tuple[Values, list[str]]] = [
     ),
     ({"external": NODE_PORTS} | HIGH_IDS, ["nodePort: 32768"]),
     (
+        REGISTRY | {"config": {LEVEL: "full"}},
+        ["registry.listener=http://:8081", "http-registry, port: 8081", "containerPort: 8081", "level=full"],
+    ),
+    (REGISTRY | EVERYTHING, ["registry.listener=https://:8081", "registry.broker.listener.name=INTERNAL"]),
+    (
         {"tieredStorage": S3 | {"region": "eu-west-1", "endpoint": "https://s3.test"}},
         ["storage.url=s3://bucket/a\n", "storage.s3.region=eu-west-1", "s3.endpoint.url=https://s3.test"],
     ),
@@ -172,6 +179,11 @@ REFUSALS: list[tuple[Values, str]] = [
     ({"external": OUTSIDE | {"type": "NodePort", "firstNodePort": 65534}}, "above 65535"),
     ({"external": OUTSIDE | {"type": "NodePort", "loadBalancerSourceRanges": ["::/0"]}}, "not protect"),
     ({"metrics": {"podMonitor": {"enabled": True}}}, "needs metrics.enabled"),
+    (REGISTRY | TLS, "needs scram too"),
+    (REGISTRY | {"scram": SCRAM}, "needs tls too"),
+    (REGISTRY | {"config": {LEVEL: "STRICT"}}, "no level of compatibility"),
+    ({"config": {"kavka.schema.registry.listener": ":8081"}}, "registry.listener itself"),
+    ({"config": {"kavka.schema.registry.allow.insecure": True}}, "allow.insecure itself"),
     ({"serviceAccount": {"name": "own", "annotations": {"a": "b"}}}, "needs serviceAccount.create"),
     ({"serviceAccount": {"name": "default", "create": True}}, "Choose another"),
     ({"extraVolumes": [CLAIM | {"name": "data"}]}, "data is taken"),
@@ -254,6 +266,11 @@ def _check_who_gets_what() -> None:
     assert _having('{"optional":true,"secretName":"files"}', workloads) == checks
     assert _having('{"secretName":"files"}', workloads) == everyone - checks
     assert _having("mountPath: /mnt/required/shared", workloads) == checks
+
+    dedicated = base | {"scram": SCRAM}
+    with_registry = _workloads(dedicated | REGISTRY)
+    assert _having("containerPort: 8081", with_registry) == {"kavka-a"}
+    assert with_registry["kavka"] == _workloads(dedicated)["kavka"], "The controllers would roll."
 
     roles = [{"serviceAccount": {"create": True, "annotations": {"role": role}}} for role in "ab"]
     assert _having('serviceAccountName: "kavka"', _workloads(base | roles[0])) == everyone - checks

@@ -1,6 +1,8 @@
 """Clusters with TLS, with SCRAM and with both: who gets in, from inside and from outside."""
 
+import base64
 import contextlib
+import http.client
 import socket
 import ssl
 import struct
@@ -60,6 +62,15 @@ def _as_user(release: Release, pod: str, settings: str, *arguments: str) -> str:
     return done.stdout + done.stderr
 
 
+def _register(release: Release, authority: Authority, login: str, subject: str) -> int:
+    """Returns the status with which the schema registry answers through the Service."""
+    connection = http.client.HTTPSConnection(release.bootstrap_host, 8081, context=authority.client_context())
+    with contextlib.closing(connection):
+        headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"}
+        connection.request("POST", f"/subjects/{subject}/versions", r'{"schema": "\"long\""}', headers)
+        return connection.getresponse().status
+
+
 def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
     yield "install with TLS, SCRAM, node ports and metrics"
     release = Release(kubernetes, "both")
@@ -75,6 +86,7 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
         "tlsSecretName": "public",
     }
     tls = {"enabled": True, "secretName": "tls"}
+    release.values["schemaRegistry"] = {"enabled": True}
     release.deploy(tls=tls, scram=SCRAM, acls={"add": APP_ACLS}, external=external, metrics={"enabled": True})
     hosts = [f"{pod}.{release.domain}" for pod in release.pods()]
     outside = [(f"kafka-{node}.{OUTSIDE}", 30000 + node) for node in range(3)]
@@ -87,6 +99,12 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
     ledger = Ledger("ledger", client | APP_LOGIN | {"bootstrap.servers": "{}:{}".format(*outside[0])})
     ledger.write()
     assert ledger.leaders() == {f"{host}:{port}" for host, port in outside}
+
+    yield "the schema registry asks for a login, and obeys the ACLs"
+    app = f"app:{PASSWORD}"
+    wait_until("a schema is registered", lambda: _register(release, inside, app, "ledger-value") == 200)
+    assert _register(release, inside, app, "other-value") == 403
+    assert _register(release, inside, "app:guess", "ledger-value") == 401
 
     yield "strangers are refused, and no process shows a password"
     for host in hosts:

@@ -6,7 +6,7 @@
 
 {{/*
 It is empty for the namespace's default account. `helm upgrade --reuse-values` brings no defaults for keys that
-the installed chart lacks, so serviceAccount and tieredStorage may be missing. Parentheses allow for that.
+the installed chart lacks, so keys such as serviceAccount may be missing. Parentheses allow for that.
 */}}
 {{- define "kavka.serviceAccount" -}}
 {{ (.Values.serviceAccount).name | default ((.Values.serviceAccount).create | empty | ternary "" (include "kavka.name" .)) }}
@@ -39,6 +39,11 @@ app.kubernetes.io/component: node
 
 {{- define "kavka.protocol" -}}
 {{ if .Values.scram.enabled }}SASL_{{ end }}{{ ternary "SSL" "PLAINTEXT" .Values.tls.enabled }}
+{{- end }}
+
+{{/* It is empty if the schema registry is off. */}}
+{{- define "kavka.registryScheme" -}}
+{{ if (.Values.schemaRegistry).enabled }}{{ ternary "https" "http" .Values.tls.enabled }}{{ end }}
 {{- end }}
 
 {{/* A JSON list with the values of each StatefulSet. The controllers come first. */}}

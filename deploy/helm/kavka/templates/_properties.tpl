@@ -73,6 +73,10 @@
   {{- $listeners = append $listeners "INTERNAL://:9092" }}
   {{- $_ := set $own "inter.broker.listener.name" "INTERNAL" }}
   {{- with $set.rack }}{{ $_ := set $own "broker.rack" . }}{{ end }}
+  {{- with include "kavka.registryScheme" $root }}
+    {{- $_ := set $own "kavka.schema.registry.listener" (printf "%s://:8081" .) }}
+    {{- if $values.scram.enabled }}{{ $_ := set $own "kavka.schema.registry.broker.listener.name" "INTERNAL" }}{{ end }}
+  {{- end }}
   {{- if $values.external.enabled }}
     {{- $listeners = append $listeners "EXTERNAL://:9094" }}
     {{- if $values.external.tlsSecretName }}

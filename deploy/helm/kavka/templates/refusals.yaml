@@ -61,6 +61,7 @@
   "listener\\.security\\.protocol\\.map" "controller\\.listener\\.names" "inter\\.broker\\.listener\\.name"
   "security\\.inter\\.broker\\.protocol" "controller\\.quorum\\.(voters|bootstrap\\.servers|auto\\.join\\.enable)"
   "kavka\\.(quorum\\.auto\\.found\\.enable|auto\\.format\\.enable|metrics\\.listener)"
+  "kavka\\.schema\\.registry\\.(listener|broker\\.listener\\.name|allow\\.insecure)"
   "authorizer\\.class\\.name" "super\\.users" "ssl\\.(client\\.auth|keystore\\..*|truststore\\..*)"
   "sasl\\.(enabled\\.mechanisms|mechanism\\..*|jaas\\.config)" }}
 {{- range $key, $value := $values.config }}
@@ -103,6 +104,20 @@
 {{- end }}
 {{- if and (or $values.acls.superUsers $values.acls.add) (not $isSecured) }}
   {{- fail "acls needs tls.enabled or scram.enabled. Without them, everybody may do everything." }}
+{{- end }}
+
+{{- /* The schema registry */}}
+{{- if include "kavka.registryScheme" . }}
+  {{- if and $values.tls.enabled (not $values.scram.enabled) }}
+    {{- fail "With tls, schemaRegistry needs scram too. Without a password to ask for, it could not obey the ACLs." }}
+  {{- end }}
+  {{- if and $values.scram.enabled (not $values.tls.enabled) }}
+    {{- fail "With scram, schemaRegistry needs tls too. Its clients send their passwords as they are." }}
+  {{- end }}
+  {{- $level := dig "kavka.schema.registry.compatibility.level" "NONE" $settings | toString }}
+  {{- if not (regexMatch "^(NONE|(BACKWARD|FORWARD|FULL)(_TRANSITIVE)?)$" (upper $level)) }}
+    {{- fail (printf "config: %s is no level of compatibility, so no broker would start." $level) }}
+  {{- end }}
 {{- end }}
 
 {{- /* The service account and further volumes */}}

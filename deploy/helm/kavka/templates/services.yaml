@@ -10,6 +10,9 @@ spec:
     kavka/broker: "true"
   ports:
     - {name: tcp-internal, port: 9092, targetPort: internal}
+    {{- with include "kavka.registryScheme" . }}
+    - {name: {{ . }}-registry, port: 8081, targetPort: registry}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service

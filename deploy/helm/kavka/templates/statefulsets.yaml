@@ -90,6 +90,9 @@ spec:
             {{- if $isExternal }}
             - {name: external, containerPort: 9094}
             {{- end }}
+            {{- if and $set.isBroker (include "kavka.registryScheme" $) }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
             - {name: ticket, containerPort: 9099}
             {{- if $values.metrics.enabled }}
             - {name: metrics, containerPort: 9404}
