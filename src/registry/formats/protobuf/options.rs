@@ -25,15 +25,7 @@ impl Linker {
         for child in &mut item.items {
             self.options(child, inner)?;
         }
-        if let Some(default) = &item.default {
-            let mut codec = Codec {
-                definitions: &self.definitions,
-                budget: &mut self.budget,
-            };
-            let spelled = codec.default(item, default).filter(|_| item.label != "repeated");
-            item.default =
-                Some(spelled.ok_or_else(|| invalid(format!("{}: its default is not valid", item.name)))?);
-        }
+        self.spell_default(item)?;
         if item.options.is_empty() && item.encoded_options.is_empty() {
             return Ok(());
         }
@@ -81,6 +73,19 @@ impl Linker {
         self.anchor_hidden_names(item, scope)?;
         item.options.extend(unknown);
         self.budget.spend(0)
+    }
+
+    fn spell_default(&mut self, item: &mut Item) -> Outcome<()> {
+        if let Some(default) = &item.default {
+            let mut codec = Codec {
+                definitions: &self.definitions,
+                budget: &mut self.budget,
+            };
+            let spelled = codec.default(item, default).filter(|_| item.label != "repeated");
+            item.default =
+                Some(spelled.ok_or_else(|| invalid(format!("{}: its default is not valid", item.name)))?);
+        }
+        Ok(())
     }
 
     /// A nearer scope may hide the first part of a full name, which then needs a dot before it.
