@@ -11,6 +11,10 @@ PYTHON_PACKAGES = {
     "librdkafka": ["confluent-kafka==2.16.1"],
     "aiokafka": ["aiokafka==0.14.0", "cramjam"],
     "playwright": ["playwright==1.66.1"],
+    "schema-registry": [
+        "confluent-kafka[avro,json,protobuf]==2.16.1",
+        *("fastavro==1.14.0", "grpcio-tools==1.86.1", "jsonschema==4.26.0", "protobuf==7.37.1"),
+    ],
 }
 
 
@@ -30,10 +34,15 @@ def build_go(module: Path, name: str) -> Path:
 
 
 def kafkajs_command(script: Path) -> list[object]:
-    directory = CACHE / "kafkajs"
+    return node_command("kafkajs", script)
+
+
+def node_command(family: str, script: Path) -> list[object]:
+    """The command that runs a script with the packages of a family's package.json."""
+    directory = CACHE / family
     directory.mkdir(exist_ok=True)
     # Another family may be installing into the same folder.
     install = 'cp "$0" . && npm install --silent --no-audit --no-fund --no-package-lock'
-    command = ["flock", ".", "sh", "-c", install, str(COMPAT / "kafkajs" / "package.json")]
+    command = ["flock", ".", "sh", "-c", install, str(COMPAT / family / "package.json")]
     subprocess.run(command, cwd=directory, check=True)
     return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", script]
