@@ -212,7 +212,7 @@ struct HttpConnections {
 impl HttpConnections {
     fn make_room(&mut self, connections_max: usize) {
         // A port for programs has many, so it looks for those that have ended only now and then.
-        if self.open.len() >= connections_max || self.open.len() % CONNECTIONS_MAX == 0 {
+        if self.open.len() >= connections_max || self.open.len().is_multiple_of(CONNECTIONS_MAX) {
             self.open.retain(|connection| !connection.task.is_finished());
         }
         if self.open.len() >= connections_max {

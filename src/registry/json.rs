@@ -12,9 +12,11 @@ pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> 
     // The key may be written with escapes such as `\u0024`.
     let mut parts = text.split("\\u00");
     let mut unescaped = parts.next().unwrap_or_default().to_owned();
-    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(2)) {
-        unescaped.extend(u8::from_str_radix(digits, 16).map(char::from));
-        unescaped.push_str(rest);
+    for part in parts {
+        let escape = part.split_at_checked(2);
+        let escape = escape.and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest)));
+        unescaped.extend(escape.map(|(byte, _)| char::from(byte)));
+        unescaped.push_str(escape.map_or(part, |(_, rest)| rest));
     }
     if unescaped.contains(RESERVED_KEY) {
         return Err(serde_json::Error::custom(format!("{RESERVED_KEY} is reserved")));
@@ -59,6 +61,7 @@ mod json_test {
             let text = format!(r#"{{"{key}":"[1]"}}"#);
             assert!(serde_json::from_str::<Value>(&text).unwrap().is_array());
             assert!(parse::<Value>(text.as_bytes()).is_err());
+            assert!(parse::<Value>(format!(r#"["\\u00€",{text}]"#).as_bytes()).is_err());
         }
     }
 }

@@ -240,6 +240,13 @@ fn clients_that_start_together_are_served_and_bad_requests_refused() {
         let answer = Http::to(&port).ask("POST /subjects/t/versions", &json!({ "schema": schema }));
         assert_eq!(answer["error_code"], 42209, "{answer}");
     }
+    // The metadata alone is within the parser's limit, but its record would not be.
+    let metadata = (0..126).fold(json!({ "a": 1 }), |inner, _| json!([inner]));
+    let body = json!({ "schema": "\"int\"", "metadata": metadata });
+    assert_eq!(
+        clients[0].ask("POST /subjects/t/versions", &body)["error_code"],
+        42209
+    );
     clients[0].headers = "Origin: https://example.com\r\n".to_owned();
     assert_eq!(clients[0].register("t", "T")["error_code"], 40301);
 }

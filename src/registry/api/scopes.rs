@@ -17,8 +17,9 @@ use crate::registry::subject;
 use crate::security::acl::AclOperation;
 
 const LEVEL_FIELD: &str = "compatibilityLevel";
+type TypeTest = fn(&Value) -> bool;
 /// The further fields of a config that kavka acts on, each with the test of its type.
-const CONFIG_FIELDS: [(&str, fn(&Value) -> bool); 3] = [
+const CONFIG_FIELDS: [(&str, TypeTest); 3] = [
     ("alias", Value::is_string),
     ("compatibilityGroup", Value::is_string),
     ("normalize", Value::is_boolean),

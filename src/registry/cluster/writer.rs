@@ -126,6 +126,10 @@ fn batch_after(state: &State, records: &[StoreRecord], nonce: u64, now_ms: i64) 
         builder.append(now_ms, Some(key), value.as_deref(), &[]);
         after.apply(key, value.as_deref());
     }
+    // Its id would be given again, since no instance would know of it.
+    if after.skipped != state.skipped {
+        return Err(Code::TooLarge.because("The metadata or the rules are nested too deeply."));
+    }
     let marker = Marker {
         sequence: state.next_sequence,
         nonce,

@@ -129,3 +129,17 @@ fn shared_types_are_compared_once() {
     assert_eq!(kinds(&doubling("long"), &doubling("int")), "");
     assert_ne!(kinds(&doubling("int"), &doubling("long")), "");
 }
+
+#[test]
+fn type_without_a_namespace_is_not_taken_for_its_namesake() {
+    let fields = "{'name':'x','type':{'type':'fixed','name':'F','namespace':'','size':1}},
+                  {'name':'y','type':{'type':'fixed','name':'F','size':2}}";
+    let [one, other] = [".F", "a.F"].map(|name| {
+        avro(&record(
+            "a.R",
+            &format!("{fields},{{'name':'z','type':'{name}'}}"),
+        ))
+    });
+    assert_ne!(one.identity(), other.identity());
+    assert_eq!(avro(&one.canonical()).identity(), one.identity());
+}

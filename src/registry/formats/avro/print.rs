@@ -14,6 +14,7 @@ impl Avro {
             schema: self,
             normalize,
             printed: HashSet::new(),
+            names: self.types.iter().map(|each| each.name.as_str()).collect(),
         };
         printer.schema(&mut out, self.root, "");
         out
@@ -24,6 +25,7 @@ struct Printer<'a> {
     schema: &'a Avro,
     normalize: bool,
     printed: HashSet<usize>,
+    names: HashSet<&'a str>,
 }
 
 impl Printer<'_> {
@@ -32,7 +34,12 @@ impl Printer<'_> {
         let Ok(own) = self.schema.get(index) else { return };
         let is_named = !own.name.is_empty();
         if is_named && (index < self.schema.first_own || !self.printed.insert(index)) {
-            return quote(out, relative(&own.name, outer));
+            // A type without a namespace needs a dot where the outer namespace has one of the same name.
+            let is_hidden = !own.name.contains('.') && self.names.contains(&*format!("{outer}.{}", own.name));
+            return match is_hidden {
+                true => quote(out, &format!(".{}", own.name)),
+                false => quote(out, relative(&own.name, outer)),
+            };
         }
         match &own.shape {
             Shape::Primitive if own.properties.is_empty() => return quote(out, own.kind),

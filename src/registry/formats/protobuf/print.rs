@@ -109,7 +109,11 @@ impl Printer {
     fn messages<'a>(&self, parent: &'a Item, scope: &'a str) -> Messages<'a> {
         let mut unused =
             HashMap::<_, _>::from_iter(parent.each(Kind::Message).map(|each| (&*each.name, each)));
-        let mut inline = HashMap::new();
+        let entries = parent.each(Kind::Message).filter(|each| each.is_map_entry());
+        let (entries, mut inline) = (
+            HashSet::<_>::from_iter(entries.map(|each| &*each.name)),
+            HashMap::new(),
+        );
         for field in parent
             .members()
             .map(|(field, _)| field)
@@ -128,7 +132,7 @@ impl Printer {
                     && name == entry_name(&field.name)
                     && !(message.is_spelled_out && self.style == Style::Canonical)
                     && shape.eq([(Kind::Field, "key", 1), (Kind::Field, "value", 2)])
-                    && message.is_map_entry()
+                    && entries.contains(name)
             };
             if field.types[0].full == qualify(scope, name) && (field.of == "group" || is_map()) {
                 unused.remove(name);
