@@ -268,7 +268,7 @@ impl Registry {
             }
             // A paused writer may still carry the request out, and a second deletion could hit a later
             // version.
-            Err(failure) if is_kavka && !failure.may_have_arrived => Ok(None),
+            Err(failure) if is_kavka && self.is_eligible && !failure.may_have_arrived => Ok(None),
             Err(ForwardFailure { reason, .. }) => {
                 Err(Code::Forwarding
                     .because(format!("Error while forwarding the request to {url}: {reason}")))

@@ -111,6 +111,9 @@ impl From<RegistryCallError> for ToolError {
                 "The schema registry needs a valid login, as {LOGIN}=USER:PASSWORD in the file of \
                  --command-config. It says: {error}"
             ),
+            RegistryCallError::Refused {
+                code: 40404 | 40406, ..
+            } => format!("{error} The flag for that is --permanent."),
             _ => error.to_string(),
         })
     }
@@ -259,6 +262,15 @@ async fn check(call: &Call, registry: &RegistryClient) -> ToolResult {
     let verdict = registry
         .check(subject, &schema, call.flags.has("normalize"))
         .await?;
+    // A mistyped subject would otherwise pass in silence.
+    if registry
+        .versions(subject)
+        .await
+        .is_err_and(|error| error.is_missing_subject())
+    {
+        call.out
+            .note(&format!("{subject} has no versions, so nothing was compared."));
+    }
     let not = if verdict.is_compatible { "" } else { "not " };
     let reasons = joined(verdict.reasons.iter().map(|reason| format!("- {reason}\n")), "");
     let document = json!({ "is_compatible": verdict.is_compatible, "reasons": verdict.reasons });
@@ -305,6 +317,12 @@ async fn level(call: &Call, registry: &RegistryClient) -> ToolResult {
         }
         None => ("is", registry.level(subject).await?),
     };
+    if subject.is_some_and(|word| Level::NAMES.contains(&word.to_ascii_uppercase().as_str()))
+        && wanted.is_none()
+    {
+        call.out
+            .note("To set the level of the registry, write it in capitals.");
+    }
     let scope = subject.map_or_else(|| "the registry".to_owned(), |name| format!("the subject {name}"));
     let text = format!("The level of {scope} {verb} {level}.\n");
     print(call, &json!({ "subject": subject, "level": level }), &text);

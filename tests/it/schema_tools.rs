@@ -180,7 +180,11 @@ fn tool_registers_shows_checks_and_deletes() {
     };
     save(&node, "first.avsc", &format!("\u{feff}{}\r\n", order(&[ID])));
     save(&node, "bad.avsc", &order(&[ID, REQUIRED]));
-    assert_eq!(run("check a/b first.avsc").code, 0);
+    let first = run("check a/b first.avsc");
+    assert!(
+        first.code == 0 && first.stderr.contains("nothing was compared"),
+        "{first:?}"
+    );
     assert_eq!(json_of("register a/b first.avsc"), json!({ "id": 1 }));
     let second = schemas(
         &node,
@@ -226,6 +230,7 @@ fn tool_registers_shows_checks_and_deletes() {
     assert_fails(&run("delete list --permanent"), "not deleted first");
     assert_eq!(json_of("delete a/b --version 2"), json!({ "versions": [2] }));
     assert_eq!(run("delete list").stdout, "Deleted version 1 of list softly.\n");
+    assert_fails(&run("delete list"), "--permanent");
     assert_eq!(run("delete list --permanent").code, 0);
     assert_fails(&run("show --id 3"), "not found");
 

@@ -234,9 +234,12 @@ impl<'a> Offer<'a> {
         Ok(None)
     }
 
-    /// True if one id may name both. `stored` must lie in the same context.
+    /// True if one id may name both. `stored` must lie in the same context. Who asks for normalization gets
+    /// only the id of the normalized text.
     pub(super) fn is_same_as(&self, stored: &StoredSchema) -> RegistryResult<bool> {
-        Ok(self.has_schema_of(stored)? && self.has_contract_of(stored))
+        Ok(self.has_schema_of(stored)?
+            && self.has_contract_of(stored)
+            && (!self.normalizes || *stored.text == *self.parsed()?.form))
     }
 
     fn has_contract_of(&self, stored: &StoredSchema) -> bool {

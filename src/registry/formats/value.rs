@@ -197,7 +197,14 @@ impl<'a> Scanner<'a> {
     }
 
     fn unexpected(&self) -> SchemaError {
-        invalid(format!("The text is not valid JSON near byte {}", self.at))
+        let read = self.text.get(..self.at).unwrap_or(self.text);
+        let (line, column) = (
+            read.split('\n').count(),
+            read.chars().rev().take_while(|it| *it != '\n').count() + 1,
+        );
+        invalid(format!(
+            "The text is not valid JSON near line {line}, column {column}"
+        ))
     }
 
     fn peek(&mut self) -> Option<u8> {

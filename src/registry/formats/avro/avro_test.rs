@@ -54,7 +54,7 @@ fn invalid_schemas_are_refused_but_stored_defaults_are_not_checked() {
         ("'Other'", "Undefined name"),
         ("['int','int']", "Duplicate in union"),
         ("[[]]", "Nested union"),
-        ("['int',]", "not valid JSON"),
+        ("[\n'int',]", "not valid JSON near line 2, column"),
         (&record("1R", ""), "Illegal name"),
         (&bad_default, "Invalid default"),
     ] {
