@@ -22,6 +22,8 @@ import org.apache.flink.avro.shaded.org.apache.avro.generic.GenericDatumReader;
 import org.apache.flink.avro.shaded.org.apache.avro.generic.GenericDatumWriter;
 import org.apache.flink.avro.shaded.org.apache.avro.io.DecoderFactory;
 import org.apache.flink.avro.shaded.org.apache.avro.io.EncoderFactory;
+import org.apache.flink.formats.avro.registry.confluent.ConfluentRegistryAvroDeserializationSchema;
+import org.apache.flink.formats.avro.registry.confluent.ConfluentRegistryAvroSerializationSchema;
 
 /**
  * Confluent's Java client. schema_registry_test.py describes the requests. The jar has only Avro, and not
@@ -41,6 +43,7 @@ public class Agent {
                 answer = switch (request.get("action").asText()) {
                     case "write" -> Map.of("value", write(client, request));
                     case "read" -> read(client, request);
+                    case "flink" -> throughFlink(request);
                     default -> administer(client);
                 };
             } catch (Exception error) {
@@ -77,6 +80,16 @@ public class Agent {
         int id = ByteBuffer.wrap(bytes.readNBytes(5)).getInt(1);
         var type = (Schema) client.getSchemaBySubjectAndId(request.get("topic").asText() + "-value", id).rawSchema();
         Object record = new GenericDatumReader<>(type).read(null, DecoderFactory.get().binaryDecoder(bytes, null));
+        return JSON.readTree(record.toString());
+    }
+
+    /** Flink's own serializer and deserializer get nothing but the URL. They know no references. */
+    static JsonNode throughFlink(JsonNode request) throws Exception {
+        String url = request.get("url").asText();
+        var type = new Schema.Parser().parse(request.get("schema").asText());
+        byte[] value = ConfluentRegistryAvroSerializationSchema.forGeneric("flink-value", type, url)
+            .serialize((GenericData.Record) datum(type, request.get("record")));
+        Object record = ConfluentRegistryAvroDeserializationSchema.forGeneric(type, url).deserialize(value);
         return JSON.readTree(record.toString());
     }
 

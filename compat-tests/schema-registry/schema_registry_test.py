@@ -56,6 +56,13 @@ class Client:
         return answer
 
 
+def check_flink(java: Client, url: str) -> None:
+    schema = {"type": "record", "name": "Note", "fields": [{"name": "note", "type": "string"}]}
+    record = {"note": ORDER["note"]}
+    answer = java.ask("flink", {"url": url, "schema": json.dumps(schema), "record": record})
+    expect(answer, record, "what Flink reads")
+
+
 def start_agent(stack: ExitStack, *command: object) -> Callable[[Json], Json]:
     pipe = subprocess.PIPE
     agent = stack.enter_context(
@@ -203,6 +210,7 @@ def main() -> None:
             check("confluent-py", calls.__name__.replace("_", " "), partial(calls, url))
         for java in (client for client in clients if client.name == "confluent-java"):
             check(java.name, "import, config and deletes", partial(java.ask, "administer", {"url": url}))
+            check(java.name, "Flink's serializers", partial(check_flink, java, url))
     finish()
 
 
