@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::{Arg, Command, ValueHint};
 
 use super::basic_command::BasicCommand;
-use super::docker::Settings;
+use super::docker::{Settings, key_after_prefix};
 use super::{CliError, start};
 use crate::config::java::jvm_options;
 use crate::config::properties;
@@ -91,13 +91,10 @@ fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
 /// In a variable's name, one underscore stands for a dot, two for an underscore and three for a dash.
 fn of_variables(variables: impl Iterator<Item = (String, String)>) -> Settings {
     let property = |(name, value): (String, String)| {
-        let key = name.strip_prefix("SCHEMA_REGISTRY_")?.to_ascii_lowercase();
-        let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
-        // Kubernetes sets the first two beside a Service named `schema-registry`. The others are for the JVM,
-        // or tell a client where the registry is.
+        let key = key_after_prefix("SCHEMA_REGISTRY_", &name)?;
+        // These are for the JVM, or tell a client where the registry is.
         let first = key.split('.').next();
-        let is_foreign =
-            matches!(first, Some("port" | "service" | "log4j" | "jmx" | "url")) || key.ends_with("opts");
+        let is_foreign = matches!(first, Some("log4j" | "jmx" | "url")) || key.ends_with("opts");
         (!is_foreign).then_some((key, value))
     };
     variables.filter_map(property).collect()

@@ -46,6 +46,7 @@ use crate::tools::shell::flags::file;
 pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use description::{Container, Description, Source};
 use files::SystemFiles;
+pub(super) use official::key_after_prefix;
 
 /// Variables or properties.
 pub(super) type Settings = BTreeMap<String, String>;

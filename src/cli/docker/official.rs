@@ -162,11 +162,16 @@ fn single_node() -> Settings {
 
 /// The configuration key that a variable stands for, if any.
 pub(super) fn key_of_variable(name: &str) -> Option<String> {
-    let key = name.strip_prefix("KAFKA_")?.to_ascii_lowercase();
+    key_after_prefix("KAFKA_", name).filter(|key| !key.is_empty() && !NOT_KEYS.contains(&name))
+}
+
+/// The key that the rest of a variable's name spells, if the name begins with `prefix`.
+pub(in crate::cli) fn key_after_prefix(prefix: &str, name: &str) -> Option<String> {
+    let key = name.strip_prefix(prefix)?.to_ascii_lowercase();
     let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
-    // Kubernetes sets these in every pod beside a Service named `kafka`.
+    // Kubernetes sets these in every pod beside a Service named `kafka` or `schema-registry`.
     let is_service_link = matches!(key.split('.').next(), Some("port" | "service"));
-    (!key.is_empty() && !is_service_link && !NOT_KEYS.contains(&name)).then_some(key)
+    (!is_service_link).then_some(key)
 }
 
 #[cfg(test)]
