@@ -1,9 +1,13 @@
-//! Parses, prints and compares the schemas of Avro, Protobuf and JSON Schema. Pure.
+//! Parses, prints and compares the schemas of Avro, Protobuf and JSON Schema, and converts records. Pure.
 //!
-//! `value` reads the JSON in which two of them are written, and `walk` has what all comparisons share. A
-//! schema comes from a client, so all nesting and all work is bounded. Nothing here opens a file or a URL.
+//! `value` reads the JSON in which two of them are written, and `walk` has what all comparisons share.
+//! `data`, `clock` and `decimal` serve to turn records into JSON and back. Schemas and records come from
+//! clients, so all nesting and all work is bounded. Nothing here opens a file or a URL.
 
 mod avro;
+mod clock;
+mod data;
+mod decimal;
 mod json;
 mod protobuf;
 #[cfg(test)]
@@ -13,6 +17,9 @@ mod walk;
 
 use std::collections::HashMap;
 
+pub(crate) use self::data::DataError;
+use self::data::{Output, Work};
+pub(crate) use self::protobuf::decode_raw_protobuf;
 pub(crate) use self::walk::Budget;
 
 pub(crate) const SCHEMA_BYTES_MAX: usize = 1_000_000;
@@ -67,6 +74,14 @@ pub(crate) struct Schema {
     canonical: String,
 }
 
+/// What follows the magic byte and the id in a record.
+#[derive(Debug)]
+pub(crate) struct Encoded {
+    /// They are as Confluent's wire format has them, and empty unless the schema is Protobuf.
+    pub message_indexes: Vec<u8>,
+    pub body: Vec<u8>,
+}
+
 enum Parsed {
     Avro(avro::Avro),
     Protobuf(Box<protobuf::Protobuf>),
@@ -100,6 +115,46 @@ impl Schema {
             check_size("The canonical text", canonical.len(), SCHEMA_BYTES_MAX)?;
         }
         Ok(Self { parsed, canonical })
+    }
+
+    pub(crate) fn kind(&self) -> SchemaType {
+        match self.parsed {
+            Parsed::Avro(_) => SchemaType::Avro,
+            Parsed::Protobuf(_) => SchemaType::Protobuf,
+            Parsed::Json(_) => SchemaType::Json,
+        }
+    }
+
+    /// Appends the JSON of the bytes that follow the magic byte and the id, on one line. Returns the full name
+    /// of Protobuf's message. After an error, `out` may hold a part.
+    pub(crate) fn decode(&self, bytes: &[u8], out: &mut String) -> Result<Option<&str>, DataError> {
+        let mut out = Output::new(out, bytes);
+        let message = match &self.parsed {
+            Parsed::Avro(schema) => schema.decode(bytes, &mut out).map(|()| None),
+            Parsed::Protobuf(schema) => schema.decode(bytes, &mut out).map(Some),
+            Parsed::Json(_) => json::copy_on_one_line(bytes, &mut out).map(|()| None),
+        }?;
+        out.check_room(0).map(|()| message)
+    }
+
+    /// `message` is the full or simple name of Protobuf's message. Without it, the first one is meant.
+    pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Encoded, DataError> {
+        let (value, work) = (data::read_json(json)?, Work::for_input(json.len()));
+        let plain = |body| Encoded {
+            message_indexes: Vec::new(),
+            body,
+        };
+        let encoded = match &self.parsed {
+            Parsed::Avro(schema) => plain(schema.encode(&value, work)?),
+            Parsed::Protobuf(schema) => schema.encode(&value, message, work)?,
+            Parsed::Json(schema) => {
+                // The text is sent as it is, so it must not have the comments that `Value` passes over.
+                self.decode(json.as_bytes(), &mut String::new())?;
+                schema.validate(&value, work)?;
+                plain(json.into())
+            }
+        };
+        data::check_length(encoded.body.len()).map(|()| encoded)
     }
 
     /// The text that is stored and served. Parsing it again gives the same text.

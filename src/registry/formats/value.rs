@@ -8,6 +8,8 @@ use indexmap::IndexMap;
 use super::{Outcome, SchemaError, check_depth, invalid};
 
 const DEPTH_MAX: usize = 200;
+/// This bounds the memory of a record's tree. No schema is long enough to reach it.
+const TOKENS_MAX: usize = 4_000_000;
 
 pub(super) type Members = IndexMap<String, Value>;
 
@@ -151,6 +153,13 @@ pub(super) fn write_key(out: &mut String, key: &str) {
 /// Escapes as Java's Jackson does.
 pub(super) fn quote(out: &mut String, text: &str) {
     out.push('"');
+    // Without an early end, the compiler checks many bytes at once.
+    if text.bytes().fold(true, |is_plain, byte| {
+        is_plain & (byte >= b' ') & (byte != b'"') & (byte != b'\\')
+    }) {
+        out.push_str(text);
+        return out.push('"');
+    }
     for letter in text.chars() {
         match letter {
             '"' | '\\' => out.extend(['\\', letter]),
@@ -179,6 +188,7 @@ pub(super) struct Scanner<'a> {
     text: &'a str,
     at: usize,
     depth: usize,
+    tokens: usize,
     has_just_opened: bool,
 }
 
@@ -188,6 +198,7 @@ impl<'a> Scanner<'a> {
             text,
             at: 0,
             depth: 0,
+            tokens: 0,
             has_just_opened: false,
         }
     }
@@ -227,6 +238,10 @@ impl<'a> Scanner<'a> {
     }
 
     pub(super) fn next(&mut self) -> Outcome<Token<'a>> {
+        self.tokens += 1;
+        if self.tokens > TOKENS_MAX {
+            return Err(SchemaError::TooLarge("The text has too many values".to_owned()));
+        }
         match self.peek() {
             Some(b'"') => self.string().map(Token::Text),
             Some(byte @ (b'[' | b'{')) => {

@@ -1,10 +1,14 @@
 //! Avro's schemas, as a list of types that refer to each other by their index. Pure.
 
+mod decode;
+mod encode;
+mod form;
 mod parse;
 mod print;
 mod resolve;
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
 use indexmap::{IndexMap, IndexSet};
 
@@ -21,6 +25,8 @@ pub(super) struct Avro {
     types: Vec<Type>,
     first_own: usize,
     root: usize,
+    /// One for each type. They are made for the first record.
+    forms: OnceLock<Vec<form::Form>>,
 }
 
 #[derive(Default)]

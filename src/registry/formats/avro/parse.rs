@@ -44,6 +44,7 @@ impl Avro {
             types: parser.types,
             first_own: parser.first_own,
             root,
+            forms: Default::default(),
         };
         if is_new {
             schema.check_defaults()?;

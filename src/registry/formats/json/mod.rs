@@ -2,17 +2,19 @@
 //!
 //! `compile` makes the list and removes the differences between the drafts. `cover` proves that one schema
 //! accepts all documents of another, and `keywords` has its rules for each type of value. What they cannot
-//! prove counts as incompatible.
+//! prove counts as incompatible. `validate` checks one document.
 
 mod compile;
 mod cover;
 mod keywords;
 mod number;
+mod validate;
 
 use indexmap::{IndexMap, IndexSet};
 
 pub(super) use self::cover::compare;
 use self::number::Number;
+pub(super) use self::validate::copy_on_one_line;
 use super::value::{Scanner, Token, Value};
 use super::{Outcome, hash};
 

@@ -1,6 +1,7 @@
 //! Compares the numbers of JSON exactly, because a float cannot tell the bounds of 64 bits apart. Pure.
 
 use std::cmp::Ordering;
+use std::fmt;
 
 use super::{FRACTION, INTEGER, NUMBER};
 
@@ -9,6 +10,15 @@ pub(super) struct Number {
     rough: f64,
     /// The digits without zeros at their end, and the power of ten. It is the text if they do not fit.
     exact: Result<(i128, i64), String>,
+}
+
+impl fmt::Display for Number {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.exact {
+            Ok((digits, power @ 0..20)) => write!(out, "{digits}{}", "0".repeat(power as usize)),
+            _ => write!(out, "{:?}", self.rough),
+        }
+    }
 }
 
 impl Number {
@@ -48,7 +58,8 @@ impl Number {
         self.exact.as_ref().map_or_else(|text| text.len() / 64, |_| 0)
     }
 
-    fn aligned(&self, other: &Self) -> Option<(i128, i128)> {
+    /// Both as whole numbers of one unit, if they fit.
+    pub(super) fn aligned(&self, other: &Self) -> Option<(i128, i128)> {
         let (own, other) = (*self.exact.as_ref().ok()?, *other.exact.as_ref().ok()?);
         let scale = |(digits, power): (i128, i64)| {
             digits.checked_mul(10i128.checked_pow(u32::try_from(power - own.1.min(other.1)).ok()?)?)

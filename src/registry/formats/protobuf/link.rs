@@ -26,6 +26,7 @@ pub(super) fn link(text: &str, dependencies: &[Dependency<'_>], is_new: bool) ->
         file,
         definitions: linker.definitions,
         own_messages: linker.messages,
+        layouts: Default::default(),
     })
 }
 
@@ -245,7 +246,7 @@ impl Linker {
         let allows_alias = item.kind == Kind::Enum && item.has_option(("allow_alias", "true"), (2, 1));
         for (field, oneof) in item.members() {
             self.budget.spend(oneof.map_or(0, |oneof| oneof.name.len() / 8))?;
-            let is_first = definition.add(field, field.name.clone(), oneof);
+            let is_first = definition.add(field, field.name.clone(), oneof, self.is_proto3);
             self.demand(
                 is_first || allows_alias,
                 &field.name,
@@ -281,7 +282,7 @@ impl Linker {
             )?;
             self.check_field(field, false)?;
             let definition = self.definitions.entry(extended.clone()).or_default();
-            let is_first = definition.add(field, format!("[{full}]"), None);
+            let is_first = definition.add(field, format!("[{full}]"), None, self.is_proto3);
             self.demand(is_first, &full, "its number is already used")?;
         }
         Ok(())
@@ -393,7 +394,7 @@ impl Linker {
 
 impl Definition {
     /// False if the number is taken. Its first member keeps it.
-    fn add(&mut self, field: &Item, name: String, oneof: Option<&Item>) -> bool {
+    fn add(&mut self, field: &Item, name: String, oneof: Option<&Item>, is_proto3: bool) -> bool {
         self.numbers.insert(name.clone(), field.number);
         let is_first = !self.members.contains_key(&field.number);
         self.members.entry(field.number).or_insert_with(|| Member {
@@ -402,6 +403,11 @@ impl Definition {
             of: field.of,
             type_name: field.types[0].full.clone(),
             oneof: oneof.map(|oneof| oneof.name.clone()),
+            json_name: field.json_name.clone(),
+            is_packed: match is_proto3 {
+                true => !field.has_option(("packed", "false"), (2, 0)),
+                false => field.has_option(("packed", "true"), (2, 1)),
+            },
             is_source_only: field.has_option(("retention", "RETENTION_SOURCE"), (17, 2)),
         });
         is_first

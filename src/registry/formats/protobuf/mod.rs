@@ -1,23 +1,30 @@
 //! Protobuf's files in the syntaxes proto2 and proto3, as one tree for both texts and descriptors. Pure.
 //!
 //! `parse` and `print` read and write the text, and `wire` does so for a FileDescriptorProto. `link` resolves
-//! names, `options` gives each option one spelling, and `rules` compares two files.
+//! names, `options` gives each option one spelling, and `rules` compares two files. `decode` and `encode` convert
+//! records with the help of `layout`, and `raw` shows one without a schema.
 
+mod decode;
+mod encode;
+mod layout;
 mod lexer;
 mod link;
 mod options;
 mod parse;
 mod print;
+mod raw;
 mod rules;
 mod wire;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use self::lexer::{Lexer, Token};
 use self::print::Style;
+pub(crate) use self::raw::decode_raw_protobuf;
 pub(super) use self::rules::compare;
 use super::{Budget, Dependency, Outcome, SCHEMA_BYTES_MAX, check_size, hash, invalid};
 
@@ -37,6 +44,8 @@ pub(super) struct Protobuf {
     /// The messages and enums of the file and of all that it imports, by full name.
     definitions: HashMap<String, Definition>,
     own_messages: Vec<String>,
+    /// They are made for the first record.
+    layouts: OnceLock<layout::Layouts>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -123,6 +132,8 @@ struct Member {
     of: &'static str,
     type_name: String,
     oneof: Option<String>,
+    json_name: Option<String>,
+    is_packed: bool,
     is_source_only: bool,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::mem::take;
 
+use super::super::data::{put_varint, varint};
 use super::super::{Budget, Outcome, SchemaError, check_depth, invalid};
 use super::lexer::{escape, unescape};
 use super::{DEPTH_MAX, ITEM_STEPS, Item, Kind, LABELS, Literal, TYPES, camel_case};
@@ -20,16 +21,31 @@ pub(super) fn malformed() -> SchemaError {
     invalid("The FileDescriptorProto is malformed")
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        value |= u64::from(byte & 127) << shift;
-        if byte < 128 {
-            return Some(value);
+impl<'a> Payload<'a> {
+    pub(super) fn wire_type(self) -> u64 {
+        match self {
+            Self::Number(_) => 0,
+            Self::Fixed64(_) => 1,
+            Self::Bytes(_) => 2,
+            Self::Group(_) => 3,
+            Self::Fixed32(_) => 5,
         }
     }
-    None
+
+    pub(super) fn number(self) -> u64 {
+        match self {
+            Self::Number(value) | Self::Fixed64(value) => value,
+            Self::Fixed32(value) => value.into(),
+            Self::Bytes(_) | Self::Group(_) => 0,
+        }
+    }
+
+    pub(super) fn bytes(self) -> &'a [u8] {
+        match self {
+            Self::Bytes(bytes) | Self::Group(bytes) => bytes,
+            _ => &[],
+        }
+    }
 }
 
 pub(super) fn payload<'a>(bytes: &mut &'a [u8], wire_type: u64) -> Option<Payload<'a>> {
@@ -66,39 +82,24 @@ pub(super) fn fields(mut bytes: &[u8]) -> impl Iterator<Item = Outcome<(i32, Pay
     })
 }
 
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 128 {
-        out.push(value as u8 | 128);
-        value >>= 7;
+pub(super) fn put(out: &mut Vec<u8>, number: i32, payload: Payload<'_>) {
+    put_varint(out, (number as u64) << 3 | payload.wire_type());
+    put_payload(out, payload);
+    if let Payload::Group(_) = payload {
+        put_varint(out, (number as u64) << 3 | 4);
     }
-    out.push(value as u8);
 }
 
-pub(super) fn put(out: &mut Vec<u8>, number: i32, payload: Payload<'_>) {
-    let tag = |out: &mut Vec<u8>, wire_type: u64| put_varint(out, (number as u64) << 3 | wire_type);
+pub(super) fn put_payload(out: &mut Vec<u8>, payload: Payload<'_>) {
     match payload {
-        Payload::Number(value) => {
-            tag(out, 0);
-            put_varint(out, value);
-        }
-        Payload::Fixed64(value) => {
-            tag(out, 1);
-            out.extend(value.to_le_bytes());
-        }
-        Payload::Fixed32(value) => {
-            tag(out, 5);
-            out.extend(value.to_le_bytes());
-        }
+        Payload::Number(value) => put_varint(out, value),
+        Payload::Fixed64(value) => out.extend(value.to_le_bytes()),
+        Payload::Fixed32(value) => out.extend(value.to_le_bytes()),
         Payload::Bytes(bytes) => {
-            tag(out, 2);
             put_varint(out, bytes.len() as u64);
             out.extend(bytes);
         }
-        Payload::Group(bytes) => {
-            tag(out, 3);
-            out.extend(bytes);
-            tag(out, 4);
-        }
+        Payload::Group(bytes) => out.extend(bytes),
     }
 }
 
