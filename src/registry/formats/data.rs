@@ -296,3 +296,7 @@ pub(super) fn zigzag(number: i64) -> u64 {
 pub(super) fn unzigzag(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
 }
+
+#[cfg(test)]
+#[path = "data_test.rs"]
+mod tests;

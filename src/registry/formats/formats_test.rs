@@ -48,7 +48,7 @@ pub(super) fn kinds(reader: &Schema, writer: &Schema) -> String {
     Vec::from_iter(messages.iter().map(|message| message.split('\'').nth(1).unwrap())).join(" ")
 }
 
-fn mutate(random: &mut fastrand::Rng, bytes: &[u8]) -> Vec<u8> {
+pub(super) fn mutate(random: &mut fastrand::Rng, bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..random.usize(1..3) {
         let (at, from) = (random.usize(..bytes.len()), random.usize(..bytes.len()));

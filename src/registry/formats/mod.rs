@@ -125,8 +125,8 @@ impl Schema {
         }
     }
 
-    /// Appends the JSON of the bytes that follow the magic byte and the id, on one line. Returns the full name
-    /// of Protobuf's message. After an error, `out` may hold a part.
+    /// Appends the JSON of the bytes that follow the magic byte and the id, on one line. Returns the full
+    /// name of Protobuf's message. After an error, `out` may hold a part.
     pub(crate) fn decode(&self, bytes: &[u8], out: &mut String) -> Result<Option<&str>, DataError> {
         let mut out = Output::new(out, bytes);
         let message = match &self.parsed {

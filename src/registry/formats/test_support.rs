@@ -1,6 +1,6 @@
 //! What the tests of all formats share, and the fuzz target with them.
 
-use super::{Budget, Schema, SchemaType, rough_fingerprint};
+use super::{Budget, Schema, SchemaType, decode_raw_protobuf, rough_fingerprint};
 
 /// Checks all that must hold for any text, and returns the schema if the text is a valid new one.
 pub(crate) fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
@@ -45,4 +45,80 @@ pub(crate) fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
         "{text}"
     );
     Some(schema)
+}
+
+/// For each format, a schema with most kinds of values.
+pub(crate) const SAMPLES: [(SchemaType, &str); 3] = [
+    (
+        SchemaType::Avro,
+        r#"{"type":"record","name":"shop.Order","fields":[{"name":"id","type":"long"},
+  {"name":"items","type":{"type":"array","items":{"type":"record","name":"Item","fields":[
+    {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":6,"scale":2}},
+    {"name":"state","type":{"type":"enum","name":"State","symbols":["NEW","PAID"]},"default":"PAID"}]}}},
+  {"name":"at","type":{"type":"long","logicalType":"timestamp-micros"},"default":1},
+  {"name":"raw","type":"bytes","default":"\u00ff"},
+  {"name":"tags","default":{},"type":{"type":"map","values":["null","boolean","double","string","Item",
+    {"type":"int","logicalType":"date"},{"type":"array","items":"float"},
+    {"type":"fixed","name":"Id","size":16,"logicalType":"uuid"},
+    {"type":"fixed","name":"Span","size":12,"logicalType":"duration"}]}},
+  {"name":"more","type":["null","string",{"type":"map","values":"int"}],"default":null},
+  {"name":"next","type":["null","Order"],"default":null}]}"#,
+    ),
+    (
+        SchemaType::Protobuf,
+        r#"syntax = "proto3"; package shop; import "google/protobuf/timestamp.proto";
+  import "google/protobuf/duration.proto"; import "google/protobuf/struct.proto";
+  import "google/protobuf/wrappers.proto"; import "google/type/date.proto";
+  import "confluent/type/decimal.proto";
+  message Order {
+    int64 order_id = 1; map<sint32, State> states = 2; repeated Item items = 3;
+    oneof payer { string name = 4; Order parent = 5; } repeated sfixed32 codes = 6;
+    google.protobuf.Timestamp at = 7; google.protobuf.Duration span = 8; google.protobuf.Value extra = 9;
+    google.protobuf.UInt64Value count = 10; google.type.Date day = 11; confluent.type.Decimal price = 12;
+    message Item { optional float weight = 1; bytes raw = 2; repeated bool flags = 3 [packed = false]; }
+  }
+  enum State { NEW = 0; PAID = 1; }"#,
+    ),
+    (
+        SchemaType::Json,
+        r##"{"type":"object","required":["id"],"additionalProperties":false,"properties":{
+  "id":{"type":"integer","minimum":1},"code":{"type":"string","pattern":"^\\d+[\\w-]*$","maxLength":5},
+  "price":{"multipleOf":0.01,"exclusiveMaximum":99.5},"next":{"$ref":"#"},
+  "tags":{"uniqueItems":true,"contains":{"const":1}},"state":{"enum":["NEW","PAID"]},
+  "one":{"oneOf":[{"type":"number"},{"type":"integer"}]},
+  "unchecked":{"not":{"anyOf":[{"pattern":"(?=a)"},{"format":"email"}]}}},
+  "patternProperties":{"^x":{"if":{"type":"string"},"then":{"minLength":2}}},
+  "dependencies":{"price":["code"]}}"##,
+    ),
+];
+
+/// Checks all that must hold for any bytes, taken both as a record and as its JSON.
+pub(crate) fn check_record(schema: &Schema, bytes: &[u8]) {
+    let read = |json: &str| {
+        assert!(!json.contains(['\n', '\r']), "{json}");
+        serde_json::from_str::<serde_json::Value>(json).ok()
+    };
+    let encode = |json: &str, message| {
+        let encoded = schema.encode(json, message).map_err(|why| why.to_string());
+        encoded.map(|encoded| [encoded.message_indexes, encoded.body].concat())
+    };
+    let (mut raw, mut json, mut again) = (String::new(), String::new(), String::new());
+    assert!(
+        decode_raw_protobuf(bytes, true, &mut raw).is_err() || read(&raw).is_some(),
+        "{raw}"
+    );
+    let _ = encode(&String::from_utf8_lossy(bytes), None);
+    let Ok(message) = schema.decode(bytes, &mut json) else {
+        return;
+    };
+    let value = read(&json);
+    match encode(&json, message) {
+        Ok(encoded) => {
+            assert_eq!(schema.decode(&encoded, &mut again).ok(), Some(message), "{json}");
+            assert_eq!(read(&again), value);
+            assert_eq!(encode(&again, message), Ok(encoded), "{json}");
+        }
+        // A JSON Schema is not checked on reading.
+        Err(why) => assert!(schema.kind() == SchemaType::Json, "{json}: {why}"),
+    }
 }

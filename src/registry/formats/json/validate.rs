@@ -118,7 +118,7 @@ impl<'a> Validator<'a> {
     fn attempt(&mut self, index: usize, value: &Value, depth: usize) -> Fallible<Fallible<bool>> {
         match self.node(index, value, depth) {
             Err(error) if error.is_fatal() => Err(error),
-            Err(error) => self.work.spend(8).map(|()| Err(error)),
+            Err(error) => self.work.spend(16).map(|()| Err(error)),
             fits => Ok(fits),
         }
     }

@@ -28,9 +28,10 @@ impl Protobuf {
             found = among.get(index);
             among = found.map_or(&[], |nest| &nest.nested);
         })?;
-        let found =
-            found.ok_or_else(|| DataError::fatal("The message indexes name no message of the schema"))?;
-        let layout = layouts.get(found.layout)?;
+        let layout = found.map(|nest| layouts.get(nest.layout)).transpose()?;
+        let layout = layout.filter(|layout| layout.special != Special::MapEntry);
+        let layout =
+            layout.ok_or_else(|| DataError::fatal("The message indexes name no message of the schema"))?;
         Decoder { layouts, out, work }.message(layout, bytes, 0)?;
         Ok(&layout.name)
     }
@@ -284,11 +285,19 @@ impl Decoder<'_, '_> {
             _ if !bytes.is_empty() => Ok(false),
             (Special::Wrapper, Some(field)) => self.value(field.of, parts[0], level).map(|()| true),
             (Special::Decimal, _) => self.decimal(parts, level),
-            (special, _) => Ok(write_time(
-                self.out.text,
-                special,
-                parts.map(|part| part.number() as i64),
-            )),
+            (special, _) => {
+                let [first, second, third] = parts.map(Payload::number);
+                let first = if special == Special::Date {
+                    (first as i32).into()
+                } else {
+                    first as i64
+                };
+                Ok(write_time(
+                    self.out.text,
+                    special,
+                    [first, (second as i32).into(), (third as i32).into()],
+                ))
+            }
         }
     }
 

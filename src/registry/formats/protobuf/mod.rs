@@ -1,8 +1,8 @@
 //! Protobuf's files in the syntaxes proto2 and proto3, as one tree for both texts and descriptors. Pure.
 //!
 //! `parse` and `print` read and write the text, and `wire` does so for a FileDescriptorProto. `link` resolves
-//! names, `options` gives each option one spelling, and `rules` compares two files. `decode` and `encode` convert
-//! records with the help of `layout`, and `raw` shows one without a schema.
+//! names, `options` gives each option one spelling, and `rules` compares two files. `decode` and `encode`
+//! convert records with the help of `layout`, and `raw` shows one without a schema.
 
 mod decode;
 mod encode;
