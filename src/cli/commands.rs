@@ -6,7 +6,7 @@ use super::basic_command::{BasicCommand, titled};
 use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
 use crate::tools::shell::{Manner, Tool};
 use crate::tools::{
-    cluster, configs, consume, groups, health, partitions, produce, schemas, security, topics,
+    cluster, configs, consume, groups, health, partitions, produce, records, schemas, security, topics,
 };
 use crate::{balance, console};
 
@@ -49,6 +49,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     node_scripts::TOOLS,
     setup::TOOLS,
     partitions::TOOLS,
+    records::TOOLS,
     schemas::TOOLS,
     security::TOOLS,
     balance::TOOLS,

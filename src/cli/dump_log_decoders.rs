@@ -188,7 +188,7 @@ fn coordinator_value(module: &str, record_type: i16, value: &[u8]) -> Result<Str
         })?;
     let mut json = record_json::decode(schema, version, reader.rest)?;
     match schema.name.as_str() {
-        "GroupMetadataValue" => decode_members(&mut json),
+        "GroupMetadataValue" => record_json::decode_members(&mut json),
         "TransactionLogValue" => name_transaction_status(&mut json),
         _ => {}
     }
@@ -202,32 +202,4 @@ fn versioned(name: &str, number: i16, data: Json) -> String {
         ("data".to_owned(), data),
     ])
     .text()
-}
-
-/// Decodes the subscriptions and assignments of a group's members. Those that do not decode stay bytes.
-fn decode_members(json: &mut Json) {
-    if json.get_mut("protocolType") != Some(&mut Json::Text("consumer".to_owned())) {
-        return;
-    }
-    let Some(Json::Array(members)) = json.get_mut("members") else {
-        return;
-    };
-    for member in members {
-        for (field, schema) in [
-            ("subscription", "ConsumerProtocolSubscription"),
-            ("assignment", "ConsumerProtocolAssignment"),
-        ] {
-            let Some(value) = member.get_mut(field) else {
-                continue;
-            };
-            let Json::Bytes(bytes) = &*value else { continue };
-            let mut reader = FieldReader { rest: bytes };
-            let decoded = reader.i16().ok().and_then(|version| {
-                record_json::decode_prefix(record_json::by_name(schema)?, version, &mut reader).ok()
-            });
-            if let Some(decoded) = decoded {
-                *value = decoded;
-            }
-        }
-    }
 }

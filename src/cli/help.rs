@@ -19,8 +19,8 @@ kavka --version
 const SUBJECTS: [(&str, &str); 8] = [
     (
         "Topics and records",
-        "topics console-producer console-consumer console-share-consumer get-offsets delete-records transactions \
-         producer-perf-test consumer-perf-test",
+        "topics console-producer console-consumer console-share-consumer search get-offsets delete-records \
+         transactions producer-perf-test consumer-perf-test",
     ),
     (
         "Groups",

@@ -23,6 +23,8 @@ use crate::io::threads;
 
 /// A change may have to wait for the election of a writer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
+/// A page or a consumer stands still while it waits for a schema.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Some registries quote a whole schema in a message.
 const MESSAGE_CHARS_MAX: usize = 4000;
 const NO_SUCH_SUBJECT: u32 = 40401;
@@ -47,6 +49,8 @@ pub(crate) enum RegistryCallError {
     Stopped,
     #[error("The answer, with the HTTP status {0}, is not that of a schema registry. Check the URL.")]
     Foreign(u16),
+    #[error("{0}")]
+    Unusable(String),
     /// `code` is the API's `error_code`, or else the status again.
     #[error("{message}")]
     Refused { status: u16, code: u32, message: String },
@@ -55,6 +59,20 @@ pub(crate) enum RegistryCallError {
 impl RegistryCallError {
     pub(crate) fn is_missing_subject(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == NO_SUCH_SUBJECT)
+    }
+
+    /// True if any other request would fail too.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable { .. }
+                | Self::Stopped
+                | Self::Foreign(_)
+                | Self::Refused {
+                    status: 401 | 500..,
+                    ..
+                }
+        )
     }
 
     /// True if the subject is missing, or if this registry lacks the route.
@@ -362,11 +380,26 @@ impl RegistryClient {
             body: body.map(|body| body.to_string()).unwrap_or_default().into(),
             is_forwarded: false,
         };
-        let response = self.exchange(request).await?;
-        if response.status != 200 {
-            return Err(RegistryCallError::of_response(&response));
-        }
-        serde_json::from_slice(&response.body).map_err(|_| RegistryCallError::Foreign(response.status))
+        body_of(&self.exchange(request).await?)
+    }
+
+    /// With the registry of its own process, it must not be called on the thread of a runtime.
+    pub(super) fn get_blocking<T: DeserializeOwned>(&self, target: &str) -> RegistryCallResult<T> {
+        let request = ApiRequest {
+            method: Method::GET,
+            target: target.to_owned(),
+            body: Default::default(),
+            is_forwarded: false,
+        };
+        body_of(&match self.0.clone() {
+            WayToRegistry::Remote(mut instances) => {
+                instances
+                    .iter_mut()
+                    .for_each(|(_, remote)| remote.timeout = LOOK_UP_TIMEOUT);
+                first_answer(&instances, &request)?
+            }
+            WayToRegistry::InProcess(_, runtime, _) => runtime.block_on(self.exchange(request))?,
+        })
     }
 
     async fn exchange(&self, request: ApiRequest) -> RegistryCallResult<ApiResponse> {
@@ -381,6 +414,13 @@ impl RegistryClient {
             }
         }
     }
+}
+
+fn body_of<T: DeserializeOwned>(response: &ApiResponse) -> RegistryCallResult<T> {
+    if response.status != 200 {
+        return Err(RegistryCallError::of_response(response));
+    }
+    serde_json::from_slice(&response.body).map_err(|_| RegistryCallError::Foreign(response.status))
 }
 
 /// Tries the instances in turn, and blocks.
@@ -422,7 +462,7 @@ fn sound_url(text: &str) -> Option<String> {
 }
 
 /// These three names would vanish from a path, and `/config/` is the config of the whole registry.
-fn in_path(subject: &str) -> RegistryCallResult<String> {
+pub(super) fn in_path(subject: &str) -> RegistryCallResult<String> {
     match subject {
         "" | "." | ".." => Err(RegistryCallError::Subject(subject.to_owned())),
         _ => Ok(utf8_percent_encode(subject, ESCAPED_IN_PATH).to_string()),

@@ -10,6 +10,7 @@
 //! state, records   the subjects in memory, and the JSON of the topic (pure)
 //! formats/         Avro, Protobuf and JSON Schema (pure)
 //! client, remote   the typed calls of the tool and the console, and HTTP to another registry
+//! look_up          fetches the schema that a record names
 //! for_console      lets the console of the same node in, on the conditions of the port
 //! ```
 //!
@@ -27,6 +28,7 @@ pub(crate) mod formats;
 mod gate;
 mod in_node;
 mod json;
+mod look_up;
 mod port;
 mod records;
 pub(crate) mod remote;
@@ -37,6 +39,7 @@ mod subject;
 pub(crate) use api::{ApiRequest, ApiResponse, Level};
 pub(crate) use for_console::{ConsoleGuest, NoAdmission, OwnRegistry};
 pub(crate) use in_node::NodeRegistry;
+pub(crate) use look_up::SchemaId;
 // The simulation runs instances without their ports.
 #[cfg(test)]
 pub(crate) use {

@@ -5,9 +5,10 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{Request, header};
+use axum::http::request::Builder;
+use axum::http::{Request, Response, header};
 use tokio::sync::Semaphore;
-use ureq::Agent;
+use ureq::{Agent, AsSendBody, Body};
 
 use super::service::{ForwardFailure, Forwarder};
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
@@ -50,6 +51,8 @@ impl RemoteError {
 pub(crate) struct RemoteRegistry {
     agent: Agent,
     url: String,
+    /// It covers a whole exchange.
+    pub(super) timeout: Duration,
     /// The value of the header `Authorization`.
     pub(crate) authorization: Option<String>,
 }
@@ -63,7 +66,6 @@ impl RemoteRegistry {
     ) -> Result<Self, RemoteError> {
         let config = Agent::config_builder()
             .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_global(Some(timeout))
             .http_status_as_error(false)
             .max_redirects(0)
             .proxy(None)
@@ -74,6 +76,7 @@ impl RemoteRegistry {
         Ok(Self {
             agent: https_client::agent(config, url.starts_with("https:").then_some(&ssl_keys))?,
             url: url.trim_end_matches('/').to_owned(),
+            timeout,
             authorization: None,
         })
     }
@@ -90,12 +93,8 @@ impl RemoteRegistry {
             head = head.header(FORWARDED_HEADER, "true");
         }
         let mut response = match request.body.is_empty() {
-            true => self.agent.run(head.body(()).map_err(ureq::Error::from)?)?,
-            false => {
-                let head = head.header(header::CONTENT_TYPE, MEDIA_TYPE);
-                self.agent
-                    .run(head.body(&request.body[..]).map_err(ureq::Error::from)?)?
-            }
+            true => self.run(head, ())?,
+            false => self.run(head.header(header::CONTENT_TYPE, MEDIA_TYPE), &request.body[..])?,
         };
         let body = response
             .body_mut()
@@ -106,6 +105,11 @@ impl RemoteRegistry {
             status: response.status().as_u16(),
             body: body.into(),
         })
+    }
+
+    fn run(&self, head: Builder, body: impl AsSendBody) -> Result<Response<Body>, ureq::Error> {
+        let request = self.agent.configure_request(head.body(body)?);
+        self.agent.run(request.timeout_global(Some(self.timeout)).build())
     }
 }
 

@@ -42,6 +42,7 @@ pub(crate) mod health;
 pub(crate) mod partitions;
 pub(crate) mod produce;
 pub(crate) mod record_json;
+pub(crate) mod records;
 pub(crate) mod schemas;
 pub(crate) mod security;
 pub(crate) mod shell;

@@ -362,3 +362,32 @@ pub(crate) fn name_transaction_status(json: &mut Json) {
         *status = Json::Text((*name).to_owned());
     }
 }
+
+/// Decodes the subscriptions and assignments of a group's members. Those that do not decode stay bytes.
+pub(crate) fn decode_members(json: &mut Json) {
+    if json.get_mut("protocolType") != Some(&mut Json::Text("consumer".to_owned())) {
+        return;
+    }
+    let Some(Json::Array(members)) = json.get_mut("members") else {
+        return;
+    };
+    for member in members {
+        for (field, schema) in [
+            ("subscription", "ConsumerProtocolSubscription"),
+            ("assignment", "ConsumerProtocolAssignment"),
+        ] {
+            let Some(value) = member.get_mut(field) else {
+                continue;
+            };
+            let Json::Bytes(bytes) = &*value else { continue };
+            let mut reader = FieldReader { rest: bytes };
+            let decoded = reader
+                .i16()
+                .ok()
+                .and_then(|version| decode_prefix(by_name(schema)?, version, &mut reader).ok());
+            if let Some(decoded) = decoded {
+                *value = decoded;
+            }
+        }
+    }
+}

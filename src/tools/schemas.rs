@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::shell::flags::{file, switch, value};
 use super::shell::java_style::joined;
 use super::shell::{Call, Syntax, Tool, ToolError, ToolResult, files};
+use crate::cluster_client::Properties;
 use crate::config::providers::ConfigProviders;
 use crate::registry::Level;
 use crate::registry::client::{RegistryCallError, RegistryClient, SchemaReference, SchemaText};
@@ -27,7 +28,8 @@ const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
-const DEFAULT_URL: &str = "http://localhost:8081";
+pub(super) const URL: &str = "schema.registry.url";
+pub(super) const DEFAULT_URL: &str = "http://localhost:8081";
 /// Serializers take each of their keys with this prefix too, and those of TLS only with it.
 const PREFIX: &str = "schema.registry.";
 const LOGIN: &str = "basic.auth.user.info";
@@ -136,28 +138,29 @@ fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
         Some(path) => files::read_properties(path)?,
         None => BTreeMap::new(),
     };
-    let properties = ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?;
-    let property = |key: &str| {
-        properties
-            .get(key)
-            .map(|text| text.trim())
-            .filter(|text| !text.is_empty())
-    };
-    let ssl_keys = properties.iter().filter_map(|(key, text)| {
-        let key = key.strip_prefix(PREFIX).filter(|key| key.starts_with("ssl."))?;
-        Some((key.to_owned(), text.clone()))
-    });
+    let properties = Properties(ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?);
+    let url = url_of(call.flags.text("url")?, &properties);
+    client_of(url.as_deref().unwrap_or(DEFAULT_URL), &properties)
+}
+
+/// The URL that a flag, the properties or the environment name.
+pub(super) fn url_of(flag: Option<&str>, properties: &Properties) -> Option<String> {
+    let property = properties.text(URL).filter(|url| !url.is_empty());
     let variable = std::env::var("SCHEMA_REGISTRY_URL")
         .ok()
         .filter(|url| !url.trim().is_empty());
-    let url = call
-        .flags
-        .text("url")?
-        .or(property("schema.registry.url"))
-        .or(variable.as_deref());
+    flag.or(property).map(str::to_owned).or(variable)
+}
+
+pub(super) fn client_of(url: &str, properties: &Properties) -> ToolResult<RegistryClient> {
+    let property = |key: &str| properties.text(key).filter(|text| !text.is_empty());
+    let ssl_keys = properties.0.iter().filter_map(|(key, text)| {
+        let key = key.strip_prefix(PREFIX).filter(|key| key.starts_with("ssl."))?;
+        Some((key.to_owned(), text.clone()))
+    });
     let login = property(&format!("{PREFIX}{LOGIN}")).or(property(LOGIN));
     Ok(RegistryClient::remote(
-        url.unwrap_or(DEFAULT_URL),
+        url,
         &BTreeMap::from_iter(ssl_keys),
         login,
     )?)

@@ -1,4 +1,4 @@
-//! Finds where the logs of a subscription end, and where their last records begin.
+//! Finds where the logs of a subscription end, and where their last records or those of a time begin.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -28,6 +28,22 @@ impl Cluster {
         }
         let partitions = subscription.partitions(&subscription.select(metadata, settings)?);
         self.offsets_of_all(partitions, LATEST, settings).await
+    }
+
+    /// For each partition, the offset of its first record at or after a time, or else its end.
+    pub(crate) async fn time_starts(
+        &self,
+        ends: &Offsets,
+        time_ms: i64,
+        settings: &ConsumerSettings,
+    ) -> ClusterResult<Offsets> {
+        let mut starts = self
+            .offsets_of_all(ends.keys().cloned().collect(), time_ms, settings)
+            .await?;
+        for (start, end) in starts.values_mut().zip(ends.values()) {
+            *start = if *start < 0 { *end } else { (*start).min(*end) };
+        }
+        Ok(starts)
     }
 
     /// For each partition, the offset from which a consumer sees its last `count` records before `ends`.

@@ -31,7 +31,7 @@ mod watched;
 
 pub(crate) use plan::{Plan, Start, Subscription};
 pub(crate) use reader::Consumer;
-pub(crate) use records::{ConsumerRecord, Verdict};
+pub(crate) use records::{ConsumerRecord, TransactionDoubt, Verdict};
 pub(crate) use settings::{ConsumerSettings, OffsetReset};
 pub(crate) use share::{Acknowledgement, ShareConsumer};
 pub(crate) use slice::{Slice, SliceReading, SliceRequest};

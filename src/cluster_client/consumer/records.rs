@@ -34,7 +34,26 @@ pub(crate) struct ConsumerRecord<'a> {
     pub(crate) leader_epoch: i32,
     /// Only a share group counts deliveries.
     pub(crate) delivery_count: Option<i16>,
+    /// Only the records of a `Slice` have it.
+    pub(crate) doubt: Option<TransactionDoubt>,
     pub(crate) fields: RawRecord<'a>,
+}
+
+/// Why a consumer with `read_committed` does not get a record of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TransactionDoubt {
+    Aborted,
+    /// Its own transaction or an earlier one is open. Until that ends, a broker tells no outcome.
+    Pending,
+}
+
+impl TransactionDoubt {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Aborted => "aborted",
+            Self::Pending => "pending",
+        }
+    }
 }
 
 /// What the application says about a record that it is shown.
@@ -96,6 +115,8 @@ pub(super) struct Fetched {
     aborted: Vec<(i64, i64)>,
     /// The producers whose aborted transaction has begun, and whose marker is still to come.
     aborting_producers: HashSet<i64>,
+    /// With a last stable offset here, the records that are not committed are shown, each with its doubt.
+    pub(super) marks_with: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -105,6 +126,7 @@ struct OpenBatch {
     /// The unread records, uncompressed.
     payload: Bytes,
     remaining: i32,
+    doubt: Option<TransactionDoubt>,
     next: Position,
 }
 
@@ -144,6 +166,7 @@ impl Fetched {
             open: None,
             aborted: Vec::new(),
             aborting_producers: HashSet::new(),
+            marks_with: None,
         })
     }
 
@@ -236,6 +259,7 @@ impl Fetched {
                     timestamp_type: batch.timestamp_type,
                     leader_epoch: batch.next.leader_epoch,
                     delivery_count: None,
+                    doubt: batch.doubt,
                     fields,
                 };
                 if visit(&record) == Verdict::Leave {
@@ -264,7 +288,14 @@ impl Fetched {
             bytes = self.inflate(|limit| upgraded(&bytes, limit))?;
             header = BatchHeader::parse(&bytes)?;
         }
-        let remaining = match self.is_hidden(&header, &bytes)? {
+        let doubt = match (self.is_aborted(&header, &bytes)?, self.marks_with) {
+            (true, _) => Some(TransactionDoubt::Aborted),
+            (false, Some(stable)) if header.is_transactional() && header.base_offset >= stable => {
+                Some(TransactionDoubt::Pending)
+            }
+            (false, _) => None,
+        };
+        let remaining = match header.is_control() || (doubt.is_some() && self.marks_with.is_none()) {
             true => 0,
             false => header.records_count,
         };
@@ -277,6 +308,7 @@ impl Fetched {
             timestamp_type,
             payload,
             remaining,
+            doubt,
             next,
         })
     }
@@ -291,9 +323,8 @@ impl Fetched {
         result
     }
 
-    /// True for a control batch or an aborted one. It also keeps track of the aborted transactions, so it
-    /// must see each batch once and in order.
-    fn is_hidden(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
+    /// It also keeps track of the aborted transactions, so it must see each batch once and in order.
+    fn is_aborted(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
         while let Some((_, producer_id)) = self.aborted.pop_if(|(first, _)| *first <= header.last_offset()) {
             self.aborting_producers.insert(producer_id);
         }
@@ -302,7 +333,7 @@ impl Fetched {
         if is_aborted && is_marker && control_type_of(batch)? == ControlRecordType::Abort {
             self.aborting_producers.remove(&header.producer_id);
         }
-        Ok(is_aborted || header.is_control())
+        Ok(is_aborted)
     }
 }
 

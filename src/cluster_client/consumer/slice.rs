@@ -30,9 +30,11 @@ pub(crate) struct SliceRequest {
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
     pub(crate) bytes: Bytes,
-    /// The first offset and the producer id of each transaction whose records are to be hidden.
+    /// The first offset and the producer id of each aborted transaction.
     pub(crate) aborted: Vec<(i64, i64)>,
     pub(crate) last_stable_offset: i64,
+    /// True if the records that are not committed are marked. Otherwise they are hidden.
+    pub(crate) marks_doubts: bool,
 }
 
 /// What the reading of a slice has come to.
@@ -49,11 +51,30 @@ pub(crate) struct SliceReading {
 
 impl Cluster {
     /// Makes one attempt. A broker that throttles the client answers with an empty slice.
+    ///
+    /// A broker names the aborted transactions only to a reader of committed records, but sends it their
+    /// records too. So this reads as one, up to the last stable offset.
     pub(crate) async fn fetch_slice(&self, wanted: &SliceRequest) -> ClusterResult<Slice> {
-        self.await_slice(wanted, -1, Duration::ZERO).await
+        let committed = SliceRequest {
+            isolation_level: IsolationLevel::ReadCommitted,
+            ..wanted.clone()
+        };
+        let mut slice = self.await_slice(&committed, -1, Duration::ZERO).await?;
+        let marks_doubts = wanted.isolation_level == IsolationLevel::ReadUncommitted;
+        if marks_doubts && slice.bytes.is_empty() && wanted.offset >= slice.last_stable_offset {
+            slice = self.await_slice(wanted, -1, Duration::ZERO).await?;
+            // The open transaction has ended in between, and may have been aborted.
+            if wanted.offset < slice.last_stable_offset {
+                slice = self.await_slice(&committed, -1, Duration::ZERO).await?;
+            }
+        }
+        Ok(Slice {
+            marks_doubts,
+            ..slice
+        })
     }
 
-    /// Like [`Self::fetch_slice`], but the broker waits for records, and must lead in `leader_epoch` unless
+    /// One fetch as it is asked for. The broker waits for records, and must lead in `leader_epoch` unless
     /// that is -1.
     pub(crate) async fn await_slice(
         &self,
@@ -93,6 +114,7 @@ impl Cluster {
         Ok(Slice {
             aborted: aborted.map(|it| (it.first_offset, it.producer_id.0)).collect(),
             last_stable_offset: answer.last_stable_offset,
+            marks_doubts: false,
             bytes: answer.records.unwrap_or_default(),
         })
     }
@@ -119,6 +141,7 @@ impl Slice {
         // The last argument has the checksums verified.
         let mut fetched = Fetched::new(partition, wanted.clone(), self.bytes, true)?;
         fetched.inflated_size_max = inflated_max;
+        fetched.marks_with = self.marks_doubts.then_some(self.last_stable_offset);
         fetched.hide_aborted(self.aborted.into_iter());
         let mut reading = SliceReading {
             reached: wanted.start,

@@ -146,6 +146,15 @@ impl Producer {
     /// Queues the record and returns its partition. It waits up to `max.block.ms` for the topic and for
     /// memory. A record that is queued gets an [outcome](Self::outcomes).
     pub(crate) async fn send(&mut self, record: &NewRecord<'_>) -> ClusterResult<usize> {
+        self.send_to(record, None).await
+    }
+
+    /// Like [`Self::send`]. The partitioner chooses only if the topic has no partition `wanted`.
+    pub(crate) async fn send_to(
+        &mut self,
+        record: &NewRecord<'_>,
+        wanted: Option<usize>,
+    ) -> ClusterResult<usize> {
         let record = &record.sized();
         let size = RECORD_BATCH_OVERHEAD + record.size;
         if !self.has_room_for(size) || size > self.settings.max_request_size || self.failure.is_some() {
@@ -153,7 +162,10 @@ impl Producer {
         }
         let queues = &mut self.queues[..self.partition_count];
         let random = |bound| fastrand::usize(..bound);
-        let partition = self.partitioner.choose(record, queues, &self.settings, random);
+        let partition = match wanted.filter(|index| *index < queues.len()) {
+            Some(index) => index,
+            None => self.partitioner.choose(record, queues, &self.settings, random),
+        };
         self.buffered_bytes += queues[partition].append(record, &self.settings, || self.clock.monotonic_ms());
         Ok(partition)
     }

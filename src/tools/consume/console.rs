@@ -17,6 +17,8 @@ use super::stdout::{self, Stdout};
 use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
 use crate::stable_sort::CollectByInsert;
+use crate::tools::records::flags::{FORMAT_FLAGS, format_of};
+use crate::tools::records::{self, Decoder, Finding, Format, Part, Query};
 use crate::tools::shell::files::read_properties;
 use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
@@ -25,15 +27,17 @@ use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A short `--timeout-ms` must not hide why a login fails.
 const FIRST_CONTACT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// A schema that could not be had is asked for again after this time.
+const SCHEMA_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// The bound keeps sums with the present time from overflowing.
 const IDLE_MS_MAX: u64 = 1 << 40;
 
-pub(super) fn flags() -> [Arg; 8] {
+pub(super) fn flags() -> impl Iterator<Item = Arg> {
     let properties = "One property of the formatter: print.timestamp, print.partition, print.offset, \
         print.delivery, print.epoch, print.headers, print.key and print.value are true or false; \
         key.separator, line.separator, headers.separator and null.literal are texts; key.deserializer, \
         value.deserializer and headers.deserializer are classes.";
-    [
+    let own = [
         value("max-messages", "COUNT", "Ends after this many records."),
         value("timeout-ms", "MS", "Ends when no record has come for this long."),
         value(
@@ -54,7 +58,13 @@ pub(super) fn flags() -> [Arg; 8] {
             "One of Kafka's deserializers, for values.",
         ),
         switch("enable-systest-events", "Prints shutdown_complete at the end."),
-    ]
+        switch(
+            "decode",
+            "Decodes Avro, Protobuf and JSON Schema. The other flags here imply it.",
+        )
+        .help_heading("Formats"),
+    ];
+    own.into_iter().chain(records::flags::format_flags(|_| true))
 }
 
 /// The group that the flag, the properties and the file agree on.
@@ -97,16 +107,22 @@ enum Ending {
 pub(super) struct Console<'a> {
     call: &'a Call,
     formatter: Formatter,
+    decoder: Decoder,
+    /// A share consumer has none, because it would accept the records that it leaves out.
+    query: Option<Query>,
     stdout: Stdout,
     pub(super) max_records: Option<u64>,
     idle_timeout: Duration,
     /// True if a record that cannot be formatted is reported and rejected. Otherwise it ends the tool.
     rejects_on_error: bool,
     record_count: u64,
+    /// The records that the query has left out, and those of them that could not be decoded.
+    left_out_count: u64,
+    undecided_count: u64,
 }
 
 impl<'a> Console<'a> {
-    pub(super) fn new(call: &'a Call, rejects_on_error: bool) -> ToolResult<Self> {
+    pub(super) fn new(call: &'a Call, properties: &Properties, rejects_on_error: bool) -> ToolResult<Self> {
         let max_records = call
             .flags
             .number::<i64>("max-messages")?
@@ -117,14 +133,24 @@ impl<'a> Console<'a> {
             .and_then(|ms| u64::try_from(ms).ok());
         let class = call.flags.text("formatter")?.unwrap_or(formatter::DEFAULT_CLASS);
         let formatter = Formatter::new(class, &formatter_properties(call)?, call.out.is_json());
+        let formatter = formatter.map_err(ToolError::Failed)?;
+        let query = call
+            .flags
+            .declares("key")
+            .then(|| records::flags::query(call))
+            .transpose()?;
         Ok(Self {
             call,
-            formatter: formatter.map_err(ToolError::Failed)?,
+            decoder: records::flags::decoder(call, properties, default_formats(call, &formatter)?)?,
+            formatter,
+            query: query.filter(|query| !query.is_empty()),
             stdout: Stdout::new()?,
             max_records: max_records.map(|count| count.try_into().unwrap_or(0)),
             idle_timeout: Duration::from_millis(idle_ms.unwrap_or(u64::MAX).min(IDLE_MS_MAX)),
             rejects_on_error,
             record_count: 0,
+            left_out_count: 0,
+            undecided_count: 0,
         })
     }
 
@@ -194,6 +220,12 @@ impl<'a> Console<'a> {
         problem
             .iter()
             .for_each(|problem| call.out.problem_on_stderr(problem));
+        if self.undecided_count > 0 {
+            let count = self.undecided_count;
+            call.out.problem_on_stderr(&format!(
+                "Of the records that were left out, {count} could not be decoded."
+            ));
+        }
         call.out
             .note(&format!("Processed a total of {} messages", self.record_count));
         if call.flags.has("enable-systest-events") {
@@ -210,6 +242,7 @@ impl<'a> Console<'a> {
             pin!(stdout::closed()),
             pin!(sleep_until(Instant::now() + self.idle_timeout)),
         );
+        let mut renewed = Instant::now();
         while Some(self.record_count) != self.max_records {
             tokio::select! {
                 biased;
@@ -223,7 +256,11 @@ impl<'a> Console<'a> {
                 },
                 () = &mut idle => return Ending::Idle,
             }
-            let (count_before, mut failure) = (self.record_count, None);
+            if renewed.elapsed() >= SCHEMA_RETRY_INTERVAL {
+                self.decoder.catalog.renew();
+                renewed = Instant::now();
+            }
+            let (count_before, mut failure) = (self.record_count + self.left_out_count, None);
             source.read(|record| self.format(record, &mut failure));
             let mut write = pin!(self.stdout.write_piece());
             tokio::select! {
@@ -242,7 +279,7 @@ impl<'a> Console<'a> {
             if let Some(reason) = failure {
                 return Ending::CannotFormat(reason);
             }
-            if self.record_count > count_before {
+            if self.record_count + self.left_out_count > count_before {
                 idle.as_mut().reset(Instant::now() + self.idle_timeout);
             }
         }
@@ -255,8 +292,15 @@ impl<'a> Console<'a> {
         if self.stdout.is_piece_full() || Some(self.record_count) == self.max_records {
             return Verdict::Leave;
         }
+        if !self.is_wanted(record) {
+            self.left_out_count += 1;
+            return Verdict::Take;
+        }
         self.record_count += 1;
-        let Err(reason) = self.formatter.write(record, &mut self.stdout.piece) else {
+        let Err(reason) = self
+            .formatter
+            .write(record, &mut self.decoder, &mut self.stdout.piece)
+        else {
             return Verdict::Take;
         };
         let reason = format!(
@@ -270,6 +314,45 @@ impl<'a> Console<'a> {
         *failure = Some(reason);
         Verdict::Leave
     }
+
+    fn is_wanted(&mut self, record: &ConsumerRecord<'_>) -> bool {
+        let finding = self
+            .query
+            .as_ref()
+            .map(|query| query.judge(record, &mut self.decoder));
+        if let Some(Finding::Undecided(reason)) = &finding {
+            if self.undecided_count == 0 {
+                self.call
+                    .out
+                    .warn(&format!("Records that cannot be decoded are left out. {reason}"));
+            }
+            self.undecided_count += 1;
+        }
+        finding.is_none_or(|finding| finding == Finding::Match)
+    }
+}
+
+/// Without one of kavka's flags, keys and values are printed as Kafka's tool prints them.
+fn default_formats(call: &Call, formatter: &Formatter) -> ToolResult<[Format; 2]> {
+    let mut flags = ["decode", "schema-registry", "field", "key", "text"]
+        .into_iter()
+        .chain(FORMAT_FLAGS);
+    let decodes = flags.any(|flag| call.flags.has_if_declared(flag));
+    for part in Part::BOTH {
+        if format_of(call, part)?.is_some() && !formatter.leaves_alone(part) {
+            misuse!(
+                "--{} cannot be used with a deserializer or with another formatter.",
+                FORMAT_FLAGS[part as usize]
+            );
+        }
+    }
+    Ok(Part::BOTH.map(|part| {
+        if decodes && formatter.leaves_alone(part) {
+            Format::Auto
+        } else {
+            Format::Text
+        }
+    }))
 }
 
 fn formatter_properties(call: &Call) -> ToolResult<Properties> {

@@ -7,6 +7,7 @@ use super::console::{self, Console};
 use crate::cluster_client::Properties;
 use crate::cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
 use crate::common::TopicPartition;
+use crate::tools::records::flags::{query_flags, time_of};
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
@@ -74,32 +75,41 @@ fn flags(command: Command) -> Command {
         .args(client::subscription_flags())
         .args(own)
         .args(console::flags())
+        .args(query_flags())
         .args(broker_flags())
 }
 
 async fn run(call: &Call) -> ToolResult {
     let mut plan = plan(call)?;
     let tail: Option<usize> = call.flags.number("tail")?;
+    let since_ms = time_of(call, "since")?;
     let properties = properties(call)?;
-    let console = Console::new(call, call.flags.has("skip-message-on-error"))?;
+    let console = Console::new(call, &properties, call.flags.has("skip-message-on-error"))?;
     let (settings, cluster) = (
         ConsumerSettings::new(&properties)?,
         client::cluster(call, &properties)?,
     );
-    // Both flags need the present ends of the logs. `prepare` and `patience` apply `--timeout-ms` to the
+    // These flags need the present ends of the logs. `prepare` and `patience` apply `--timeout-ms` to the
     // search.
-    if tail.is_some() || call.flags.has("exit-at-end") {
+    if tail.is_some() || since_ms.is_some() || call.flags.has("exit-at-end") {
         let ends = console
             .prepare(cluster.log_ends(&plan.subscription, &settings))
             .await?;
-        if let Some(count) = tail {
-            let starts = cluster
-                .tail_starts(&ends, count, &settings, console.patience())
-                .await?
-                .into_iter();
-            plan.starts = starts
-                .map(|(partition, offset)| (partition, Start::Offset(offset)))
-                .collect();
+        let starts = match (tail, since_ms) {
+            (Some(count), _) => {
+                cluster
+                    .tail_starts(&ends, count, &settings, console.patience())
+                    .await?
+            }
+            (_, Some(time_ms)) => {
+                console
+                    .prepare(cluster.time_starts(&ends, time_ms, &settings))
+                    .await?
+            }
+            _ => Default::default(),
+        };
+        for (partition, offset) in starts {
+            plan.starts.insert(partition, Start::Offset(offset));
         }
         plan.ends = call.flags.has("exit-at-end").then_some(ends);
     }
@@ -112,7 +122,8 @@ async fn run(call: &Call) -> ToolResult {
 fn plan(call: &Call) -> ToolResult<Plan> {
     let flags = &call.flags;
     let subscription = client::subscription(call)?;
-    flags.exclude("tail", &["from-beginning", "offset"])?;
+    flags.exclude("tail", &["from-beginning", "offset", "since"])?;
+    flags.exclude("since", &["offset"])?;
     let (topic, index) = match (&subscription, flags.number::<i32>("partition")?) {
         (_, None) if flags.has("offset") => misuse!("The partition is required when offset is specified."),
         (_, None) => return Ok(Plan::new(subscription)),
@@ -146,7 +157,10 @@ fn start_at(offset: &str) -> ToolResult<Start> {
 fn properties(call: &Call) -> ToolResult<Properties> {
     let (flags, mut properties) = (&call.flags, call.client_properties()?);
     if let Some(group) = console::group_id(call, &properties)? {
-        if let Some(flag) = ["partition", "tail"].into_iter().find(|flag| flags.has(flag)) {
+        if let Some(flag) = ["partition", "tail", "since"]
+            .into_iter()
+            .find(|flag| flags.has(flag))
+        {
             misuse!("Options group and {flag} cannot be specified together.");
         }
         properties.set("group.id", group);
@@ -157,7 +171,7 @@ fn properties(call: &Call) -> ToolResult<Properties> {
         }
         (_, true) => properties.set("auto.offset.reset", "earliest"),
         // If retention takes the first records of the tail, the others are still wanted.
-        (None | Some("latest"), false) if flags.has("tail") => {
+        (None | Some("latest"), false) if flags.has("tail") || flags.has("since") => {
             properties.set("auto.offset.reset", "earliest")
         }
         (_, false) => {}

@@ -59,7 +59,7 @@ async fn run(call: &Call) -> ToolResult {
     let group = console::group_id(call, &properties)?;
     properties.set("group.id", group.as_deref().unwrap_or(NAME));
     properties.set_if_absent("client.id", NAME);
-    let console = Console::new(call, call.flags.has("reject-message-on-error"))?;
+    let console = Console::new(call, &properties, call.flags.has("reject-message-on-error"))?;
     let settings = ConsumerSettings::for_share_group(&properties)?;
     let cluster = client::cluster(call, &properties)?;
     let consumer = ShareConsumer::new(

@@ -2,14 +2,13 @@
 
 use std::io::Write;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-
 use super::deserializer::{Charset, Deserializer};
 use crate::cluster_client::Properties;
 use crate::cluster_client::consumer::ConsumerRecord;
+use crate::cluster_client::producer::Headers;
 use crate::record::TimestampType;
 use crate::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
+use crate::tools::records::{Decoder, Draft, Format, Part, json_line, plain_text};
 
 pub(super) const DEFAULT_CLASS: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
 
@@ -122,12 +121,27 @@ impl Formatter {
         }
     }
 
-    pub(super) fn write(&self, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> FormatResult {
+    /// True if it prints this part as it is, so that a format of kavka's can take over.
+    pub(super) fn leaves_alone(&self, part: Part) -> bool {
         match self {
-            Self::Columns(columns) => columns.write(record, out),
+            Self::Columns(Columns { deserializers, .. }) | Self::Json(deserializers) => {
+                deserializers.of(part) == Deserializer::ByteArray
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn write(
+        &self,
+        record: &ConsumerRecord<'_>,
+        decoder: &mut Decoder,
+        out: &mut Vec<u8>,
+    ) -> FormatResult {
+        match self {
+            Self::Columns(columns) => columns.write(record, decoder, out),
             Self::Json(deserializers) => {
                 let start = out.len();
-                write_json(deserializers, record, out).inspect_err(|_| out.truncate(start))
+                write_json(deserializers, record, decoder, out).inspect_err(|_| out.truncate(start))
             }
             Self::Coordinator(module, types) => {
                 let json = coordinator_json(module, *types, record)?;
@@ -147,6 +161,10 @@ impl Deserializers {
             value: Deserializer::of_field(properties, "value")?,
             headers: Deserializer::of_field(properties, "headers")?,
         })
+    }
+
+    fn of(&self, part: Part) -> Deserializer {
+        [self.key, self.value][part as usize]
     }
 }
 
@@ -172,11 +190,11 @@ impl Columns {
         }
     }
 
-    fn write(&self, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> FormatResult {
+    fn write(&self, record: &ConsumerRecord<'_>, decoder: &mut Decoder, out: &mut Vec<u8>) -> FormatResult {
         for (index, column) in self.columns.iter().enumerate() {
             match column {
-                Column::Value => self.write_field(self.deserializers.value, record.fields.value, out)?,
-                Column::Key => self.write_field(self.deserializers.key, record.fields.key, out)?,
+                Column::Value => self.write_part(Part::Value, record, decoder, out)?,
+                Column::Key => self.write_part(Part::Key, record, decoder, out)?,
                 Column::Headers => self.write_headers(record, out)?,
                 Column::Timestamp => match record.timestamp_type {
                     TimestampType::NoTimestampType => write!(out, "NO_TIMESTAMP")?,
@@ -200,6 +218,22 @@ impl Columns {
             out.extend_from_slice(separator.as_bytes());
         }
         Ok(())
+    }
+
+    fn write_part(
+        &self,
+        part: Part,
+        record: &ConsumerRecord<'_>,
+        decoder: &mut Decoder,
+        out: &mut Vec<u8>,
+    ) -> FormatResult {
+        match decoder
+            .decode(record, part)
+            .filter(|decoded| decoded.format != Format::Text)
+        {
+            Some(decoded) => Ok(out.write_all(plain_text(&decoded).as_bytes())?),
+            None => self.write_field(self.deserializers.of(part), part.of(&record.fields), out),
+        }
     }
 
     /// As in Java, the deserializer also gets the literal that stands for null.
@@ -228,51 +262,31 @@ impl Columns {
     }
 }
 
-fn write_json(deserializers: &Deserializers, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> FormatResult {
-    let optional = |number: i64| serde_json::Value::from(Some(number).filter(|number| *number >= 0));
-    write!(out, "{{\"topic\":")?;
-    serde_json::to_writer(&mut *out, &*record.partition.topic)?;
-    write!(
+fn write_json(
+    deserializers: &Deserializers,
+    record: &ConsumerRecord<'_>,
+    decoder: &mut Decoder,
+    out: &mut Vec<u8>,
+) -> FormatResult {
+    let Deserializers { key, value, headers } = *deserializers;
+    if [key, value, headers] == [Deserializer::ByteArray; 3] {
+        return Ok(json_line::write(record, decoder, false, out)?);
+    }
+    let (original, mut buffer) = (Draft::of(&record.fields), Headers::default());
+    let mut texts = original.clone();
+    let of_headers = texts.headers.iter_mut().map(|(_, value)| (headers, value));
+    for (deserializer, field) in [key, value].into_iter().zip(&mut texts.parts).chain(of_headers) {
+        if let Some(bytes) = field {
+            deserializer.write(&std::mem::take(bytes), bytes)?;
+        }
+    }
+    let fields = texts.record(record.timestamp, &mut buffer).raw();
+    Ok(json_line::write(
+        &ConsumerRecord { fields, ..*record },
+        decoder,
+        texts != original,
         out,
-        ",\"partition\":{},\"offset\":{}",
-        record.partition.partition, record.offset
-    )?;
-    write!(out, ",\"timestamp\":{}", optional(record.timestamp))?;
-    write!(out, ",\"timestamp_type\":\"{}\"", record.timestamp_type)?;
-    write!(out, ",\"leader_epoch\":{}", optional(record.leader_epoch.into()))?;
-    if let Some(count) = record.delivery_count {
-        write!(out, ",\"delivery_count\":{count}")?;
-    }
-    write!(out, ",\"headers\":[")?;
-    for (index, (key, value)) in record.fields.headers().enumerate() {
-        write!(out, "{}{{\"key\":", if index > 0 { "," } else { "" })?;
-        write_json_field(Deserializer::ByteArray, Some(key), out)?;
-        write!(out, ",\"value\":")?;
-        write_json_field(deserializers.headers, value, out)?;
-        out.push(b'}');
-    }
-    write!(out, "],\"key\":")?;
-    write_json_field(deserializers.key, record.fields.key, out)?;
-    write!(out, ",\"value\":")?;
-    write_json_field(deserializers.value, record.fields.value, out)?;
-    Ok(writeln!(out, "}}")?)
-}
-
-/// Bytes that are not UTF-8 become an object, so that nobody takes their Base64 for their text.
-fn write_json_field(deserializer: Deserializer, field: Option<&[u8]>, out: &mut Vec<u8>) -> FormatResult {
-    let Some(mut bytes) = field else {
-        return Ok(write!(out, "null")?);
-    };
-    let mut deserialized = Vec::new();
-    if deserializer != Deserializer::ByteArray {
-        deserializer.write(bytes, &mut deserialized)?;
-        bytes = &deserialized;
-    }
-    match std::str::from_utf8(bytes) {
-        Ok(text) => serde_json::to_writer(out, text)?,
-        Err(_) => write!(out, "{{\"base64\":\"{}\"}}", STANDARD.encode(bytes))?,
-    }
-    Ok(())
+    )?)
 }
 
 /// `None` for a record of another or an unknown type.

@@ -10,11 +10,13 @@ use clap::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 
+use super::encoder::{self, Encoder};
 use super::line_reader::{self, LineReader};
 use super::{Losses, input};
 use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
 use crate::io::clock::{Clock, SystemClock};
+use crate::tools::records::json_line;
 use crate::tools::shell::files::read_properties;
 use crate::tools::shell::flags::{file, optional_value, switch, value};
 use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
@@ -126,6 +128,7 @@ fn flags(command: Command) -> Command {
                 "Only Kafka's LineMessageReader is built in.",
             ),
         ])
+        .args(encoder::flags())
         .args(connection::broker_flags())
         .args(tuning)
 }
@@ -194,6 +197,10 @@ async fn run(call: &Call) -> ToolResult {
     let topic = reader_properties.0.get("topic").cloned().unwrap_or_default();
     let reader = LineReader::new(reader_properties)?;
     let properties = producer_properties(call)?;
+    let encoder = Encoder::of(call, &properties).await?;
+    if encoder.as_ref().is_some_and(Encoder::encodes_keys) && !reader.parses_keys() {
+        misuse!("The lines have no keys. Add --reader-property parse.key=true.");
+    }
     let mut settings = ProducerSettings::new(&properties)?;
     if properties.text("batch.size").is_none() {
         settings.allow_large_batches();
@@ -208,6 +215,7 @@ async fn run(call: &Call) -> ToolResult {
         call,
         producer: Producer::new(cluster, &topic, settings),
         reader,
+        encoder,
         losses: Losses {
             call,
             topic: &topic,
@@ -246,6 +254,7 @@ struct Console<'a> {
     call: &'a Call,
     producer: Producer,
     reader: LineReader,
+    encoder: Option<Encoder>,
     losses: Losses<'a>,
     is_sync: bool,
     prompts: bool,
@@ -295,10 +304,7 @@ impl Console<'_> {
             }
             let mut now_ms = clock.now_ms();
             for line in piece.text.split_terminator('\n') {
-                let record = self.reader.read(line, now_ms, &mut headers)?;
-                if let Err(error) = self.producer.send(&record).await {
-                    self.losses.add_refused(error, &self.producer)?;
-                }
+                self.send_line(line, now_ms, &mut headers).await?;
                 if self.is_sync {
                     self.wait_for_acknowledgement().await?;
                     now_ms = clock.now_ms();
@@ -306,6 +312,44 @@ impl Console<'_> {
                 self.prompt();
             }
             self.producer.poll().await;
+        }
+    }
+
+    async fn send_line(&mut self, line: &str, now_ms: i64, headers: &mut Headers) -> ToolResult {
+        let number = self.reader.line_count() + 1;
+        let refusal = |reason: String| {
+            ToolError::Failed(format!(
+                "Line {number} and those after it were not sent. {reason}"
+            ))
+        };
+        let draft;
+        let (record, partition) = match &mut self.encoder {
+            None => (self.reader.read(line, now_ms, headers)?, None),
+            Some(encoder) if encoder.reads_json => {
+                self.reader.pass_line();
+                if line.trim().is_empty() {
+                    return Ok(());
+                }
+                let read = json_line::read(line, &mut encoder.catalog)
+                    .map_err(|error| refusal(error.to_string()))?;
+                // Not all clients choose the same partition for a key, and a correction must follow its original.
+                let source = read.source.filter(|(topic, _)| topic == self.losses.topic);
+                draft = read.draft;
+                (
+                    draft.record(read.timestamp_ms.unwrap_or(now_ms), headers),
+                    source.map(|(_, index)| index),
+                )
+            }
+            Some(encoder) => {
+                draft = encoder
+                    .encode(&self.reader.read(line, now_ms, headers)?)
+                    .map_err(refusal)?;
+                (draft.record(now_ms, headers), None)
+            }
+        };
+        match self.producer.send_to(&record, partition).await {
+            Ok(_) => Ok(()),
+            Err(error) => self.losses.add_refused(error, &self.producer),
         }
     }
 

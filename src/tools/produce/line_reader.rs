@@ -93,6 +93,15 @@ impl LineReader {
         self.line_number
     }
 
+    /// Counts a line that is read in another way.
+    pub(super) fn pass_line(&mut self) {
+        self.line_number += 1;
+    }
+
+    pub(super) fn parses_keys(&self) -> bool {
+        self.key_separator.is_some()
+    }
+
     /// `headers` is a buffer that the record borrows. Its old content is dropped.
     pub(super) fn read<'a>(
         &mut self,

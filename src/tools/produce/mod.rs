@@ -4,11 +4,13 @@
 //! console_producer    sends the lines of stdin
 //! input               reads stdin, and cuts it at the ends of lines
 //! line_reader         turns a line into a key, a value and headers
+//! encoder             lines of JSON, and keys and values in a format or with a schema
 //! performance         producer-perf-test: sends generated records at a given rate
 //! payloads, stats     its records, and its figures
 //! ```
 
 mod console_producer;
+mod encoder;
 mod input;
 mod line_reader;
 mod payloads;

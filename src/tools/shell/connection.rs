@@ -105,6 +105,10 @@ pub(super) fn has_address(properties: &Properties) -> bool {
         .is_some()
 }
 
+pub(crate) fn is_for_default_address(properties: &Properties) -> bool {
+    properties.text(BROKERS) == Some(DEFAULT_ADDRESS)
+}
+
 impl Call {
     /// The flags with which this call has reached the cluster, for the commands that it suggests.
     pub(crate) fn connection_flags(&self) -> Vec<String> {
@@ -144,7 +148,7 @@ impl Call {
             _ => settings.on_slow_contact = Some(report),
         }
         let is_named = self.flags.has("bootstrap-server") || self.flags.has("profile");
-        if !is_named && properties.text(BROKERS) == Some(DEFAULT_ADDRESS) {
+        if !is_named && is_for_default_address(properties) {
             settings.no_contact_advice = Some(DEFAULT_ADDRESS_ADVICE);
         }
         Ok(Cluster::new(settings))

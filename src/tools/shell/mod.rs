@@ -11,7 +11,7 @@
 //! output        stdout and stderr, as text or JSON
 //! files         reads the files that flags name
 //! encoding      decodes those files and stdin
-//! time          reads a point in time
+//! time          reads and writes a point in time
 //! quoting       values in the commands that tools suggest
 //! java_style    orders and formats values as Java does
 //! table, units  columns of text; amounts of bytes, durations and counts

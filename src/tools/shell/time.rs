@@ -1,4 +1,4 @@
-//! Reads a point in time, for all tools and the console. Pure.
+//! Reads and writes a point in time, for all tools and the console. Pure.
 
 use std::ops::Range;
 
@@ -36,6 +36,14 @@ pub(crate) fn parse_ms(text: &str) -> Option<i64> {
         let pattern = Regex::new(&format!("^{form}{ZONE}$").replace('N', "[0-9]")).ok()?;
         Some(milliseconds_of(&pattern.captures(&text)?)?.max(0))
     })
+}
+
+/// A number that is no date stays a number.
+pub(crate) fn iso(timestamp_ms: i64) -> String {
+    match jiff::Timestamp::from_millisecond(timestamp_ms) {
+        Ok(time) if timestamp_ms >= 0 => format!("{time:.3}"),
+        _ => timestamp_ms.to_string(),
+    }
 }
 
 fn milliseconds_of(parts: &Captures<'_>) -> Option<i64> {

@@ -1,0 +1,88 @@
+//! kavka's own ways to make a record of a line: a line of JSON, or a key and a value in a format.
+
+use clap::Arg;
+
+use crate::cluster_client::Properties;
+use crate::cluster_client::producer::NewRecord;
+use crate::tools::records::flags::{self, FORMAT_FLAGS};
+use crate::tools::records::{Catalog, Draft, Encoding, Format, Part};
+use crate::tools::shell::flags::value;
+use crate::tools::shell::{Call, ToolResult};
+
+const SCHEMA_FLAGS: [&str; 2] = ["key-schema", "value-schema"];
+
+pub(super) fn flags() -> impl Iterator<Item = Arg> {
+    let schema = "SUBJECT|ID[#MESSAGE]";
+    let own = [
+        value(
+            "input",
+            "FORMAT",
+            "With json, each line is a record as --output json prints it.",
+        )
+        .value_parser(["text", "json"]),
+        value(
+            SCHEMA_FLAGS[0],
+            schema,
+            "The keys are JSON, and are encoded with this schema.",
+        ),
+        value(SCHEMA_FLAGS[1], schema, "The same for the values."),
+    ];
+    let own = own.map(|flag| flag.help_heading("Formats"));
+    own.into_iter().chain(flags::format_flags(Format::is_writable))
+}
+
+pub(super) struct Encoder {
+    pub(super) reads_json: bool,
+    pub(super) catalog: Catalog,
+    encodings: [Option<Encoding>; 2],
+}
+
+impl Encoder {
+    /// Returns `None` if the lines are sent as by Kafka's tool.
+    pub(super) async fn of(call: &Call, properties: &Properties) -> ToolResult<Option<Self>> {
+        let reads_json = call.flags.text("input")? == Some("json");
+        let own = [FORMAT_FLAGS, SCHEMA_FLAGS].concat();
+        if reads_json {
+            call.flags.exclude(
+                "input",
+                &[&own[..], &["reader-property", "reader-config"]].concat(),
+            )?;
+        } else if !own.iter().any(|flag| call.flags.has(flag)) {
+            return Ok(None);
+        }
+        let (registry, mut encodings) = (flags::registry(call, properties)?, [None, None]);
+        for part in Part::BOTH {
+            let index = part as usize;
+            call.flags.exclude(SCHEMA_FLAGS[index], &[FORMAT_FLAGS[index]])?;
+            encodings[index] = match (call.flags.text(SCHEMA_FLAGS[index])?, &registry) {
+                (Some(typed), Ok(registry)) => match registry.choose(typed).await {
+                    Ok((id, message)) => Some(Encoding::Schema(id, message)),
+                    Err(error) => fail!("--{}: {error}", SCHEMA_FLAGS[index]),
+                },
+                (Some(_), Err(reason)) => fail!("{reason}"),
+                (None, _) => flags::format_of(call, part)?.map(Encoding::Plain),
+            };
+        }
+        Ok(Some(Self {
+            reads_json,
+            catalog: Catalog::of(registry),
+            encodings,
+        }))
+    }
+
+    pub(super) fn encodes_keys(&self) -> bool {
+        self.encodings[Part::Key as usize].is_some()
+    }
+
+    /// `typed` has the texts of a line. A null stays one.
+    pub(super) fn encode(&mut self, typed: &NewRecord<'_>) -> Result<Draft, String> {
+        let (typed, mut draft) = (typed.raw(), Draft::of(&typed.raw()));
+        for (part, encoding) in Part::BOTH.into_iter().zip(&self.encodings) {
+            if let (Some(text), Some(encoding)) = (part.of(&typed), encoding) {
+                let encoded = draft.encode(part, &String::from_utf8_lossy(text), encoding, &mut self.catalog);
+                encoded.map_err(|error| format!("Its {} cannot be encoded. {error}", part.name()))?;
+            }
+        }
+        Ok(draft)
+    }
+}

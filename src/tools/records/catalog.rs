@@ -1,0 +1,92 @@
+//! The schemas that records have named, with bounds on the look-ups. Pure.
+//!
+//! Any bytes that begin with a zero look as if they named a schema, so look-ups that find nothing must end.
+//! A catalog belongs to one user and one request or run of a tool, so it shows nobody another's schemas.
+
+use std::collections::BTreeMap;
+
+use super::Part;
+use crate::registry::SchemaId;
+use crate::registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
+use crate::registry::formats::Schema;
+
+const SCHEMAS_MAX: usize = 1000;
+const SCHEMA_BYTES_MAX: usize = 16 << 20;
+/// Keys and values are counted apart, so that keys that are numbers do not keep values from being decoded.
+const FAILURES_MAX: usize = 100;
+
+/// Returns a schema, and the length of its text with that of its references.
+type LookUp = Box<dyn FnMut(SchemaId) -> RegistryCallResult<(Schema, usize)> + Send>;
+
+pub(crate) struct Catalog {
+    /// The error says why there is no registry to ask.
+    look_up: Result<LookUp, String>,
+    /// Why the registry has not answered. It is not asked again, or each record would wait for it.
+    outage: Option<String>,
+    known: BTreeMap<SchemaId, Result<Schema, String>>,
+    bytes: usize,
+    failures: [usize; 2],
+}
+
+impl Catalog {
+    /// A look-up blocks its thread.
+    pub(crate) fn of(registry: Result<RegistryClient, String>) -> Self {
+        Self::new(registry.map(|registry| Box::new(move |id| registry.look_up(id)) as LookUp))
+    }
+
+    pub(super) fn new(look_up: Result<LookUp, String>) -> Self {
+        Self {
+            look_up,
+            outage: None,
+            known: BTreeMap::new(),
+            bytes: 0,
+            failures: [0; 2],
+        }
+    }
+
+    pub(super) fn get(&mut self, id: SchemaId, part: Part) -> Result<&Schema, &str> {
+        let (is_full, failures) = (self.is_full(), &mut self.failures[part as usize]);
+        let look_up = self.look_up.as_mut().map_err(|reason| reason.as_str())?;
+        if !self.known.contains_key(&id) && self.outage.is_none() && !is_full && *failures < FAILURES_MAX {
+            match look_up(id) {
+                Ok((schema, bytes)) => {
+                    self.bytes += bytes;
+                    self.known.insert(id, Ok(schema));
+                }
+                Err(error) if error.is_outage() => self.outage = Some(reason_of(id, &error)),
+                Err(error) => {
+                    *failures += 1;
+                    self.known.insert(id, Err(reason_of(id, &error)));
+                }
+            }
+        }
+        match (self.known.get(&id), &self.outage) {
+            (Some(found), _) => found.as_ref().map_err(String::as_str),
+            (None, Some(outage)) => Err(outage),
+            (None, None) => Err("These records name too many schemas, so this one was not looked up."),
+        }
+    }
+
+    /// For a reader that runs for long. What has failed is tried again, and a full catalog begins anew.
+    pub(crate) fn renew(&mut self) {
+        if self.is_full() {
+            (self.known, self.bytes) = Default::default();
+        }
+        self.known.retain(|_, schema| schema.is_ok());
+        (self.outage, self.failures) = Default::default();
+    }
+
+    fn is_full(&self) -> bool {
+        self.known.len() >= SCHEMAS_MAX || self.bytes >= SCHEMA_BYTES_MAX
+    }
+}
+
+fn reason_of(id: SchemaId, error: &RegistryCallError) -> String {
+    match error {
+        RegistryCallError::Refused { code: 40403, .. } => format!("The registry has no schema {id}."),
+        RegistryCallError::Refused { status: 401, .. } => {
+            "The schema registry needs a valid login.".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,86 @@
+//! A record that is put together from texts. Pure.
+
+use super::{Catalog, EncodeError, Format, Part};
+use crate::cluster_client::producer::{Headers, NewRecord};
+use crate::record::RawRecord;
+use crate::registry::SchemaId;
+
+/// How the text of a key or a value becomes bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Plain(Format),
+    /// The text is JSON. For Protobuf a message may be named, or else it is the schema's first.
+    Schema(SchemaId, Option<String>),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Draft {
+    /// The key and the value.
+    pub(crate) parts: [Option<Vec<u8>>; 2],
+    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl Draft {
+    pub(crate) fn of(record: &RawRecord<'_>) -> Self {
+        let headers = record
+            .headers()
+            .map(|(name, value)| (name.to_vec(), value.map(<[u8]>::to_vec)));
+        Self {
+            parts: Part::BOTH.map(|part| part.of(record).map(<[u8]>::to_vec)),
+            headers: headers.collect(),
+        }
+    }
+
+    /// The headers must be set first, because one of them may name the schema.
+    pub(crate) fn encode(
+        &mut self,
+        part: Part,
+        text: &str,
+        encoding: &Encoding,
+        catalog: &mut Catalog,
+    ) -> Result<(), EncodeError> {
+        let (id, message) = match encoding {
+            Encoding::Schema(id, message) => (*id, message.as_deref()),
+            Encoding::Plain(format) => {
+                self.parts[part as usize] = Some(format.encode(text)?);
+                return Ok(());
+            }
+        };
+        let schema = catalog
+            .get(id, part)
+            .map_err(|reason| EncodeError::NoSchema(reason.to_owned()))?;
+        let encoded = schema.encode(text, message)?;
+        // A deserializer prefers this header to a prefix, so an earlier one must go.
+        self.headers.retain(|(name, _)| name != part.schema_header());
+        self.parts[part as usize] = Some(match id {
+            SchemaId::Number(id) => [
+                &[0][..],
+                &id.to_be_bytes(),
+                &encoded.message_indexes,
+                &encoded.body,
+            ]
+            .concat(),
+            SchemaId::Guid(guid) => {
+                let header = [&[1][..], guid.as_bytes(), &encoded.message_indexes].concat();
+                self.headers.push((part.schema_header().to_vec(), Some(header)));
+                encoded.body
+            }
+        });
+        Ok(())
+    }
+
+    /// `headers` is a buffer that the record borrows. Its old content is dropped.
+    pub(crate) fn record<'a>(&'a self, timestamp_ms: i64, headers: &'a mut Headers) -> NewRecord<'a> {
+        headers.clear();
+        for (name, value) in &self.headers {
+            headers.push(name, value.as_deref());
+        }
+        let [key, value] = self.parts.each_ref().map(Option::as_deref);
+        NewRecord {
+            timestamp_ms,
+            key,
+            value,
+            headers,
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The formats of a key or a value, and the bytes of a text in one of them. Pure.
+
+use std::fmt::{Display, Write};
+
+use super::json_text;
+use crate::record::RawRecord;
+use crate::registry::formats::DataError;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    pub(crate) const BOTH: [Self; 2] = [Self::Key, Self::Value];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["key", "value"][self as usize]
+    }
+
+    pub(crate) fn of<'a>(self, record: &RawRecord<'a>) -> Option<&'a [u8]> {
+        [record.key, record.value][self as usize]
+    }
+
+    /// Confluent's serializers can name the schema in this header, in place of a prefix.
+    pub(super) fn schema_header(self) -> &'static [u8] {
+        ["__key_schema_id", "__value_schema_id"][self as usize].as_bytes()
+    }
+}
+
+/// The numbers are big-endian, as Kafka's serializers write them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// By the schema that the bytes name, or that their internal topic has. Other bytes stay as they are.
+    Auto,
+    Text,
+    /// It is decoded like `Auto`, and is checked when it is written.
+    Json,
+    Hex,
+    /// Protobuf's raw fields, for records that name no schema.
+    Protobuf,
+    Int16,
+    Int32,
+    Int64,
+    Float32,
+    Float64,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EncodeError {
+    #[error("It is not JSON: {0}.")]
+    NotJson(#[from] serde_json::Error),
+    #[error("It does not consist of pairs of hex digits.")]
+    NotHex,
+    #[error("It is not a number that fits the format {0}.")]
+    NotNumber(&'static str),
+    #[error("Protobuf can be written only with a schema.")]
+    RawProtobuf,
+    #[error("{0}")]
+    NoSchema(String),
+    #[error(transparent)]
+    Unfit(#[from] DataError),
+}
+
+impl Format {
+    /// Each with its name in flags and addresses, and its label on a page.
+    pub(crate) const ALL: [(Self, &str, &str); 10] = [
+        (Self::Auto, "auto", "Auto"),
+        (Self::Text, "text", "Text"),
+        (Self::Json, "json", "JSON"),
+        (Self::Hex, "hex", "Hex"),
+        (Self::Protobuf, "protobuf", "Raw Protobuf"),
+        (Self::Int16, "int16", "Short (int16)"),
+        (Self::Int32, "int32", "Integer (int32)"),
+        (Self::Int64, "int64", "Long (int64)"),
+        (Self::Float32, "float32", "Float (float32)"),
+        (Self::Float64, "float64", "Double (float64)"),
+    ];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let found = Self::ALL
+            .into_iter()
+            .find(|(_, each, _)| each.eq_ignore_ascii_case(name));
+        found.map(|(format, ..)| format)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
+
+    pub(crate) fn is_writable(self) -> bool {
+        !matches!(self, Self::Auto | Self::Protobuf)
+    }
+
+    pub(crate) fn encode(self, text: &str) -> Result<Vec<u8>, EncodeError> {
+        let digits = text.trim();
+        let number = match self {
+            Self::Auto | Self::Text => return Ok(text.into()),
+            Self::Json => return Ok(json_text::check(text).map(|()| text.into())?),
+            Self::Hex => return parse_hex(text).ok_or(EncodeError::NotHex),
+            Self::Protobuf => return Err(EncodeError::RawProtobuf),
+            Self::Int16 => digits
+                .parse()
+                .ok()
+                .map(|number| i16::to_be_bytes(number).to_vec()),
+            Self::Int32 => digits
+                .parse()
+                .ok()
+                .map(|number| i32::to_be_bytes(number).to_vec()),
+            Self::Int64 => digits
+                .parse()
+                .ok()
+                .map(|number| i64::to_be_bytes(number).to_vec()),
+            Self::Float32 => digits
+                .parse()
+                .ok()
+                .map(|number| f32::to_be_bytes(number).to_vec()),
+            Self::Float64 => digits
+                .parse()
+                .ok()
+                .map(|number| f64::to_be_bytes(number).to_vec()),
+        };
+        number.ok_or(EncodeError::NotNumber(self.name()))
+    }
+
+    /// Appends the number as JSON. Returns `None` unless this is the format of a number of that length.
+    pub(super) fn write_number(self, bytes: &[u8], out: &mut String) -> Option<()> {
+        let mut write = |number: &dyn Display, is_finite: bool| match is_finite {
+            true => write!(out, "{number}").ok(),
+            false => write!(out, "\"{number}\"").ok(),
+        };
+        match self {
+            Self::Int16 => write(&i16::from_be_bytes(bytes.try_into().ok()?), true),
+            Self::Int32 => write(&i32::from_be_bytes(bytes.try_into().ok()?), true),
+            Self::Int64 => write(&i64::from_be_bytes(bytes.try_into().ok()?), true),
+            Self::Float32 => {
+                let number = f32::from_be_bytes(bytes.try_into().ok()?);
+                write(&format_args!("{number:?}"), number.is_finite())
+            }
+            Self::Float64 => {
+                let number = f64::from_be_bytes(bytes.try_into().ok()?);
+                write(&format_args!("{number:?}"), number.is_finite())
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The bytes as text, if they are UTF-8 without other control characters than tabs and line ends.
+pub(crate) fn readable(bytes: &[u8]) -> Option<&str> {
+    let is_odd = |letter: char| letter.is_control() && !matches!(letter, '\t' | '\r' | '\n');
+    str::from_utf8(bytes).ok().filter(|text| !text.contains(is_odd))
+}
+
+/// Pairs of hex digits, with a blank between them.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digit = |half: u8| char::from_digit(half.into(), 16).unwrap_or('0');
+    bytes
+        .iter()
+        .flat_map(|byte| [' ', digit(byte >> 4), digit(byte & 15)])
+        .skip(1)
+        .collect()
+}
+
+/// Reads pairs of hex digits, with any blanks between them.
+fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    let digits = text
+        .chars()
+        .filter(|letter| !letter.is_whitespace())
+        .map(|letter| Some(letter.to_digit(16)? as u8));
+    let digits = digits.collect::<Option<Vec<u8>>>()?;
+    let (pairs, rest) = digits.as_chunks();
+    rest.is_empty()
+        .then(|| pairs.iter().map(|[high, low]| (high << 4) | low).collect())
+}
+
+#[cfg(test)]
+mod format_test {
+    use super::*;
+
+    #[test]
+    fn text_that_does_not_fit_its_format_is_refused() {
+        for (format, text) in [
+            (Format::Hex, "abc"),
+            (Format::Hex, "+1"),
+            (Format::Int16, "32768"),
+        ] {
+            assert!(format.encode(text).is_err(), "{text}");
+        }
+        for (format, name, _) in Format::ALL {
+            assert_eq!((format.name(), Format::named(name)), (name, Some(format)));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn hex_comes_back(bytes: Vec<u8>) {
+            assert_eq!(parse_hex(&hex(&bytes)), Some(bytes));
+        }
+    }
+}

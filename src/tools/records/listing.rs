@@ -1,0 +1,172 @@
+//! Records as JSON lines, as CSV, or as lines for a terminal. Pure.
+
+use std::borrow::Cow;
+use std::io::{self, Write};
+
+use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable};
+use crate::cluster_client::consumer::ConsumerRecord;
+use crate::tools::shell::time;
+
+/// Without the byte-order mark, Excel does not take the file for UTF-8.
+const CSV_TITLES: &str = "\u{feff}partition,offset,time,key,value,headers,transaction\r\n";
+const MONTHS: [&str; 12] = [
+    "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
+];
+const FORMULA_SIGNS: [char; 4] = ['=', '+', '-', '@'];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    Json,
+    Csv,
+    /// Columns that are parted by tabs. With `true`, the matches are highlighted for a terminal.
+    Text(bool),
+}
+
+impl Layout {
+    pub(super) fn opening(self) -> &'static str {
+        if self == Self::Csv { CSV_TITLES } else { "" }
+    }
+
+    /// The last line of a file that lacks records, for a reader who sees no exit code.
+    pub(crate) fn incomplete(self, gaps: &str) -> String {
+        match self {
+            Self::Json => format!("{}\n", serde_json::json!({ "incomplete": gaps })),
+            _ => format!("{},,,,,,\r\n", cell(&format!("Incomplete: {gaps}"))),
+        }
+    }
+
+    pub(super) fn write(
+        self,
+        record: &ConsumerRecord<'_>,
+        decoder: &mut Decoder,
+        query: &Query,
+        out: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        if self == Self::Json {
+            return json_line::write(record, decoder, false, out);
+        }
+        let text_of = |bytes| readable(bytes).map_or_else(|| hex(bytes), str::to_owned);
+        let headers = Vec::from_iter(record.fields.headers().map(|(name, value)| match value {
+            Some(value) => format!("{}={}", text_of(name), text_of(value)),
+            None => text_of(name),
+        }));
+        let [key, value] =
+            Part::BOTH.map(|part| Some(plain_text(&decoder.decode(record, part)?).into_owned()));
+        let headers = (!headers.is_empty()).then(|| headers.join(", "));
+        let (separator, end) = if self == Self::Csv {
+            (',', "\r\n")
+        } else {
+            ('\t', "\n")
+        };
+        let (partition, time) = (record.partition.partition, time::iso(record.timestamp));
+        write!(out, "{partition}{separator}{}{separator}{time}", record.offset)?;
+        for (part, text) in [
+            (Some(Part::Key), key),
+            (Some(Part::Value), value),
+            (None, headers),
+        ] {
+            let text = match (self, text) {
+                (Self::Text(_), None) if part.is_some() => "null".to_owned(),
+                (_, None) => String::new(),
+                (Self::Text(true), Some(text)) => highlighted(&text, query, part),
+                (Self::Text(false), Some(text)) => escaped(&text),
+                (_, Some(text)) => cell(&text),
+            };
+            write!(out, "{separator}{text}")?;
+        }
+        write!(
+            out,
+            "{separator}{}{end}",
+            record.doubt.map_or("", |doubt| doubt.name())
+        )
+    }
+}
+
+/// A key or a value for people: its JSON, its text or its hex digits, followed by any problem.
+pub(crate) fn plain_text<'a>(decoded: &Decoded<'a>) -> Cow<'a, str> {
+    let text = match (decoded.json, decoded.format) {
+        (Some(json), _) => json.into(),
+        (None, Format::Hex) => hex(decoded.bytes).into(),
+        (None, Format::Text) => String::from_utf8_lossy(decoded.bytes),
+        (None, _) => readable(decoded.bytes).map_or_else(|| hex(decoded.bytes).into(), Cow::from),
+    };
+    match (&decoded.problem, decoded.schema) {
+        (Some(problem), Some(id)) => format!("{text} [schema {id}: {problem}]").into(),
+        (Some(problem), None) => format!("{text} [{problem}]").into(),
+        (None, _) => text,
+    }
+}
+
+/// A record stays on its line, and cannot steer a terminal.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() {
+            true => escaped.extend(letter.escape_default()),
+            false => escaped.push(letter),
+        }
+    }
+    escaped
+}
+
+fn highlighted(text: &str, query: &Query, part: Option<Part>) -> String {
+    let piece = |from: usize, to: usize| escaped(text.get(from..to).unwrap_or_default());
+    let (mut written, mut position) = (String::new(), 0);
+    for mark in query.marks(part, text) {
+        written += &format!(
+            "{}\x1b[7m{}\x1b[0m",
+            piece(position, mark.start),
+            piece(mark.start, mark.end)
+        );
+        position = mark.end;
+    }
+    written + &piece(position, text.len())
+}
+
+/// A cell of CSV that a spreadsheet keeps as text. An apostrophe stands before what it could take for a
+/// formula, a number, a date or a truth value: `=1+1`, `007`, `Mar 3` and `true` all get one.
+fn cell(text: &str) -> String {
+    let text = escaped(text);
+    let begins_with = |word: &&str| {
+        text.get(..word.len())
+            .is_some_and(|start| start.eq_ignore_ascii_case(word))
+    };
+    let is_date = MONTHS.iter().any(begins_with) && text.contains(|letter: char| letter.is_ascii_digit());
+    let is_truth = ["true", "false"]
+        .iter()
+        .any(|word| text.trim().eq_ignore_ascii_case(word));
+    let is_word = text.starts_with(|letter: char| letter.is_alphabetic() || matches!(letter, '{' | '['));
+    let mut cell = String::from(if is_word && !is_date && !is_truth {
+        "\""
+    } else {
+        "\"'"
+    });
+    // In many countries a spreadsheet parts the cells at semicolons, and then ignores these quotes.
+    for (index, piece) in text.split(';').enumerate() {
+        let begins_formula = piece.trim_start_matches([' ', '"']).starts_with(FORMULA_SIGNS);
+        cell += match (index, begins_formula) {
+            (0, _) => "",
+            (_, true) => ";'",
+            (_, false) => ";",
+        };
+        cell += &piece.replace('"', "\"\"");
+    }
+    cell + "\""
+}
+
+#[cfg(test)]
+mod listing_test {
+    use super::*;
+
+    #[test]
+    fn spreadsheet_keeps_each_cell_as_text() {
+        for text in [
+            "=1+1", "+1", "-1", "@a", "007", " =1", "1e5", "Mar 3", "TRUE", "＝1", "'a", "",
+        ] {
+            assert_eq!(cell(text), format!("\"'{text}\""));
+        }
+        assert_eq!(cell("\t=1\r\n=2"), r#""'\t=1\r\n=2""#);
+        assert_eq!(cell(r#"{"a":"b;c; =1"}"#), r#""{""a"":""b;c;' =1""}""#);
+        assert_eq!(cell("Mary"), "\"Mary\"");
+    }
+}

@@ -1,0 +1,322 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::*;
+use crate::cluster_client::consumer::ConsumerRecord;
+use crate::cluster_client::producer::Headers;
+use crate::common::TopicPartition;
+use crate::record::TimestampType;
+use crate::registry::SchemaId;
+use crate::registry::client::RegistryCallError;
+use crate::registry::formats::{Schema, SchemaType};
+
+const AVRO: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
+    {"name":"customer","type":["null","string"]},{"name":"tags","type":{"type":"array","items":"string"}}]}"#;
+const PROTOBUF: &str = r#"syntax = "proto3"; message A { int32 a = 1; } message B { string b = 1; }"#;
+const NULLS: &str = r#"{"type":"array","items":"null"}"#;
+/// The order 21 of Ada, whose tags are in two blocks, which no encoder of ours would write.
+const ORDER: &[u8] = b"\0\0\0\0\x01\x2a\x02\x06Ada\x02\x02x\x02\x02y\0";
+
+fn catalog_counting(look_ups: Arc<AtomicUsize>) -> Catalog {
+    Catalog::new(Ok(Box::new(move |id| {
+        look_ups.fetch_add(1, Ordering::Relaxed);
+        let (kind, text) = match id {
+            SchemaId::Number(1) => (SchemaType::Avro, AVRO),
+            SchemaId::Number(2) | SchemaId::Guid(_) => (SchemaType::Protobuf, PROTOBUF),
+            SchemaId::Number(3) => (SchemaType::Avro, NULLS),
+            SchemaId::Number(4) => return Err(RegistryCallError::Stopped),
+            _ => return Err(RegistryCallError::Unusable("It is unknown.".to_owned())),
+        };
+        Ok((Schema::parse(kind, text, &[], false).unwrap(), text.len()))
+    })))
+}
+
+fn catalog() -> Catalog {
+    catalog_counting(Arc::default())
+}
+
+fn draft(key: Option<&[u8]>, value: &[u8]) -> Draft {
+    Draft {
+        parts: [key.map(Vec::from), Some(value.into())],
+        headers: Vec::new(),
+    }
+}
+
+fn with_record<T>(topic: &str, draft: &Draft, work: impl FnOnce(&ConsumerRecord<'_>) -> T) -> T {
+    work(&ConsumerRecord {
+        partition: &TopicPartition::new(topic, 3),
+        offset: 7,
+        timestamp: 1000,
+        timestamp_type: TimestampType::CreateTime,
+        leader_epoch: 0,
+        delivery_count: None,
+        doubt: None,
+        fields: draft.record(0, &mut Headers::default()).raw(),
+    })
+}
+
+fn line_of(topic: &str, draft: &Draft, decoder: &mut Decoder) -> String {
+    let mut out = Vec::new();
+    with_record(topic, draft, |record| {
+        json_line::write(record, decoder, false, &mut out)
+    })
+    .unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+fn value_of(draft: &Draft, catalog: Catalog) -> Value {
+    let line = line_of("t", draft, &mut Decoder::new([Format::Auto; 2], catalog));
+    serde_json::from_str::<Value>(&line).unwrap()["value"].take()
+}
+
+fn judge(criteria: &Criteria<'_>, draft: &Draft) -> Finding {
+    let query = Query::new(criteria, Format::Auto).unwrap();
+    with_record("t", draft, |record| {
+        query.judge(record, &mut Decoder::new([Format::Auto; 2], catalog()))
+    })
+}
+
+fn payloads() -> impl Strategy<Value = Option<Vec<u8>>> {
+    let framed = (0..6_u8, vec(0..9_u8, 0..7)).prop_map(|(id, body)| [vec![0, 0, 0, 0, id], body].concat());
+    let json = r#"[ \n]?(\{ ?"é":\r?\n? ?(1.10|null|"\\ud800")\}|\[\]|"a"|null|1e999)[ \n]?"#;
+    let lengths = prop_oneof![Just(2), Just(4), Just(8), 0..9_usize];
+    let bytes = lengths.prop_flat_map(|length| vec(prop_oneof![Just(255), any::<u8>()], length));
+    option::of(prop_oneof![
+        framed,
+        json.prop_map(String::into_bytes),
+        bytes,
+        Just(ORDER.to_vec())
+    ])
+}
+
+proptest! {
+    #[test]
+    fn line_gives_the_same_bytes_again_without_a_registry(
+        parts in [payloads(), payloads()],
+        headers in vec((vec(any::<u8>(), 0..3), payloads()), 0..3),
+        formats in [0..Format::ALL.len(), 0..Format::ALL.len()],
+        topic in "t|t|t|__consumer_offsets|__remote_log_metadata",
+    ) {
+        let draft = Draft { parts, headers };
+        let line = line_of(&topic, &draft, &mut Decoder::new(formats.map(|index| Format::ALL[index].0), catalog()));
+        prop_assert!(line.trim_end_matches('\n').lines().count() == 1 && !line.contains('\r'));
+        let read = json_line::read(&line, &mut Catalog::of(Err(String::new()))).unwrap();
+        prop_assert_eq!((read.draft, read.timestamp_ms, read.source), (draft, Some(1000), Some((topic, 3))));
+    }
+
+    #[test]
+    fn any_text_has_tokens_and_fields(text in r#"[{}\[\]",:\\a é1.]{0,30}"#, path in "[a.]{0,4}") {
+        let found = json_text::find_field(&text, &path, "1");
+        prop_assert!(found.is_none_or(|range| text[range].contains('1')));
+        prop_assert!(json_line::read(&text, &mut catalog()).is_err());
+    }
+}
+
+#[test]
+fn changed_data_is_encoded_and_other_blanks_change_nothing() {
+    let original = draft(None, ORDER);
+    let line = line_of("t", &original, &mut Decoder::new([Format::Auto; 2], catalog()));
+    assert!(
+        line.contains(r#""schema":1,"data":{"id":21,"customer":"Ada","tags":["x","y"]}"#),
+        "{line}"
+    );
+    let read = |line: String| json_line::read(&line, &mut catalog()).map(|read| read.draft);
+    assert_eq!(read(line.replace(r#""id":"#, r#" "id" : "#)).unwrap(), original);
+    let corrected = b"\0\0\0\0\x01\x2a\x02\x06Bob\x04\x02x\x02y\0";
+    assert_eq!(read(line.replace("Ada", "Bob")).unwrap(), draft(None, corrected));
+    assert!(
+        read(line.replace("21", "true"))
+            .unwrap_err()
+            .to_string()
+            .contains("id")
+    );
+}
+
+#[test]
+fn line_that_could_send_the_wrong_record_is_refused() {
+    for line in [
+        r#"{"key":"a"}"#,
+        r#"{"kye":"a","value":"b"}"#,
+        r#"{"value":{"id":7}}"#,
+        r#"{"value":7}"#,
+        r#"{"value":{"format":"int16","data":70000}}"#,
+        r#"{"value":"7","deserialized":true}"#,
+        r#"{"value":"a","transaction":"aborted"}"#,
+        r#"{"value":"a","headers":[{"key":null}]}"#,
+        Layout::Json.incomplete("A batch is invalid.").trim(),
+    ] {
+        assert!(json_line::read(line, &mut catalog()).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn header_may_name_the_schema() {
+    let (mut draft, guid) = (Draft::default(), SchemaId::Guid(Uuid::from_u128(5)));
+    let encode = |draft: &mut Draft, id| {
+        let encoding = Encoding::Schema(id, Some("B".to_owned()));
+        draft
+            .encode(Part::Value, r#"{"b":"x"}"#, &encoding, &mut catalog())
+            .unwrap();
+        let value = value_of(draft, catalog());
+        assert_eq!(
+            (&value["data"], &value["message"]),
+            (&json!({"b": "x"}), &json!("B"))
+        );
+    };
+    encode(&mut draft, guid);
+    assert_eq!(
+        (draft.parts[1].as_deref(), draft.headers.len()),
+        (Some(&b"\x0a\x01x"[..]), 1)
+    );
+    encode(&mut draft, SchemaId::Number(2));
+    assert!(draft.headers.is_empty());
+}
+
+#[test]
+fn without_its_schema_a_record_shows_the_id_and_what_it_tells_by_itself() {
+    for (bytes, view) in [
+        (&b"\0\0\0\0\x09\0\x08\x05"[..], json!({"1": 5})),
+        (b"\0\0\0\0\x09{\"a\":1}", json!({"a": 1})),
+        (b"\0\0\0\0\x09\xff", Value::Null),
+    ] {
+        let value = value_of(&draft(None, bytes), Catalog::of(Err("There is none.".to_owned())));
+        assert_eq!(
+            [&value["schema"], &value["view"], &value["error"]],
+            [&json!(9), &view, &json!("There is none.")]
+        );
+    }
+}
+
+#[test]
+fn committed_offset_is_decoded() {
+    let value = [&[0, 3][..], &42_i64.to_be_bytes(), &[0; 14]].concat();
+    let draft = draft(Some(b"\0\x01\0\x01g\0\x01t\0\0\0\x02"), &value);
+    let line = line_of(
+        "__consumer_offsets",
+        &draft,
+        &mut Decoder::new([Format::Auto; 2], catalog()),
+    );
+    assert!(
+        line.contains(r#"{"@type":"OffsetCommit","group":"g","topic":"t","partition":2}"#),
+        "{line}"
+    );
+    assert!(line.contains(r#""offset":42"#), "{line}");
+}
+
+#[test]
+fn look_ups_end_and_keys_do_not_use_up_those_of_values() {
+    let look_ups = Arc::<AtomicUsize>::default();
+    let mut catalog = catalog_counting(look_ups.clone());
+    (10..500).for_each(|id| assert!(catalog.get(SchemaId::Number(id), Part::Key).is_err()));
+    assert!(catalog.get(SchemaId::Number(1), Part::Value).is_ok());
+    // After an outage, only what is known already is served.
+    let found = [4, 2, 1].map(|id| catalog.get(SchemaId::Number(id), Part::Value).is_ok());
+    assert_eq!(
+        (found, look_ups.load(Ordering::Relaxed)),
+        ([false, false, true], 102)
+    );
+    catalog.renew();
+    assert!(catalog.get(SchemaId::Number(2), Part::Value).is_ok());
+}
+
+#[test]
+fn small_records_cannot_decode_to_gigabytes() {
+    let (nulls, mut decoder) = (
+        draft(None, b"\0\0\0\0\x03\x80\x80\x18\0"),
+        Decoder::new([Format::Auto; 2], catalog()),
+    );
+    let mut length = |record: &ConsumerRecord<'_>| decoder.decode(record, Part::Value)?.json.map(str::len);
+    let lengths = Vec::from_iter((0..1000).filter_map(|_| with_record("t", &nulls, &mut length)));
+    assert!(lengths[0] > 900_000 && lengths.len() < 100, "{}", lengths.len());
+}
+
+#[test]
+fn key_header_field_and_time_match_as_a_whole() {
+    let mut record = draft(
+        Some(b"order-42"),
+        br#"{"a.b": {"c": [{"d": 1.50}, {"d": "Z\u00fcrich"}]}, "e": null}"#,
+    );
+    record.headers = vec![(b"trace".to_vec(), Some(b"a=b".to_vec()))];
+    let key = |key| Criteria {
+        key: Some(key),
+        ..Criteria::default()
+    };
+    let header = |header| Criteria {
+        headers: vec![header],
+        ..Criteria::default()
+    };
+    let field = |field| Criteria {
+        fields: vec![field],
+        ..Criteria::default()
+    };
+    let between = |since, until| Criteria {
+        since_ms: Some(since),
+        until_ms: Some(until),
+        ..Criteria::default()
+    };
+    for criteria in [
+        key("order-42"),
+        header("trace"),
+        header("trace=a=b"),
+        between(1000, 1001),
+    ]
+    .into_iter()
+    .chain(
+        [
+            "a.b.c.d=1.5",
+            "$.a.b.c[].d == \"Z\\u00fcrich\"",
+            "a.b.c.d=Zürich",
+            "e=null",
+        ]
+        .map(field),
+    ) {
+        assert_eq!(judge(&criteria, &record), Finding::Match, "{criteria:?}");
+    }
+    for criteria in [
+        key("order-4"),
+        key("Order-42"),
+        header("trace=a"),
+        between(999, 1000),
+        between(1001, 2000),
+    ]
+    .into_iter()
+    .chain(["d=1.5", "a.b.c.d=1", "a.b.c.d=zürich", "a.b=null", "a.bc.d=1.5"].map(field))
+    {
+        assert_eq!(judge(&criteria, &record), Finding::NoMatch, "{criteria:?}");
+    }
+    assert_eq!(
+        judge(&key("42"), &draft(Some(&42_i64.to_be_bytes()), b"")),
+        Finding::Match
+    );
+    assert!(Query::new(&field("a!=1"), Format::Auto).is_err());
+}
+
+#[test]
+fn record_that_cannot_be_decoded_is_not_denied() {
+    let text = |text| Criteria {
+        text: Some(text),
+        ..Criteria::default()
+    };
+    let field = Criteria {
+        fields: vec!["customer=Ada"],
+        ..Criteria::default()
+    };
+    let (order, cut) = (draft(None, ORDER), draft(None, &ORDER[..12]));
+    assert_eq!(
+        [judge(&field, &order), judge(&text("21"), &order)],
+        [Finding::Match, Finding::Match]
+    );
+    assert_eq!(
+        [judge(&text("ada"), &cut), judge(&text("bob"), &order)],
+        [Finding::Match, Finding::NoMatch]
+    );
+    for criteria in [field, text("21")] {
+        assert!(matches!(judge(&criteria, &cut), Finding::Undecided(_)));
+    }
+}

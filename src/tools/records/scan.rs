@@ -1,0 +1,328 @@
+//! Reads partitions to their ends, one after the other, and lists the matches.
+//!
+//! It holds one fetch at a time, and hands its lines on in small pieces. What it cannot read does not end
+//! it, but is kept in `Tally`, so that nobody is told that a record does not exist when it may.
+
+use std::io;
+use std::ops::Range;
+
+use super::{Decoder, Finding, Layout, Query};
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::cluster_client::consumer::{ConsumerRecord, Slice, SliceRequest};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic};
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+use crate::record::RecordError;
+use crate::tools::shell::ToolResult;
+use crate::tools::shell::units::counted;
+
+/// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.
+pub(crate) const INFLATED_BATCH_MAX: usize = 16 << 20;
+const FETCH_BYTES: usize = 1 << 20;
+const PIECE_BYTES: usize = 64 << 10;
+const NAMED_GAPS_MAX: usize = 10;
+
+/// It takes the next lines, and may block.
+type Sink = Box<dyn FnMut(Vec<u8>) -> io::Result<()> + Send>;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ScanStart {
+    Offset(i64),
+    Time(i64),
+}
+
+pub(crate) struct Scan {
+    pub(crate) cluster: Cluster,
+    pub(crate) topic: Topic,
+    pub(crate) partitions: Vec<TopicPartition>,
+    pub(crate) start: ScanStart,
+    pub(crate) isolation_level: IsolationLevel,
+    pub(crate) query: Query,
+    pub(crate) decoder: Decoder,
+    pub(crate) layout: Layout,
+    pub(crate) matches_max: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) offsets: i64,
+    pub(crate) offsets_read: i64,
+    pub(crate) matches: u64,
+    /// A sentence about each of the first gaps.
+    named_gaps: Vec<String>,
+    gap_count: usize,
+    undecided: usize,
+    undecided_reason: Option<String>,
+}
+
+impl Tally {
+    fn add_gap(&mut self, sentence: String) {
+        self.gap_count += 1;
+        if self.gap_count <= NAMED_GAPS_MAX {
+            self.named_gaps.push(sentence);
+        }
+    }
+
+    /// Sentences about all that was not searched.
+    pub(crate) fn gaps(&self) -> Vec<String> {
+        let more = self.gap_count - self.named_gaps.len();
+        let more = (more > 0).then(|| format!("There are {more} more such gaps."));
+        let undecided = self.undecided_reason.as_ref().map(|reason| {
+            format!(
+                "{} could not be decoded, and may match. {reason}",
+                counted(self.undecided, "record")
+            )
+        });
+        self.named_gaps
+            .iter()
+            .cloned()
+            .chain(more)
+            .chain(undecided)
+            .collect()
+    }
+}
+
+/// The part of a scan that runs on a thread of its own.
+struct Sifter {
+    query: Query,
+    decoder: Decoder,
+    layout: Layout,
+    matches_max: u64,
+    sink: Sink,
+    piece: Vec<u8>,
+    tally: Tally,
+}
+
+impl Scan {
+    /// `watch` sees the progress after each fetch, and ends the scan if it fails.
+    pub(crate) async fn run(
+        self,
+        sink: Sink,
+        watch: &mut dyn FnMut(&Tally) -> io::Result<()>,
+    ) -> ToolResult<Tally> {
+        let mut tally = Tally::default();
+        let ranges = self.ranges(&mut tally).await?;
+        let mut fetcher = Fetcher {
+            cluster: self.cluster,
+            topic: self.topic,
+            isolation_level: self.isolation_level,
+        };
+        let mut sifter = Box::new(Sifter {
+            query: self.query,
+            decoder: self.decoder,
+            layout: self.layout,
+            matches_max: self.matches_max,
+            sink,
+            piece: self.layout.opening().into(),
+            tally,
+        });
+        for (partition, mut left) in ranges {
+            while !left.is_empty() && sifter.tally.matches < sifter.matches_max {
+                let (wanted, own) = (left.clone(), partition.clone());
+                let fetched = fetcher.fetch(&partition, left.start).await;
+                let sift = move || (sifter.sift(own, wanted, fetched), sifter);
+                let reached;
+                (reached, sifter) = tokio::task::spawn_blocking(sift).await.map_err(io::Error::from)?;
+                let reached = reached?.min(left.end);
+                sifter.tally.offsets_read += reached - left.start;
+                left.start = reached;
+                watch(&sifter.tally)?;
+            }
+        }
+        let finish = move || sifter.flush().map(|()| sifter.tally);
+        Ok(tokio::task::spawn_blocking(finish)
+            .await
+            .map_err(io::Error::from)??)
+    }
+
+    /// The offsets to read. Records that arrive later are not part of the scan.
+    async fn ranges(&self, tally: &mut Tally) -> ClusterResult<Vec<(TopicPartition, Range<i64>)>> {
+        let at = |time, level| self.cluster.list_offsets(self.partitions.clone(), time, level);
+        let (time, first) = match self.start {
+            ScanStart::Offset(offset) => (EARLIEST, offset),
+            ScanStart::Time(time) => (time, 0),
+        };
+        // These are read first, so that a record that arrives in between is not taken for one that is held back.
+        let log_ends = match self.isolation_level {
+            IsolationLevel::ReadCommitted => at(LATEST, IsolationLevel::ReadUncommitted).await?,
+            IsolationLevel::ReadUncommitted => Default::default(),
+        };
+        let (starts, ends) =
+            tokio::try_join!(at(time, self.isolation_level), at(LATEST, self.isolation_level))?;
+        let mut ranges = Vec::new();
+        for partition in &self.partitions {
+            let left_out = Err(ClusterError::left_out(partition));
+            match [&starts, &ends].map(|offsets| offsets.get(partition).unwrap_or(&left_out)) {
+                [Ok(start), Ok(end)] => {
+                    if matches!(log_ends.get(partition), Some(Ok(log_end)) if log_end > end) {
+                        let index = partition.partition;
+                        tally.add_gap(format!(
+                            "An open transaction holds back partition {index} from offset {end} on."
+                        ));
+                    }
+                    // The start is negative if no record is that new.
+                    let start = if *start < 0 {
+                        *end
+                    } else {
+                        first.max(*start).min(*end)
+                    };
+                    tally.offsets = tally.offsets.saturating_add(end - start);
+                    ranges.push((partition.clone(), start..*end));
+                }
+                [Err(error), _] | [_, Err(error)] if is_refusal(error) => return Err(error.clone()),
+                [Err(error), _] | [_, Err(error)] => {
+                    tally.add_gap(format!("Partition {} was not read: {error}", partition.partition));
+                }
+            }
+        }
+        Ok(ranges)
+    }
+}
+
+/// True for what would fail for each other partition too.
+fn is_refusal(error: &ClusterError) -> bool {
+    matches!(error, ClusterError::Login(..) | ClusterError::Tls(_))
+        || error.code() == ErrorCode::TopicAuthorizationFailed
+}
+
+struct Fetcher {
+    cluster: Cluster,
+    /// Its leaders are kept current. Its id stays, so a later topic of the same name is not read.
+    topic: Topic,
+    isolation_level: IsolationLevel,
+}
+
+enum FetchOutcome {
+    Records(Slice),
+    /// Retention has overtaken the scan, and the log now begins here.
+    Deleted(i64),
+}
+
+impl Fetcher {
+    /// It follows a change of the leader, and waits for a quota, until the client's timeout.
+    async fn fetch(&mut self, partition: &TopicPartition, offset: i64) -> ClusterResult<FetchOutcome> {
+        let mut retry = self.cluster.retry();
+        loop {
+            let error = match self.fetch_once(partition, offset).await {
+                Ok(slice) if !slice.bytes.is_empty() => return Ok(FetchOutcome::Records(slice)),
+                Ok(_) => ClusterError::TimedOut(
+                    "its leader sends no records, perhaps because of a quota".to_owned(),
+                ),
+                Err(error) if error.code() == ErrorCode::OffsetOutOfRange => {
+                    let starts = self
+                        .cluster
+                        .list_offsets([partition.clone()], EARLIEST, self.isolation_level)
+                        .await?;
+                    let start = starts.into_values().flatten().find(|start| *start > offset);
+                    return start.map(FetchOutcome::Deleted).ok_or(error);
+                }
+                Err(error) if error.is_misrouted() || error.code().is_retriable() => error,
+                Err(error) => return Err(error),
+            };
+            retry.pause(&error).await?;
+            let metadata = self.cluster.metadata(Some(&[&partition.topic])).await?;
+            self.topic
+                .partitions
+                .clone_from(&metadata.topic(&partition.topic)?.partitions);
+        }
+    }
+
+    async fn fetch_once(&self, partition: &TopicPartition, offset: i64) -> ClusterResult<Slice> {
+        let known = usize::try_from(partition.partition)
+            .ok()
+            .and_then(|index| self.topic.partitions.get(index));
+        let request = SliceRequest {
+            partition: partition.clone(),
+            topic_id: self.topic.id,
+            leader: known
+                .and_then(|known| known.leader)
+                .ok_or(ErrorCode::LeaderNotAvailable)?,
+            offset,
+            bytes_max: FETCH_BYTES,
+            isolation_level: self.isolation_level,
+        };
+        self.cluster.fetch_slice(&request).await
+    }
+}
+
+impl Sifter {
+    /// Lists the matches of one fetch, and returns the offset at which to go on.
+    fn sift(
+        &mut self,
+        partition: TopicPartition,
+        wanted: Range<i64>,
+        fetched: ClusterResult<FetchOutcome>,
+    ) -> ToolResult<i64> {
+        let mut written = Ok(());
+        let reading = match fetched {
+            Ok(FetchOutcome::Deleted(start)) => return Ok(start),
+            Ok(FetchOutcome::Records(slice)) => {
+                slice.read(partition.clone(), wanted.clone(), INFLATED_BATCH_MAX, |record| {
+                    if written.is_ok() && self.tally.matches < self.matches_max {
+                        written = self.offer(record);
+                    }
+                })
+            }
+            Err(error) => Err(error),
+        };
+        written.and_then(|()| self.flush())?;
+        let reason = match reading {
+            Ok(reading) if reading.reached > wanted.start => {
+                for (offsets, error) in &reading.unread {
+                    self.tally.add_gap(unread_batch(&partition, offsets, error));
+                }
+                return Ok(reading.reached);
+            }
+            Ok(_) => "Its leader sends no whole batch.".to_owned(),
+            Err(error) if is_refusal(&error) => return Err(error.into()),
+            Err(error) => error.to_string(),
+        };
+        let (index, start) = (partition.partition, wanted.start);
+        self.tally.add_gap(format!(
+            "Partition {index} was not read from offset {start} on: {reason}"
+        ));
+        Ok(wanted.end)
+    }
+
+    fn offer(&mut self, record: &ConsumerRecord<'_>) -> io::Result<()> {
+        match self.query.judge(record, &mut self.decoder) {
+            Finding::NoMatch => {}
+            Finding::Undecided(reason) => {
+                self.tally.undecided += 1;
+                self.tally.undecided_reason.get_or_insert(reason);
+            }
+            Finding::Match => {
+                self.tally.matches += 1;
+                self.layout
+                    .write(record, &mut self.decoder, &self.query, &mut self.piece)?;
+            }
+        }
+        if self.piece.len() >= PIECE_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self.piece.is_empty() {
+            true => Ok(()),
+            false => (self.sink)(std::mem::take(&mut self.piece)),
+        }
+    }
+}
+
+pub(crate) fn unread_batch(partition: &TopicPartition, offsets: &Range<i64>, error: &RecordError) -> String {
+    let reason = match error {
+        RecordError::InflatedTooLarge { limit } => {
+            format!(
+                "inflates to more than {} MiB, which only a consumer reads",
+                limit >> 20
+            )
+        }
+        _ => format!("is invalid: {error}"),
+    };
+    let (first, last, index) = (offsets.start, offsets.end - 1, partition.partition);
+    format!("The batch with the offsets {first} to {last} of partition {index} {reason}.")
+}

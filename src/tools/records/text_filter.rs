@@ -1,0 +1,83 @@
+//! Finds a text in any case, also where JSON has escaped its letters. Pure.
+
+use std::fmt::Write;
+use std::sync::LazyLock;
+
+use regex::bytes::{Regex, RegexBuilder};
+
+/// No script with upper and lower case lies beyond this.
+const LAST_CASED: char = '\u{1ffff}';
+
+/// The letters that are a third form beside an upper and a lower case, such as `ς` beside `Σ` and `σ`.
+static THIRD_FORMS: LazyLock<Vec<char>> = LazyLock::new(|| {
+    let is_third = |letter: &char| *letter != folded(*letter) && *letter != upper(folded(*letter));
+    ('\0'..=LAST_CASED).filter(is_third).collect()
+});
+
+/// A letter whose upper case is several letters, such as `ß`, stays as it is.
+fn upper(letter: char) -> char {
+    let mut upper = letter.to_uppercase();
+    upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
+}
+
+/// It is the same for all cases of a letter.
+fn folded(letter: char) -> char {
+    upper(letter).to_lowercase().next().unwrap_or(letter)
+}
+
+/// A pattern for the UTF-8 of a letter in any case. The regular expressions are built without the tables
+/// that would do this.
+fn in_any_case(letter: char) -> String {
+    let lower = folded(letter);
+    let third_forms = THIRD_FORMS.iter().copied().filter(|form| folded(*form) == lower);
+    let mut forms = Vec::from_iter([lower, upper(lower), letter].into_iter().chain(third_forms));
+    forms.dedup();
+    let mut spellings = Vec::new();
+    for form in forms {
+        let mut utf_8 = String::new();
+        for byte in form.to_string().bytes() {
+            let _ = write!(utf_8, r"\x{byte:02x}");
+        }
+        if matches!(form, '"' | '\\' | '/') {
+            spellings.push(format!(r"\\{utf_8}"));
+        }
+        spellings.push(utf_8);
+        // Python escapes all that is not ASCII, and Go and Gson escape signs such as `&` and `=`.
+        if !form.is_ascii_alphanumeric() && form != ' ' {
+            let escape = |unit: &mut u16| format!(r"\\u(?i:{unit:04x})");
+            spellings.push(form.encode_utf16(&mut [0; 2]).iter_mut().map(escape).collect());
+        }
+    }
+    format!("(?:{})", spellings.join("|"))
+}
+
+pub(super) fn pattern_of(text: &str) -> Result<Regex, regex::Error> {
+    let pattern: String = text.chars().map(in_any_case).collect();
+    RegexBuilder::new(&pattern).unicode(false).build()
+}
+
+#[cfg(test)]
+mod text_filter_test {
+    use super::*;
+
+    #[test]
+    fn case_counts_in_no_script() {
+        let finds = |text: &str, record: &str| {
+            let bytes = [&[0xff], record.as_bytes()].concat();
+            pattern_of(text).unwrap().is_match(&bytes)
+        };
+        for (one, other) in [
+            ("привет", "ПриВет"),
+            ("οδός", "ΟΔΌΣ"),
+            ("straße", "STRAẞE"),
+            ("istanbul", "İSTANBUL"),
+            ("ılık", "ILIK"),
+            ("zürich (東京)", "ZÜRICH (東京)"),
+        ] {
+            assert!(finds(one, other) && finds(other, one), "{one}");
+        }
+        assert!(finds("zürich", r"Z\u00DCrich") && finds("😀 a/b&", r"\ud83d\ude00 a\/b\u0026"));
+        assert!(!finds("zürich", "zurich") && !finds("a.c", "abc"));
+        assert!(finds(&"i".repeat(256), &"I".repeat(256)));
+    }
+}
