@@ -112,6 +112,7 @@ impl Console {
             session: session.clone(),
             browser,
             peer,
+            pulse: request.extensions().get().cloned(),
             here,
             query,
             form: Fields::default(),
@@ -128,7 +129,8 @@ impl Console {
         let page = match outcome {
             Ok(Reply::Page(page)) => page,
             Ok(Reply::Fragment(markup)) => return responses::html(StatusCode::OK, markup),
-            Ok(Reply::Download(name, bytes)) => return responses::download(&name, bytes),
+            Ok(Reply::Download(name, bytes)) => return responses::download(&name, bytes.into()),
+            Ok(Reply::Stream(name, body)) => return responses::download(&name, body),
             Ok(Reply::Done(link, text)) => {
                 return responses::redirect(&link.with(NOTICE, session.leave_notice(text)).to_string(), None);
             }
@@ -254,7 +256,7 @@ fn log_change(visit: &Visit, outcome: Option<&ConsoleResult>) {
         Some(Ok(Reply::Page(page))) => page
             .problem()
             .map_or("A page was shown.", |problem| &problem.message),
-        Some(Ok(Reply::Fragment(_) | Reply::Download(..))) => "A page was shown.",
+        Some(Ok(Reply::Fragment(_) | Reply::Download(..) | Reply::Stream(..))) => "A page was shown.",
         Some(Err(problem)) => &problem.message,
         None => "No answer came in time.",
     });

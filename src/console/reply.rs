@@ -20,6 +20,8 @@ pub(super) enum Reply {
     Done(Link, String),
     /// The browser saves the bytes under this name, which holds only letters, digits and `._-`.
     Download(String, Vec<u8>),
+    /// Like `Download`, for a body that is still being made.
+    Stream(String, axum::body::Body),
 }
 
 impl From<Page> for Reply {

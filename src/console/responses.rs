@@ -1,5 +1,6 @@
 //! Turns pages and files into HTTP responses, with the headers that keep a browser safe. Pure.
 
+use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use maud::Markup;
@@ -67,11 +68,11 @@ pub(super) fn redirect(address: &str, cookie: Option<&str>) -> Response {
     (StatusCode::SEE_OTHER, [(header::LOCATION, address)], cookie, ()).into_response()
 }
 
-pub(super) fn download(name: &str, bytes: Vec<u8>) -> Response {
+pub(super) fn download(name: &str, body: Body) -> Response {
     let disposition = format!("attachment; filename=\"{name}\"");
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (header::CONTENT_DISPOSITION, &disposition),
     ];
-    (headers, bytes).into_response()
+    (headers, body).into_response()
 }

@@ -35,9 +35,10 @@ use crate::security::acl::Authorizer;
 
 /// A page is opened when brokers are gone, so it must not wait for them as long as a tool does.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// This and the next three limit what runs at a time. Heavy work is a search or a plan, for example.
+/// This and the next four limit what runs at a time. Heavy work is a search or a plan, for example.
 const PAGES_MAX: usize = 8;
 const HEAVY_WORK_MAX: usize = 2;
+const EXPORTS_MAX: usize = 2;
 const LOGINS_MAX: usize = 2;
 const LARGE_FORMS_MAX: usize = 2;
 /// A browser that does not read keeps its response in memory.
@@ -89,6 +90,7 @@ pub(super) struct Console {
     pub(super) shared_session: Option<Rc<Session>>,
     pub(super) logins: Semaphore,
     pub(super) heavy_work: Semaphore,
+    pub(super) exports: Arc<Semaphore>,
     pub(super) pages: Arc<Semaphore>,
     pub(super) large_forms: Arc<Semaphore>,
     pub(super) clock: SystemClock,
@@ -219,6 +221,7 @@ impl Console {
             shared_session: shared_session.map(Rc::new),
             logins: Semaphore::new(LOGINS_MAX),
             heavy_work: Semaphore::new(HEAVY_WORK_MAX),
+            exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
             large_forms: Arc::new(Semaphore::new(LARGE_FORMS_MAX)),
             clock: SystemClock::new(),

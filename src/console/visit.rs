@@ -12,6 +12,7 @@ use super::link::Link;
 use super::reply::{ConsoleResult, Problem};
 use super::server::Console;
 use crate::cluster_client::Cluster;
+use crate::io::http::ConnectionPulse;
 
 pub(super) struct Visit {
     pub(super) console: Rc<Console>,
@@ -19,6 +20,7 @@ pub(super) struct Visit {
     pub(super) browser: Browser,
     /// The other end of the connection, which is the browser or a proxy.
     pub(super) peer: IpAddr,
+    pub(super) pulse: Option<ConnectionPulse>,
     /// It is logged in as the user. A call gives up after a few seconds.
     pub(super) cluster: Cluster,
     /// The address that was asked for.

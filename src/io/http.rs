@@ -51,6 +51,17 @@ pub(crate) struct ConnectionEnds {
     pub(crate) peer: SocketAddr,
 }
 
+/// Keeps the connection of a long response open. Each request has one among its extensions.
+#[derive(Clone)]
+pub(crate) struct ConnectionPulse(Arc<Activity>);
+
+impl ConnectionPulse {
+    /// Says that the response has advanced, which gives it as much time as a new request has.
+    pub(crate) fn beat(&self) {
+        self.0.requests.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 /// The port and its connections close when this is dropped.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
@@ -139,7 +150,7 @@ impl Routes {
 /// What has happened on a connection.
 #[derive(Default)]
 struct Activity {
-    /// It counts the heads of requests that have arrived.
+    /// It counts the heads of requests that have arrived, and the beats of a `ConnectionPulse`.
     requests: AtomicU64,
     has_open_request: AtomicBool,
 }
@@ -268,6 +279,7 @@ async fn answer(
         activity.requests.fetch_add(1, Ordering::Relaxed);
         activity.has_open_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(ends);
+        request.extensions_mut().insert(ConnectionPulse(activity.clone()));
         let (responding, activity) = (routes.call(request), activity.clone());
         async move {
             let response = responding.await;

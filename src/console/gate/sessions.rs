@@ -141,6 +141,10 @@ impl Sessions {
         session.cluster(now_ms)
     }
 
+    pub(crate) fn holds(&self, session: &Rc<Session>) -> bool {
+        self.0.borrow().iter().any(|each| Rc::ptr_eq(each, session))
+    }
+
     pub(crate) fn end(&self, session: &Rc<Session>) {
         self.0.borrow_mut().retain(|each| !Rc::ptr_eq(each, session));
     }

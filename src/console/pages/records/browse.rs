@@ -1,45 +1,46 @@
 //! The list of records, and the piece of it that the script asks for while it follows a topic.
 //!
 //! A page is one search: from a *start* in each partition, towards older or newer records, until it has
-//! `ROWS` matches or reaches a *bound* on time or bytes. A *cursor* in the address holds the starts of a
-//! later page. The search has one *lane* for each partition, whose `left` are the offsets that it has not
-//! dealt with.
+//! `ROWS` matches or has read all. A *cursor* in the address holds the starts of a later page. A long search
+//! takes several requests, its *steps*, whose rows the script puts together. The search has one *lane* for
+//! each partition, whose `left` are the offsets that it has not dealt with.
 
 use std::ops::Range;
 
 use maud::{Markup, html};
 
-use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, PARTITIONS_MAX};
+use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, PARTITIONS_MAX, block_name};
+use super::controls::controls;
 use super::found::{Found, starts};
-use super::payload::Format;
+use super::progress::{SO_FAR, SoFar};
 use super::reading::{self, Bounds};
 use super::row::COLUMNS;
 use super::search::{Direction, Search};
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Reply};
-use crate::console::view::{Tone, forms, text, widgets};
+use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 
 const ROWS: usize = 50;
-const ORIGINS: [(&str, &str); 4] = [
-    ("newest", "Newest"),
-    ("beginning", "Beginning"),
-    ("offset", "An offset"),
-    ("time", "A time"),
-];
-const ISOLATIONS: [(&str, &str); 2] = [("all", "All records"), ("committed", "Committed only")];
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     let list = async {
         let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
-        let starts = starts(visit, &subject, &choice).await;
+        let (starts, decoder) = tokio::join!(starts(visit, &subject, &choice), reading::decoder(visit));
         let ranges = starts
             .iter()
             .map(|it| (it.partition.clone(), it.towards(choice.direction)));
-        let search = Search::new(ranges.collect(), choice.direction, choice.filter.clone(), ROWS);
-        let (search, bound) = reading::run(
+        let room = ROWS.saturating_sub(choice.so_far.matches as usize).max(1);
+        let search = Search::new(
+            ranges.collect(),
+            choice.direction,
+            choice.query.clone(),
+            decoder,
+            room,
+        );
+        let (search, was_stopped) = reading::run(
             visit,
             &subject,
             search,
@@ -54,7 +55,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             &Found {
                 starts,
                 search,
-                bound,
+                was_stopped,
             },
         ))
     };
@@ -66,121 +67,122 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     .into())
 }
 
-fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
-    let select = |label, name: &str, options: &[(&str, &str)]| {
-        forms::field(label, None, forms::select(name, options, visit.query.text(name)))
-    };
-    let (count, chosen) = (subject.topic.partitions.len(), visit.query.text("partition"));
-    // A topic with too many partitions for one page offers blocks such as `0-499` in place of "All".
-    let blocks = (0..count)
-        .step_by(PARTITIONS_MAX)
-        .map(|first| format!("{first}-{}", count.min(first + PARTITIONS_MAX) - 1));
-    let names = Vec::from_iter(
-        blocks
-            .filter(|_| count > PARTITIONS_MAX)
-            .chain((0..count).map(|it| it.to_string())),
-    );
-    let all = (count <= PARTITIONS_MAX).then_some(("", "All"));
-    // A choice that the address holds and the list lacks is offered too, so that the form keeps it.
-    let other = chosen.filter(|chosen| !names.iter().any(|name| name == chosen));
-    let partitions = Vec::from_iter(
-        all.into_iter()
-            .chain(names.iter().map(String::as_str).chain(other).map(|it| (it, it))),
-    );
-    html! {
-        form.controls role="search" action=(Link::to("records")) {
-            input type="hidden" name="topic" value=(subject.name);
-            (forms::field("Filter", None, html! {
-                input type="search" name="q" value=[visit.query.exact("q")] autocomplete="off"
-                    spellcheck="false" placeholder="Text in key, value or headers";
-            }))
-            (select("Partition", "partition", &partitions))
-            (select("Start at", "from", &ORIGINS))
-            (forms::field("Offset or time (UTC)", None, html! {
-                input name="at" value=[visit.query.exact("at")] autocomplete="off" spellcheck="false";
-            }))
-            (select("Transactions", "isolation", &ISOLATIONS))
-            (select("Format", "format", &Format::OPTIONS))
-            button { "Show" }
-        }
-    }
-}
-
-fn first_page_of(page: Link) -> Link {
-    page.without(BEFORE).without(AFTER).without("follow")
+/// The first page of the search that `page` belongs to, at another route.
+fn first_page_at(path: &'static str, page: &Link) -> Link {
+    let link = Link::to(path).with_all(page.query().iter().cloned());
+    [BEFORE, AFTER, SO_FAR, "follow"]
+        .into_iter()
+        .fold(link, Link::without)
 }
 
 fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) -> Markup {
     // The start decides the order of the rows on all pages, but the search for this page may have gone either
-    // way. `onward` continues in its direction, and `backward` leads the other way.
-    let (is_newest_first, goes_back) = (
-        choice.origin == Origin::Newest,
-        choice.direction == Direction::Older,
-    );
+    // way.
+    let is_newest_first = choice.origin == Origin::Newest;
+    let goes_up = is_newest_first != (choice.direction == Direction::Older);
     let mut rows = Vec::from_iter(found.search.rows());
-    if is_newest_first != goes_back {
+    if goes_up {
         rows.reverse();
     }
-    let first_page = first_page_of(visit.here.clone());
-    let (start_cursor, left) = (found.began(), found.search.offsets_left());
-    let (onward, backward) = (
-        found.onward(choice, &first_page),
-        found.backward(choice, &first_page),
+    let (first_page, count) = (
+        first_page_at("records", &visit.here),
+        subject.topic.partitions.len(),
     );
-    let has_passed_some = backward.is_some();
-    let (older, newer) = if goes_back {
-        (&onward, &backward)
-    } else {
-        (&backward, &onward)
-    };
-    let mut page_links = [(older, "Older"), (newer, "Newer")];
-    if is_newest_first {
-        page_links.reverse();
-    }
-    let live = Link::to("records-live")
-        .with_all(first_page.query().iter().cloned())
-        .with(AFTER, &start_cursor);
-    let passed = text::counted(found.search.offsets_passed(), "offset");
+    let export = |kind| first_page_at("records-export", &visit.here).with("as", kind);
     let aside = html! {
+        span { "Export " a href=(export("json")) { "JSON lines" } " · " a href=(export("csv")) { "CSV" } }
         @if is_newest_first && choice.cursor.is_none() {
+            @let live = first_page_at("records-live", &visit.here).with(AFTER, found.began());
             span #follow-state role="status" {}
             button #follow type="button" data-next=(live) hidden { "Follow live" }
         } @else if is_newest_first {
             a href=(first_page) { "Back to the newest" }
         }
     };
+    let (next_step, total) = (found.next_step(choice, &first_page, count), found.so_far(choice));
     let elsewhere = other_partitions(subject, choice, &first_page);
+    // A search of all partitions has been through the earlier blocks too.
+    let read = if total.has(SoFar::IS_FOR_ALL) {
+        0
+    } else {
+        choice.partitions.start
+    }..choice.partitions.end;
+    let elsewhere = elsewhere.filter(|_| read.len() < count);
     let content = html! {
-        .records hidden[rows.is_empty()] {
+        .records.goes-up[goes_up] hidden[rows.is_empty()] {
             (widgets::table(&COLUMNS, html! {
-                @for row in &rows { (row.in_table(subject.name, choice.format)) }
+                @for row in &rows { (row.in_table(subject.name, &visit.query)) }
             }))
         }
-        @if rows.is_empty() { (nothing(choice, found, has_passed_some, elsewhere.as_ref())) }
-        nav.pager aria-label="Pages" hidden[rows.is_empty() && older.is_none() && newer.is_none()] {
-            span.muted {
-                (text::counted(rows.len(), "record"))
-                @if choice.filter.is_some() { " in " (passed) }
-            }
-            @for ((link, label), relation) in page_links.into_iter().zip(["prev", "next"]) {
-                @if let Some(link) = link { a.button rel=(relation) href=(link) { (label) } }
-            }
+        #nothing {
+            @if total.matches == 0 { (nothing(choice, found, &read, elsewhere.as_ref())) }
         }
+        (pager(choice, found, &first_page, goes_up, next_step.is_some()))
     };
     html! {
-        @if subject.topic.partitions.len() > PARTITIONS_MAX && choice.partitions.len() > 1 {
-            p.muted { "This page reads only " (named(&choice.partitions)) ". " (text::or_unknown(elsewhere)) }
+        .live #gaps {
+            @if count > PARTITIONS_MAX && choice.partitions.len() > 1 && elsewhere.is_some() {
+                p.muted { "This page has read only " (named(&read)) ". " (text::or_unknown(elsewhere)) }
+            }
+            (found.gaps(choice))
         }
-        .live #gaps { (found.gaps()) }
-        @if let Some(bound) = found.bound {
-            (widgets::notice(Tone::Plain, html! {
-                "The search stopped at its limit of " (bound) ", after "
-                (passed) " with " (text::number(left)) " to go. "
-                @if let Some(onward) = &onward { a href=(onward) { "Search on" } }
-            }))
-        }
+        .live #progress { @if let Some(link) = next_step { (progress(choice, found, count, &link)) } }
         (widgets::card_with(if is_newest_first { "Newest first" } else { "Oldest first" }, aside, content))
     }
+}
+
+/// The link onward continues in the direction of the search, and the link backward leads the other way.
+fn pager(choice: &Choice, found: &Found, first_page: &Link, goes_up: bool, goes_on: bool) -> Markup {
+    let total = found.so_far(choice);
+    let labels = match choice.direction {
+        Direction::Older => ["Newer", "Older"],
+        Direction::Newer => ["Older", "Newer"],
+    };
+    let mut links = [
+        ("backward", labels[0], found.backward(choice, first_page)),
+        (
+            "onward",
+            labels[1],
+            found.onward(choice, first_page).filter(|_| !goes_on),
+        ),
+    ];
+    if goes_up {
+        links.reverse();
+    }
+    html! {
+        nav.pager aria-label="Pages" hidden[total.offsets == 0 && links.iter().all(|link| link.2.is_none())] {
+            span.muted {
+                (text::counted(total.matches, "record"))
+                @if !choice.query.is_empty() { " in " (text::counted(total.offsets, "offset")) }
+            }
+            @for ((way, label, link), relation) in links.into_iter().zip(["prev", "next"]) {
+                span.(way) { @if let Some(link) = link { a.button rel=(relation) href=(link) { (label) } } }
+            }
+        }
+    }
+}
+
+fn progress(choice: &Choice, found: &Found, partition_count: usize, next_step: &Link) -> Markup {
+    let total = found.so_far(choice);
+    let mut left = found.search.offsets_left() as f64;
+    // The blocks that are still to come are taken to be as large as those so far.
+    if total.has(SoFar::IS_FOR_ALL) {
+        let to_come = (partition_count - choice.partitions.end) as f64 / choice.partitions.end as f64;
+        left += (total.offsets as f64 + left) * to_come;
+    }
+    widgets::notice(
+        Tone::Plain,
+        html! {
+            .searching {
+                progress aria-label="Searched" value=(total.offsets) max=((total.offsets as f64 + left).max(1.0)) {}
+                span {
+                    strong #search-state { "The search is not complete." }
+                    span #searched { " It has read " (text::counted(total.offsets, "offset")) "." }
+                }
+                a.button #search-on href=(next_step) { "Search on" }
+            }
+        },
+    )
 }
 
 fn named(partitions: &Range<usize>) -> String {
@@ -195,39 +197,48 @@ fn other_partitions(subject: &Subject<'_>, choice: &Choice, first_page: &Link) -
     let next = choice.other_partitions(subject.topic.partitions.len())?;
     let link = match next.start {
         0 => first_page.clone().without("partition"),
-        _ => first_page
-            .clone()
-            .with("partition", format!("{}-{}", next.start, next.end - 1)),
+        _ => first_page.clone().with("partition", block_name(&next)),
     };
     Some(html! { a href=(link) { "Look in " (named(&next)) } })
 }
 
 /// What a page without rows says. It denies a record only if the search has read the whole topic.
-/// `has_passed_some` is true if there is a page to go back to, and `elsewhere` leads to other partitions.
-fn nothing(choice: &Choice, found: &Found, has_passed_some: bool, elsewhere: Option<&Markup>) -> Markup {
-    let in_these = format!("No record was found in {}", named(&choice.partitions));
-    let (title, advice) = match choice.filter {
-        _ if !found.has_read_all() => ("No record was found so far", "Not all offsets were read."),
-        _ if found.held_back().next().is_some() => (
+/// `read` are the partitions that it has looked at, and `elsewhere` leads to the others.
+fn nothing(choice: &Choice, found: &Found, read: &Range<usize>, elsewhere: Option<&Markup>) -> Markup {
+    let (total, in_these) = (
+        found.so_far(choice),
+        format!("No record was found in {}", named(read)),
+    );
+    let began_within = total.has(SoFar::BEGAN_WITHIN);
+    let (title, advice) = match choice.query.is_empty() {
+        _ if found.was_stopped || total.gaps > 0 || found.search.offsets_left() > 0 => {
+            ("No record was found so far", "Not all offsets were read.")
+        }
+        _ if total.undecided > 0 => ("No record was found so far", "Not all records could be decoded."),
+        _ if total.has(SoFar::WAS_HELD_BACK) => (
             "No committed record was found so far",
             "The records from an open transaction on were not read.",
         ),
-        Some(_) if has_passed_some => (
+        false if began_within => (
             "No record was found from here on",
             "Those on the other side of this page's start were not searched. Go back a page, or choose another start.",
         ),
-        None if has_passed_some => (
+        true if began_within => (
             "There are no further records",
             "Go back a page, or choose another start.",
         ),
         _ if elsewhere.is_some() => (in_these.as_str(), "The topic's other partitions were not read."),
-        Some(_) => (
-            "No record holds this text",
-            "The filter looks at the bytes of keys, values and headers.",
-        ),
-        None => (
+        true => (
             "There are no records to show",
             "They appear here when a producer sends some.",
+        ),
+        false if choice.query.is_text_alone() => (
+            "No record holds this text",
+            "All keys, values and headers were searched.",
+        ),
+        false => (
+            "No record matches",
+            "All were searched. A key, a header and a field must match as a whole, and their case counts.",
         ),
     };
     widgets::empty(
@@ -245,8 +256,15 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
         .iter()
         .map(|it| (it.partition.clone(), it.towards(Direction::Newer)));
     // The offsets behind the cursor are searched from their end, so that the newest records are kept.
-    let search = Search::new(ranges.collect(), Direction::Older, choice.filter.clone(), ROWS);
-    let (search, bound) = reading::run(
+    let decoder = reading::decoder(visit).await;
+    let search = Search::new(
+        ranges.collect(),
+        Direction::Older,
+        choice.query.clone(),
+        decoder,
+        ROWS,
+    );
+    let (search, was_stopped) = reading::run(
         visit,
         &subject,
         search,
@@ -269,13 +287,13 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
     let found = Found {
         starts,
         search,
-        bound,
+        was_stopped,
     };
     Ok(Reply::Fragment(html! {
-        .live #gaps { (found.gaps()) }
+        .live #gaps { (found.gaps(&choice)) }
         table #arrived data-next=(visit.here.clone().with(AFTER, Cursor(next))) {
             tbody {
-                @for row in found.search.rows() { (row.in_table(subject.name, choice.format)) }
+                @for row in found.search.rows() { (row.in_table(subject.name, &visit.query)) }
                 @if skipped > 0 {
                     tr.skipped { td colspan=(COLUMNS.len()) {
                         "The topic is too fast to show it all. Skipped here: "

@@ -3,12 +3,12 @@
 use std::fmt::{self, Display};
 use std::ops::Range;
 
-use super::filter::Filter;
-use super::payload::Format;
+use super::progress::{SO_FAR, SoFar};
 use super::search::Direction;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::console::fields::Fields;
 use crate::console::reply::{ConsoleResult, Problem};
+use crate::tools::records::{Criteria, Format, Query};
 use crate::tools::shell::time;
 
 /// An address holds an offset for each partition, and must pass through proxies.
@@ -16,6 +16,10 @@ pub(super) const PARTITIONS_MAX: usize = 500;
 /// The parameters that hold a cursor, from which the page goes to older or to newer records.
 pub(super) const BEFORE: &str = "before";
 pub(super) const AFTER: &str = "after";
+/// The parameters for the formats of the key and of the value.
+pub(super) const FORMATS: [&str; 2] = ["key-format", "value-format"];
+/// The parameters that go on to the page of one record, so that it looks as its row does.
+pub(super) const LOOKS: [&str; 7] = ["q", "key", "header", "field", "format", FORMATS[0], FORMATS[1]];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -61,9 +65,12 @@ pub(super) struct Choice {
     pub(super) origin: Origin,
     pub(super) cursor: Option<Cursor>,
     pub(super) direction: Direction,
-    pub(super) filter: Option<Filter>,
+    pub(super) query: Query,
+    /// True if both a start and an end of the time are given, so that nothing before the start is wanted.
+    pub(super) is_between_times: bool,
     pub(super) isolation_level: IsolationLevel,
-    pub(super) format: Format,
+    /// What the earlier steps of this search have come to.
+    pub(super) so_far: SoFar,
 }
 
 impl Choice {
@@ -87,6 +94,15 @@ impl Choice {
             (None, None) if origin != Origin::Newest => (Direction::Newer, None),
             (cursor, None) => (Direction::Older, cursor),
         };
+        let no_time = || Problem::invalid(format!("\"Until\" is not a time. {}", time::ADVICE));
+        let until_ms = query
+            .text("until")
+            .map(|text| time::parse_ms(text).ok_or_else(no_time))
+            .transpose()?;
+        let since_ms = match origin {
+            Origin::Time(time_ms) => until_ms.and(Some(time_ms)),
+            _ => None,
+        };
         let damaged = || Problem::invalid("The offsets in this address are damaged.");
         Ok(Self {
             partitions: partitions(query.text("partition"), partition_count)?,
@@ -95,16 +111,16 @@ impl Choice {
                 .map(|it| Cursor::parse(it).ok_or_else(damaged))
                 .transpose()?,
             direction,
-            filter: query
-                .exact("q")
-                .filter(|it| !it.is_empty())
-                .map(Filter::new)
-                .transpose()?,
+            query: query_of(query, since_ms, until_ms)?,
+            is_between_times: since_ms.is_some(),
             isolation_level: match query.text("isolation") {
                 Some("committed") => IsolationLevel::ReadCommitted,
                 _ => IsolationLevel::ReadUncommitted,
             },
-            format: Format::named(query.text("format")),
+            so_far: match query.text(SO_FAR) {
+                Some(text) => SoFar::parse(text).ok_or_else(damaged)?,
+                None => SoFar::at_first(query.text("partition").is_none()),
+            },
         })
     }
 
@@ -115,6 +131,34 @@ impl Choice {
         let first = if end - start > 1 && end < count { end } else { 0 };
         (end - start < count).then(|| first..count.min(first + PARTITIONS_MAX))
     }
+}
+
+/// The parameter `format` sets both.
+pub(super) fn formats_of(query: &Fields) -> [Format; 2] {
+    FORMATS.map(|name| {
+        query
+            .text(name)
+            .or(query.text("format"))
+            .and_then(Format::named)
+            .unwrap_or(Format::Auto)
+    })
+}
+
+pub(super) fn query_of(query: &Fields, since_ms: Option<i64>, until_ms: Option<i64>) -> ConsoleResult<Query> {
+    let all = |name| Vec::from_iter(query.all(name).filter(|text| !text.is_empty()));
+    let criteria = Criteria {
+        text: all("q").first().copied(),
+        key: all("key").first().copied(),
+        headers: all("header"),
+        fields: all("field"),
+        since_ms,
+        until_ms,
+    };
+    Query::new(&criteria, formats_of(query)[0]).map_err(|error| Problem::invalid(error.to_string()))
+}
+
+pub(super) fn block_name(block: &Range<usize>) -> String {
+    format!("{}-{}", block.start, block.end - 1)
 }
 
 /// Reads `3` or `500-999`.

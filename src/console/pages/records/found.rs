@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin};
+use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, block_name};
+use super::progress::{SO_FAR, SoFar};
 use super::search::{Direction, Search};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
@@ -70,7 +71,7 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
     };
     let (mut spans, at_time) = tokio::join!(spans(visit, &chosen, choice.isolation_level), at_time);
     let start = |(position, (partition, _))| {
-        let span = spans.remove(&partition);
+        let mut span = spans.remove(&partition);
         let origin = span.as_ref().and_then(|span| match choice.origin {
             Origin::Newest => Some(span.end),
             Origin::Beginning => Some(span.start),
@@ -80,6 +81,11 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
                 .get(&partition)
                 .map(|it| if *it < 0 { span.end } else { *it }),
         });
+        if choice.is_between_times {
+            span = span
+                .zip(origin)
+                .map(|(span, origin)| origin.min(span.end)..span.end);
+        }
         let offset = choice
             .cursor
             .as_ref()
@@ -100,8 +106,8 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
 pub(super) struct Found {
     pub(super) starts: Vec<Start>,
     pub(super) search: Search,
-    /// The name of the limit that has stopped it, such as "time" or "fetched bytes".
-    pub(super) bound: Option<&'static str>,
+    /// True if a bound on its time or its bytes has stopped it.
+    pub(super) was_stopped: bool,
 }
 
 impl Found {
@@ -134,10 +140,57 @@ impl Found {
         has_offsets.then(|| first_page.clone().with(field, self.began()))
     }
 
-    /// True if no offset is left in the direction of the search, and none was passed over unread.
-    pub(super) fn has_read_all(&self) -> bool {
-        let are_readable = self.starts.iter().all(|start| start.span.is_some());
-        are_readable && self.search.offsets_left() == 0 && self.search.unread_batch_count == 0
+    /// The totals of the search, with this step.
+    pub(super) fn so_far(&self, choice: &Choice) -> SoFar {
+        let mut total = choice.so_far;
+        total.offsets += self.search.offsets_passed().unsigned_abs();
+        total.matches += self.search.rows().count() as u64;
+        total.undecided += self.search.undecided.0;
+        // The next step in the same partitions tries those again that have failed.
+        let failures = if self.was_stopped {
+            0
+        } else {
+            self.failures().len()
+        };
+        total.gaps += (self.search.unread_batch_count + failures) as u64;
+        let began_within = !total.has(SoFar::IS_UNDER_WAY) && self.backward(choice, &Link::to("")).is_some();
+        total
+            .with(
+                SoFar::BEGAN_WITHIN,
+                began_within || total.has(SoFar::BEGAN_WITHIN),
+            )
+            .with(
+                SoFar::WAS_HELD_BACK,
+                self.held_back().count() > 0 || total.has(SoFar::WAS_HELD_BACK),
+            )
+    }
+
+    /// The next step of the search, unless its page is full or it has reached its end.
+    pub(super) fn next_step(
+        &self,
+        choice: &Choice,
+        first_page: &Link,
+        partition_count: usize,
+    ) -> Option<Link> {
+        let (total, block) = (self.so_far(choice), choice.other_partitions(partition_count));
+        let is_for_all = total.has(SoFar::IS_FOR_ALL) && !choice.query.is_empty();
+        let link = match block.filter(|block| block.start > 0 && is_for_all) {
+            _ if self.search.is_full() => return None,
+            _ if self.was_stopped => self.onward(choice, first_page)?,
+            block => first_page
+                .clone()
+                .with("partition", block.map(|block| block_name(&block))?),
+        };
+        Some(link.with(SO_FAR, total.with(SoFar::IS_UNDER_WAY, self.was_stopped)))
+    }
+
+    /// The partitions that could not be read to their ends, each with the reason.
+    fn failures(&self) -> Vec<(i32, &str)> {
+        let lanes = self.starts.iter().zip(&self.search.lanes);
+        Vec::from_iter(lanes.filter_map(|(start, lane)| {
+            let silent = start.span.is_none().then_some("It has no leader that answers.");
+            Some((start.partition.partition, silent.or(lane.failure.as_deref())?))
+        }))
     }
 
     pub(super) fn held_back(&self) -> impl Iterator<Item = &Start> {
@@ -168,19 +221,21 @@ impl Found {
     }
 
     /// Says what could not be read.
-    pub(super) fn gaps(&self) -> Markup {
-        let failures = Vec::from_iter(self.starts.iter().zip(&self.search.lanes).filter_map(
-            |(start, lane)| {
-                let silent = start.span.is_none().then_some("It has no leader that answers.");
-                Some((start.partition.partition, silent.or(lane.failure.as_deref())?))
-            },
-        ));
+    pub(super) fn gaps(&self, choice: &Choice) -> Markup {
+        let (failures, earlier) = (self.failures(), choice.so_far.gaps);
+        let undecided = self.so_far(choice).undecided;
         let batches = &self.search.unread_batches;
         let not_listed = failures.len().saturating_sub(NAMED_PARTITIONS_MAX) + self.search.unread_batch_count
             - batches.len();
         html! {
             (self.open_transactions())
-            @if !failures.is_empty() || !batches.is_empty() {
+            @if undecided > 0 {
+                (widgets::notice(Tone::Warn, html! {
+                    strong { (text::counted(undecided, "record")) " could not be decoded, and may match." }
+                    @if let Some(reason) = &self.search.undecided.1 { " " (text::name(reason)) }
+                }))
+            }
+            @if !failures.is_empty() || !batches.is_empty() || earlier > 0 {
                 (widgets::notice(Tone::Warn, html! {
                     strong { "Some records could not be read." }
                     ul {
@@ -189,6 +244,9 @@ impl Found {
                         }
                         @for batch in batches { li { (text::name(batch)) } }
                         @if not_listed > 0 { li { "There are " (text::number(not_listed)) " more." } }
+                        @if earlier > 0 {
+                            li { "Batches or partitions that this search has passed over before: " (earlier) }
+                        }
                     }
                 }))
             }

@@ -1,28 +1,36 @@
 //! The records of a topic. Reading them uses no group.
 //!
+//! `tools/records/` decodes, matches and encodes them. This folder has the pages.
+//!
 //! ```text
-//! browse    the list of records, and the piece of it that follows a topic live
-//! choice    what an address asks for: partitions, a start, a filter, and the cursor of a page
-//! found     where a search begins and has ended, and the pages beside it
-//! filter    the text filter (pure)
-//! reading   fetches for a search, within its bounds
-//! search    which offsets are read next, and which records make a page (pure)
-//! row       a record, cut to what is shown (pure)
-//! payload   bytes as text, JSON or hex (pure)
-//! single    the page of one record, and the download of its bytes
-//! produce   the form for a new record
+//! browse     the list of records, and the piece of it that follows a topic live
+//! controls   the form above that list
+//! choice     what an address asks for: partitions, a start, a query, formats, and the cursor of a page
+//! found      where a search begins and has ended, and the pages beside it
+//! progress   what the steps of a long search have come to
+//! reading    fetches for a search, within its bounds
+//! search     which offsets are read next, and which records make a page (pure)
+//! row        a record, cut to what is shown (pure)
+//! payload    a key, a value or a header as text, JSON or hex, with its matches (pure)
+//! single     the page of one record, and the download of its bytes
+//! export     all that a search finds, as a file
+//! produce    the form for a new record, or for one that is sent again
+//! typed      the fields of that form, from a record and back (pure)
 //! ```
 
 mod browse;
 mod choice;
-mod filter;
+mod controls;
+mod export;
 mod found;
 pub(super) mod payload;
 mod produce;
+mod progress;
 mod reading;
 mod row;
 mod search;
 mod single;
+mod typed;
 
 use super::Route;
 use crate::console::view::Section::Topics;
@@ -30,6 +38,7 @@ use crate::console::view::Section::Topics;
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("records", Topics, |visit| Box::pin(browse::show(visit))),
     Route::shows("records-live", Topics, |visit| Box::pin(browse::follow(visit))),
+    Route::shows("records-export", Topics, |visit| Box::pin(export::start(visit))),
     Route::shows("record", Topics, |visit| Box::pin(single::show(visit))),
     Route::shows("record-download", Topics, |visit| {
         Box::pin(single::download(visit))

@@ -1,119 +1,210 @@
-//! The bytes of a key, a value or a header as text, JSON or hex. Pure.
+//! A key, a value or a header as text, JSON or hex, with its matches marked. Pure.
 //!
 //! JSON is indented letter by letter. No number is parsed, so each stays as it was written.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use maud::{Markup, html};
-use serde_json::value::RawValue;
 
 use crate::console::view::text;
+use crate::registry::formats::SchemaType;
+use crate::tools::records::json_text::{self, TokenKind, Tokens};
+use crate::tools::records::{Decoded, Form, Format, Part, Query, hex, readable};
 
-/// Deeper levels are indented no further, or a few brackets could fill the memory with blanks.
+/// Deeper levels are neither indented nor folded, or a few brackets could fill the memory with blanks.
 const INDENT_LEVELS_MAX: usize = 12;
+/// An excerpt begins this far before its match.
+const LEAD_BYTES: usize = 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    /// The first that suits the bytes: indented JSON, readable text, or hex.
-    Fitting,
-    /// Like `Fitting`, but JSON is not indented, so that a list has room for many records.
-    Compact,
+enum Style {
     Text,
     Json,
+    IndentedJson,
     Hex,
 }
 
-impl Format {
-    pub(super) const OPTIONS: [(&str, &str); 4] = [
-        ("auto", "Auto"),
-        ("text", "Text"),
-        ("json", "JSON"),
-        ("hex", "Hex"),
-    ];
-
-    pub(super) fn named(name: Option<&str>) -> Self {
-        match name {
-            Some("text") => Self::Text,
-            Some("json") => Self::Json,
-            Some("hex") => Self::Hex,
-            _ => Self::Fitting,
-        }
-    }
-}
-
-/// The beginning of some bytes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What is shown of some bytes.
+#[derive(Debug, Clone)]
 pub(super) struct Payload {
-    head: Vec<u8>,
-    /// The length before the cut.
+    text: String,
+    style: Style,
+    marks: Vec<Range<usize>>,
+    /// True if the text lacks its beginning, so that it can show a match.
+    is_excerpt: bool,
+    pub(super) is_cut: bool,
+    /// The number of the bytes.
     pub(super) size: usize,
+    /// How the bytes were decoded, unless that is plain to see.
+    pub(super) label: Option<String>,
+    pub(super) problem: Option<String>,
 }
 
 impl Payload {
-    pub(super) fn cut(bytes: &[u8], size_max: usize) -> Self {
-        Self {
-            head: bytes.get(..size_max).unwrap_or(bytes).to_vec(),
-            size: bytes.len(),
-        }
-    }
-
-    pub(super) fn is_cut(&self) -> bool {
-        self.head.len() < self.size
-    }
-
-    /// The head as text. A last character that the cut has split is left out.
-    fn utf8(&self) -> Option<&str> {
-        match std::str::from_utf8(&self.head) {
-            Err(error) if self.is_cut() && error.error_len().is_none() => {
-                self.head.utf8_chunks().next().map(|chunk| chunk.valid())
-            }
-            result => result.ok(),
-        }
-    }
-
-    /// The head as text, if it is JSON or the beginning of an object or an array that was cut.
-    fn json(&self) -> Option<&str> {
-        self.utf8().filter(|text| match check_json(text) {
-            // A cut is reported as an early end, except within a number: `[1.` has a wrong number. With one
-            // more digit, that too is only an early end.
-            Err(error) if self.is_cut() => {
-                let is_cut_in_number = || check_json(&format!("{text}0")).is_err_and(|error| error.is_eof());
-                text.trim_start().starts_with(['{', '[']) && (error.is_eof() || is_cut_in_number())
-            }
-            result => result.is_ok(),
-        })
-    }
-
-    /// What is shown, and in which format. Bytes that are not JSON are shown as fits them.
-    fn written(&self, format: Format) -> (String, Format) {
-        let is_readable = |text: &&str| !text.contains(|it: char| it.is_control() && !"\t\r\n".contains(it));
-        match format {
-            Format::Hex => (hex(&self.head), format),
-            Format::Text => (spelled_out(&self.head), format),
-            Format::Fitting | Format::Compact | Format::Json => match (
-                self.json().filter(|_| format != Format::Compact),
-                self.utf8().filter(is_readable),
-            ) {
-                (Some(json), _) => (spelled_out(indented(json).as_bytes()), Format::Json),
-                (None, Some(text)) => (spelled_out(text.as_bytes()), Format::Text),
-                (None, None) => self.written(Format::Hex),
+    /// `part` is `None` for a header. With `is_for_page`, JSON is indented and the text has its beginning.
+    pub(super) fn of(
+        decoded: &Decoded<'_>,
+        part: Option<Part>,
+        query: &Query,
+        size_max: usize,
+        is_for_page: bool,
+    ) -> Self {
+        let head = decoded.bytes.get(..size_max).unwrap_or(decoded.bytes);
+        let (own, is_head_cut) = (str::from_utf8(decoded.bytes), head.len() < decoded.bytes.len());
+        let (whole, mut style, was_cut) = match (decoded.any_json(), decoded.format) {
+            (Some(json), _) => (json.into(), Style::Json, false),
+            (None, Format::Text) => match own {
+                Ok(text) => (text.into(), Style::Text, false),
+                Err(_) => (spelled_out(head).into(), Style::Text, is_head_cut),
             },
+            (None, format) => match readable(decoded.bytes).filter(|_| format != Format::Hex) {
+                Some(text) => (Cow::from(text), Style::Text, false),
+                None => (hex(head).into(), Style::Hex, is_head_cut),
+            },
+        };
+        let marks_of = |text: &str, style| {
+            if style == Style::Hex {
+                Vec::new()
+            } else {
+                query.marks(part, text)
+            }
+        };
+        let mut marks = marks_of(&whole, style);
+        let lies_beyond = |mark: &&Range<usize>| !is_for_page && mark.end > size_max;
+        let start = marks
+            .first()
+            .filter(lies_beyond)
+            .map_or(0, |mark| mark.start.saturating_sub(LEAD_BYTES));
+        let start = boundary_before(&whole, start);
+        let end = if style == Style::Hex {
+            whole.len()
+        } else {
+            boundary_before(&whole, start + size_max)
+        };
+        let mut text = whole.get(start..end).unwrap_or_default().to_owned();
+        if start > 0 {
+            style = Style::Text;
+            marks
+                .iter_mut()
+                .for_each(|mark| *mark = mark.start - start..mark.end - start);
+        } else if style == Style::Json && (is_for_page || decoded.format == Format::Json) {
+            (text, style) = (indented(&text), Style::IndentedJson);
+            marks = marks_of(&text, style);
         }
+        let is_unasked_hex = style == Style::Hex && decoded.format != Format::Hex;
+        Self {
+            text,
+            style,
+            marks,
+            is_excerpt: start > 0,
+            is_cut: was_cut || start > 0 || end < whole.len(),
+            size: decoded.bytes.len(),
+            label: label_of(decoded, is_unasked_hex),
+            problem: decoded.problem.as_deref().map(str::to_owned),
+        }
+    }
+
+    pub(super) fn is_indented(&self) -> bool {
+        self.style == Style::IndentedJson
+    }
+
+    /// A part of the text, with its matches marked.
+    fn piece(&self, range: Range<usize>) -> Markup {
+        let plain = |range: Range<usize>| spelled_out(self.text.get(range).unwrap_or_default().as_bytes());
+        let marks = self
+            .marks
+            .iter()
+            .filter(|mark| mark.start < range.end && mark.end > range.start);
+        let mut position = range.start;
+        html! {
+            @for mark in marks {
+                @let (start, end) = (mark.start.max(range.start), mark.end.min(range.end));
+                (plain(std::mem::replace(&mut position, end)..start))
+                mark { (plain(start..end)) }
+            }
+            (plain(position..range.end))
+        }
+    }
+
+    /// Colours the tokens up to the bracket that closes this level, or to the end. That bracket is left to
+    /// the caller, and `position` stands before it.
+    fn coloured(&self, tokens: &mut Tokens<'_>, position: &mut usize, level: usize) -> Markup {
+        let (mut pieces, mut unfolded) = (Vec::new(), 0_usize);
+        while let Some(token) = tokens.next() {
+            let after = self.text.get(token.end()..).unwrap_or_default().trim_start();
+            let class = match token.kind {
+                TokenKind::String if after.starts_with(':') => "name",
+                TokenKind::String => "string",
+                TokenKind::Word => "word",
+                TokenKind::Opening
+                    if self.is_indented()
+                        && level < INDENT_LEVELS_MAX
+                        && unfolded == 0
+                        && !after.starts_with(['}', ']']) =>
+                {
+                    let opening = self.piece(std::mem::replace(position, token.end())..token.end());
+                    let inner = self.coloured(tokens, position, level + 1);
+                    pieces.push(html! {
+                        (opening) button.fold type="button" aria-label="Fold" aria-expanded="true" {} span { (inner) }
+                    });
+                    continue;
+                }
+                TokenKind::Closing if unfolded == 0 => {
+                    pieces.push(self.piece(std::mem::replace(position, token.start)..token.start));
+                    break;
+                }
+                kind => {
+                    unfolded = if kind == TokenKind::Opening {
+                        unfolded + 1
+                    } else {
+                        unfolded - 1
+                    };
+                    continue;
+                }
+            };
+            let gap = self.piece(std::mem::replace(position, token.end())..token.start);
+            pieces.push(html! { (gap) span.(class) { (self.piece(token.start..token.end())) } });
+        }
+        html! { @for piece in pieces { (piece) } }
     }
 }
 
-pub(super) fn shown(payload: Option<&Payload>, format: Format) -> Markup {
-    let Some(payload) = payload.filter(|it| it.size > 0) else {
+fn boundary_before(text: &str, position: usize) -> usize {
+    (0..=position.min(text.len()))
+        .rev()
+        .find(|index| text.is_char_boundary(*index))
+        .unwrap_or(0)
+}
+
+fn label_of(decoded: &Decoded<'_>, is_unasked_hex: bool) -> Option<String> {
+    let form = match decoded.form {
+        Form::Schema(SchemaType::Avro) => Some("Avro"),
+        Form::Schema(SchemaType::Protobuf) => decoded.message,
+        Form::Schema(SchemaType::Json) | Form::UncheckedJson => Some("JSON"),
+        Form::RawProtobuf => Some("raw Protobuf"),
+        _ => is_unasked_hex.then_some("hex"),
+    };
+    let schema = decoded.schema.map(|id| format!("schema {id}"));
+    let words = Vec::from_iter(form.into_iter().chain(schema.as_deref()));
+    (!words.is_empty()).then(|| words.join(", "))
+}
+
+pub(super) fn shown(payload: Option<&Payload>) -> Markup {
+    let Some(payload) = payload.filter(|it| !it.text.is_empty()) else {
         return html! { em.muted { @if payload.is_some() { "empty" } @else { "null" } } };
     };
-    let (written, used) = payload.written(format);
+    let mut position = 0;
     html! {
-        @if used == Format::Hex && format != Format::Hex { span.badge.plain { "hex" } " " }
-        bdi.payload { (written) }
-        @if payload.is_cut() { span.muted { "…" } }
+        bdi.payload {
+            @if payload.is_excerpt { span.muted { "…" } }
+            @if matches!(payload.style, Style::Json | Style::IndentedJson) {
+                (payload.coloured(&mut json_text::tokens(&payload.text), &mut position, 0))
+            }
+            (payload.piece(position..payload.text.len()))
+            @if payload.is_cut { span.muted { "…" } }
+        }
     }
-}
-
-pub(crate) fn check_json(text: &str) -> serde_json::Result<()> {
-    serde_json::from_str::<&RawValue>(text).map(drop)
 }
 
 /// Keeps lines and tabs, and spells out what is invisible or is not UTF-8.
@@ -129,28 +220,6 @@ pub(crate) fn spelled_out(bytes: &[u8]) -> String {
         written.extend(chunk.invalid().escape_ascii().map(char::from));
     }
     written
-}
-
-/// Pairs of hex digits, with a blank between them.
-fn hex(bytes: &[u8]) -> String {
-    let digit = |half: u8| char::from_digit(half.into(), 16).unwrap_or('0');
-    bytes
-        .iter()
-        .flat_map(|byte| [' ', digit(byte >> 4), digit(byte & 15)])
-        .skip(1)
-        .collect()
-}
-
-/// Reads pairs of hex digits, with any blanks between them.
-pub(super) fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text
-        .chars()
-        .filter(|it| !it.is_whitespace())
-        .map(|it| Some(it.to_digit(16)? as u8));
-    let digits = digits.collect::<Option<Vec<u8>>>()?;
-    let (pairs, rest) = digits.as_chunks();
-    rest.is_empty()
-        .then(|| pairs.iter().map(|[high, low]| (high << 4) | low).collect())
 }
 
 /// Changes only the blanks outside of strings. The text may end anywhere.
@@ -186,9 +255,30 @@ pub(crate) fn indented(json: &str) -> String {
 #[cfg(test)]
 mod payload_test {
     use super::*;
+    use crate::tools::records::Criteria;
 
-    fn fitting(bytes: &[u8], size_max: usize) -> (String, Format) {
-        Payload::cut(bytes, size_max).written(Format::Fitting)
+    fn payload(bytes: &[u8], text: Option<&str>, size_max: usize, is_for_page: bool) -> Payload {
+        let criteria = Criteria {
+            text,
+            ..Criteria::default()
+        };
+        let query = Query::new(&criteria, Format::Auto).unwrap();
+        Payload::of(
+            &Decoded::plain(bytes, Format::Auto),
+            Some(Part::Value),
+            &query,
+            size_max,
+            is_for_page,
+        )
+    }
+
+    /// What a browser shows of the markup.
+    fn visible(payload: &Payload) -> String {
+        let markup = shown(Some(payload)).into_string();
+        let texts = markup
+            .split('<')
+            .filter_map(|piece| Some(piece.split_once('>')?.1));
+        String::from_iter(texts).replace("&quot;", "\"")
     }
 
     #[test]
@@ -196,35 +286,43 @@ mod payload_test {
         let json = br#"{"a":[9223372036854775807, 1.10,1e999],"b\"{":{ }}"#;
         let expected =
             "{\n  \"a\": [\n    9223372036854775807,\n    1.10,\n    1e999\n  ],\n  \"b\\\"{\": {}\n}";
-        assert_eq!(fitting(json, 100), (expected.to_owned(), Format::Json));
+        assert_eq!(visible(&payload(json, None, 100, true)), expected);
         for size in 1..json.len() {
-            assert_eq!(fitting(json, size).1, Format::Json, "{size}");
+            let cut = payload(json, Some("1"), size, true);
+            assert!(
+                cut.is_indented() && visible(&cut) == format!("{}…", cut.text),
+                "{size}"
+            );
         }
     }
 
     #[test]
-    fn format_fits_the_bytes() {
-        assert_eq!(fitting("{né".as_bytes(), 3), ("{n".to_owned(), Format::Text));
-        assert_eq!(fitting(b"\0\xff", 9), ("00 ff".to_owned(), Format::Hex));
-        assert_eq!(spelled_out(b"a\r\n\xff\0"), "a\\r\n\\xff\\u{0}");
-        let shown = |bytes: Option<&[u8]>| {
-            shown(bytes.map(|it| Payload::cut(it, 9)).as_ref(), Format::Text).into_string()
-        };
-        assert!(shown(None).contains("null") && shown(Some(b"")).contains("empty"));
-        assert!(shown(Some(b"<b>")).contains("&lt;b&gt;"));
-        assert_eq!([parse_hex("abc"), parse_hex("+1")], [None, None]);
+    fn style_fits_the_bytes() {
+        assert_eq!(visible(&payload("{né".as_bytes(), None, 3, true)), "{n…");
+        assert_eq!(visible(&payload(b"\0\xff", None, 9, true)), "00 ff");
+        assert_eq!(spelled_out(b"a\r\n\xff\0"), "a\\r\\n\\xff\\u{0}");
+        assert!(
+            shown(None).into_string().contains("null") && visible(&payload(b"", None, 9, true)) == "empty"
+        );
+        assert!(visible(&payload(br#"["<b>"]"#, Some("<"), 9, true)).contains("&lt;b&gt;"));
+    }
+
+    #[test]
+    fn row_shows_a_match_that_lies_beyond_its_cut() {
+        let json = format!(r#"{{"a":"{}","b":"Needle"}}"#, "ä".repeat(500));
+        let markup = shown(Some(&payload(json.as_bytes(), Some("needle"), 100, false))).into_string();
+        assert!(
+            markup.contains("<mark>Needle</mark>") && markup.len() < 300,
+            "{markup}"
+        );
     }
 
     proptest::proptest! {
         #[test]
-        fn hex_comes_back(bytes: Vec<u8>) {
-            assert_eq!(parse_hex(&hex(&bytes)), Some(bytes));
-        }
-
-        #[test]
-        fn indenting_keeps_the_meaning(key in r#"[{}\[\],: "\\é]{0,8}"#, numbers: Vec<i64>) {
+        fn indenting_and_marking_keep_the_meaning(key in r#"[{}\[\],: "\\é]{0,8}"#, numbers: Vec<i64>, depth in 0..20) {
             let value = serde_json::json!({ key.clone(): [key, numbers, {}] });
-            let written = indented(&value.to_string());
+            let value = (0..depth).fold(value, |inner, _| serde_json::json!([inner, 1]));
+            let written = visible(&payload(value.to_string().as_bytes(), Some("\","), 1 << 20, true));
             assert_eq!(serde_json::from_str::<serde_json::Value>(&written).unwrap(), value);
         }
     }

@@ -9,15 +9,18 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::choice::formats_of;
 use super::search::{Search, Step};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::consumer::{Slice, SliceRequest};
 use crate::cluster_client::{ClusterError, ClusterResult};
+use crate::console::pages::schemas::registry_of;
 use crate::console::pages::topics::measures::impatient;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
+use crate::tools::records::{Catalog, Decoder};
 
 const FETCHES_AT_ONCE: usize = 4;
 /// A search that has not advanced by a single offset goes beyond its bounds for this long. Otherwise its link
@@ -34,8 +37,8 @@ pub(super) struct Bounds {
 impl Bounds {
     pub(super) const OF_A_PAGE: Self = Self {
         time: Duration::from_millis(800),
-        fetched_bytes: 64 << 20,
-        inflated_bytes: 128 << 20,
+        fetched_bytes: 256 << 20,
+        inflated_bytes: 512 << 20,
     };
     /// For the repeated requests of a page that follows the newest records.
     pub(super) const OF_A_POLL: Self = Self {
@@ -44,40 +47,53 @@ impl Bounds {
         inflated_bytes: 16 << 20,
     };
 
-    fn reached(&self, search: &Search, elapsed: Duration) -> Option<&'static str> {
-        let bounds = [
-            (elapsed >= self.time, "time"),
-            (search.fetched_bytes >= self.fetched_bytes, "fetched bytes"),
-            (search.inflated_bytes >= self.inflated_bytes, "decompressed bytes"),
-        ];
+    fn is_reached(&self, search: &Search, elapsed: Duration) -> bool {
         let may_stop = search.offsets_passed() > 0 || elapsed >= TIME_WITHOUT_PROGRESS_MAX;
-        bounds
-            .into_iter()
-            .find(|(is_reached, _)| *is_reached && may_stop)
-            .map(|(_, name)| name)
+        let has_read_enough =
+            search.fetched_bytes >= self.fetched_bytes || search.inflated_bytes >= self.inflated_bytes;
+        may_stop && (elapsed >= self.time || has_read_enough)
     }
 }
 
-/// Also returns the name of the bound that has stopped the search, if one has.
+/// The schemas that the user may see. A registry that cannot be used is the reason beside each such record.
+pub(super) async fn catalog(visit: &Visit) -> Catalog {
+    Catalog::of(registry_of(visit).await.map_err(|problem| problem.message))
+}
+
+pub(super) async fn decoder(visit: &Visit) -> Decoder {
+    Decoder::new(formats_of(&visit.query), catalog(visit).await)
+}
+
+/// Names the permission, if one is lacking.
+pub(super) fn problem_of(error: ClusterError, operation: &str, topic: &str) -> Problem {
+    match error.code() {
+        ErrorCode::TopicAuthorizationFailed => Problem::denied(format!(
+            "Your user lacks a permission for this: {operation} on the topic {topic}."
+        )),
+        _ => error.into(),
+    }
+}
+
+/// Also returns true if a bound has stopped the search.
 pub(super) async fn run(
     visit: &Visit,
     subject: &Subject<'_>,
     mut search: Search,
     isolation_level: IsolationLevel,
     bounds: &Bounds,
-) -> ConsoleResult<(Search, Option<&'static str>)> {
+) -> ConsoleResult<(Search, bool)> {
     if search.offsets_left() == 0 {
-        return Ok((search, None));
+        return Ok((search, false));
     }
     let _turn = visit.turn_at_heavy_work().await?;
     let began = Instant::now();
     loop {
         let steps = search.steps(FETCHES_AT_ONCE);
         if steps.is_empty() {
-            return Ok((search, None));
+            return Ok((search, false));
         }
-        if let Some(bound) = bounds.reached(&search, began.elapsed()) {
-            return Ok((search, Some(bound)));
+        if bounds.is_reached(&search, began.elapsed()) {
+            return Ok((search, true));
         }
         let ask = |step: &Step| {
             let index = search
@@ -96,7 +112,7 @@ pub(super) async fn run(
         let mut slices = Vec::new();
         let answers = join_all(steps.iter().map(ask)).await;
         for (step, answer) in steps.into_iter().zip(answers) {
-            match answer.map_err(Problem::from) {
+            match answer.map_err(|error| problem_of(error, "Read", subject.name)) {
                 Ok(slice) => slices.push((step, slice)),
                 Err(problem) if matches!(problem.kind, ProblemKind::Denied | ProblemKind::LoggedOut) => {
                     return Err(problem);

@@ -2,11 +2,14 @@
 
 use maud::{Markup, html};
 
-use super::payload::{Format, Payload, shown};
-use crate::cluster_client::consumer::ConsumerRecord;
+use super::choice::LOOKS;
+use super::payload::{Payload, shown};
+use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
+use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::view::text;
+use crate::console::view::{Tone, text, widgets};
 use crate::record::TimestampType;
+use crate::tools::records::{Decoded, Decoder, Format, Part, Query};
 
 /// A `#` marks a column of numbers.
 pub(super) const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "Key", "Value and headers"];
@@ -14,25 +17,33 @@ pub(super) const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "K
 /// How many bytes of each part are kept, and how many headers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cut {
-    key: usize,
-    value: usize,
+    /// Those of the key, and those of the value.
+    parts: [usize; 2],
     header: usize,
     headers: usize,
+    is_for_page: bool,
 }
 
 impl Cut {
     pub(super) const FOR_A_LIST: Self = Self {
-        key: 100,
-        value: 400,
+        parts: [100, 400],
         header: 60,
         headers: 6,
+        is_for_page: false,
     };
     pub(super) const FOR_A_PAGE: Self = Self {
-        key: 64 << 10,
-        value: 256 << 10,
+        parts: [64 << 10, 256 << 10],
         header: 1 << 10,
         headers: 200,
+        is_for_page: true,
     };
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct RowHeader {
+    pub(super) name: Payload,
+    pub(super) value: Option<Payload>,
+    pub(super) is_wanted: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -41,65 +52,84 @@ pub(super) struct Row {
     pub(super) offset: i64,
     pub(super) timestamp: i64,
     pub(super) timestamp_type: TimestampType,
-    pub(super) key: Option<Payload>,
-    pub(super) value: Option<Payload>,
-    pub(super) headers: Vec<(Payload, Option<Payload>)>,
+    pub(super) doubt: Option<TransactionDoubt>,
+    /// The key and the value.
+    pub(super) parts: [Option<Payload>; 2],
+    pub(super) headers: Vec<RowHeader>,
     pub(super) headers_left_out: usize,
 }
 
 impl Row {
-    pub(super) fn of(record: &ConsumerRecord<'_>, cut: Cut) -> Self {
-        let header = |bytes| Payload::cut(bytes, cut.header);
-        let headers = record.fields.headers().take(cut.headers);
+    pub(super) fn of(record: &ConsumerRecord<'_>, cut: Cut, query: &Query, decoder: &mut Decoder) -> Self {
+        let format_of_headers = match decoder.formats[Part::Value as usize] {
+            format @ (Format::Text | Format::Hex) => format,
+            _ => Format::Auto,
+        };
+        let plain =
+            |bytes, format| Payload::of(&Decoded::plain(bytes, format), None, query, cut.header, false);
+        let header = |header @ (name, value): (_, Option<_>)| RowHeader {
+            name: plain(name, Format::Text),
+            value: value.map(|bytes| plain(bytes, format_of_headers)),
+            is_wanted: query.wants_header(header),
+        };
         Self {
             partition: record.partition.partition,
             offset: record.offset,
             timestamp: record.timestamp,
             timestamp_type: record.timestamp_type,
-            key: record.fields.key.map(|bytes| Payload::cut(bytes, cut.key)),
-            value: record.fields.value.map(|bytes| Payload::cut(bytes, cut.value)),
-            headers: headers
-                .map(|(key, value)| (header(key), value.map(header)))
-                .collect(),
+            doubt: record.doubt,
+            parts: Part::BOTH.map(|part| {
+                let decoded = decoder.decode(record, part)?;
+                Some(Payload::of(
+                    &decoded,
+                    Some(part),
+                    query,
+                    cut.parts[part as usize],
+                    cut.is_for_page,
+                ))
+            }),
+            headers: record.fields.headers().take(cut.headers).map(header).collect(),
             headers_left_out: usize::try_from(record.fields.header_count)
                 .unwrap_or(0)
                 .saturating_sub(cut.headers),
         }
     }
 
-    pub(super) fn link(&self, path: &'static str, topic: &str) -> Link {
+    /// It keeps the formats and the search that the address `query` has.
+    pub(super) fn link(&self, path: &'static str, topic: &str, query: &Fields) -> Link {
+        let is_kept = |(name, value): &&(String, String)| {
+            LOOKS.contains(&name.as_str()) && !["", "auto"].contains(&value.as_str())
+        };
         Link::to(path)
             .with("topic", topic)
             .with("partition", self.partition)
             .with("offset", self.offset)
+            .with_all(query.pairs().iter().filter(is_kept).cloned())
     }
 
-    pub(super) fn in_table(&self, topic: &str, format: Format) -> Markup {
-        let link = self.link("record", topic);
-        // Both choose the form that suits the bytes, but `Compact` does not indent JSON, so that rows stay
-        // low.
-        let format = if format == Format::Fitting {
-            Format::Compact
-        } else {
-            format
-        };
+    pub(super) fn in_table(&self, topic: &str, query: &Fields) -> Markup {
+        let (link, [key, value]) = (self.link("record", topic, query), &self.parts);
         html! {
-            tr.indented[format == Format::Json] {
+            tr.indented[value.as_ref().is_some_and(Payload::is_indented)].doubtful[self.doubt.is_some()] {
                 td.number { a href=(link) { (text::number(self.offset)) } }
                 td.number { (self.partition) }
-                td.nowrap.muted { (text::time(self.timestamp)) }
-                td.key { (shown(self.key.as_ref(), format)) }
+                td.nowrap.muted {
+                    (text::time(self.timestamp))
+                    @if let Some(doubt) = self.doubt { " " (widgets::badge(tone_of(doubt), doubt.name())) }
+                }
+                td.key { (shown(key.as_ref())) (remark(key.as_ref())) }
                 td.value {
-                    (shown(self.value.as_ref(), format))
-                    @if let Some(value) = self.value.as_ref().filter(|it| it.is_cut()) {
+                    (shown(value.as_ref()))
+                    @if let Some(value) = value.as_ref().filter(|it| it.is_cut) {
                         " " a.nowrap href=(link) { (text::bytes(value.size as u64)) " in all" }
                     }
+                    (remark(value.as_ref()))
                     @if !self.headers.is_empty() {
                         ul.headers aria-label="Headers" {
-                            @for (key, value) in &self.headers {
-                                li {
-                                    span.muted { (shown(Some(key), Format::Text)) ": " }
-                                    (shown(value.as_ref(), format))
+                            @for header in &self.headers {
+                                li.wanted[header.is_wanted] {
+                                    span.muted { (shown(Some(&header.name))) ": " }
+                                    (shown(header.value.as_ref())) (remark(header.value.as_ref()))
                                 }
                             }
                             @if self.headers_left_out > 0 {
@@ -110,5 +140,20 @@ impl Row {
                 }
             }
         }
+    }
+}
+
+pub(super) fn tone_of(doubt: TransactionDoubt) -> Tone {
+    match doubt {
+        TransactionDoubt::Aborted => Tone::Bad,
+        TransactionDoubt::Pending => Tone::Warn,
+    }
+}
+
+/// How a payload was decoded, and why not.
+pub(super) fn remark(payload: Option<&Payload>) -> Markup {
+    html! {
+        @if let Some(label) = payload.and_then(|it| it.label.as_ref()) { " " small.form { (text::name(label)) } }
+        @if let Some(problem) = payload.and_then(|it| it.problem.as_ref()) { small.problem { (text::name(problem)) } }
     }
 }

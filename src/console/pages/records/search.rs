@@ -7,16 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use super::filter::Filter;
 use super::row::{Cut, Row};
-use crate::cluster_client::consumer::{Slice, SliceReading};
+use crate::cluster_client::consumer::{ConsumerRecord, Slice, SliceReading};
 use crate::common::TopicPartition;
-use crate::console::view::text;
-use crate::record::RecordError;
 use crate::stable_sort::StableSort;
+use crate::tools::records::{Decoder, Finding, INFLATED_BATCH_MAX, Query, unread_batch};
 
-/// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.
-pub(super) const INFLATED_BATCH_MAX: usize = 16 << 20;
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 16 << 10;
 const EMPTY_FETCHES_MAX: usize = 3;
@@ -107,10 +103,10 @@ pub(super) struct Step {
     pub(super) bytes_max: usize,
 }
 
-#[derive(Debug)]
 pub(super) struct Search {
     direction: Direction,
-    filter: Option<Filter>,
+    query: Query,
+    decoder: Decoder,
     rows_max: usize,
     pub(super) lanes: Vec<Lane>,
     /// The matches by the rank of their time, their lane, and the rank of their offset.
@@ -121,13 +117,16 @@ pub(super) struct Search {
     /// A sentence about each of the first batches that could not be read.
     pub(super) unread_batches: Vec<String>,
     pub(super) unread_batch_count: usize,
+    /// The number of records that could not be decoded and may match, and the reason for one of them.
+    pub(super) undecided: (u64, Option<String>),
 }
 
 impl Search {
     pub(super) fn new(
         ranges: Vec<(TopicPartition, Range<i64>)>,
         direction: Direction,
-        filter: Option<Filter>,
+        query: Query,
+        decoder: Decoder,
         rows_max: usize,
     ) -> Self {
         let count = ranges
@@ -148,7 +147,8 @@ impl Search {
         };
         let mut search = Self {
             direction,
-            filter,
+            query,
+            decoder,
             rows_max,
             lanes: ranges.into_iter().map(lane).collect(),
             page: BTreeMap::new(),
@@ -157,6 +157,7 @@ impl Search {
             inflated_bytes: 0,
             unread_batches: Vec::new(),
             unread_batch_count: 0,
+            undecided: (0, None),
         };
         search.offsets_at_first = search.offsets_left();
         search
@@ -171,6 +172,10 @@ impl Search {
 
     pub(super) fn offsets_passed(&self) -> i64 {
         self.offsets_at_first - self.offsets_left()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.page.len() >= self.rows_max
     }
 
     /// The matches, in the direction of the search.
@@ -192,7 +197,7 @@ impl Search {
         let last_rank = self
             .page
             .last_key_value()
-            .filter(|_| self.page.len() >= self.rows_max)
+            .filter(|_| self.is_full())
             .map(|(key, _)| key.0);
         let mut open = Vec::from_iter(self.lanes.iter().enumerate().filter(|(_, lane)| {
             // The page is full, and this lane has passed the time of its last row.
@@ -230,26 +235,20 @@ impl Search {
             .unwrap_or(step.offset)
             .min(step.offset)
             .max(lane.left.start);
-        // One match more than a page holds is sure to be pushed out, which marks where the next page begins.
-        let (mut matches, room, mut seen_rank) = (VecDeque::new(), self.rows_max + 1, None);
+        let mut sifted = Sifted {
+            direction,
+            // One match more than a page holds is sure to be pushed out, which marks where the next page begins.
+            room: self.rows_max + 1,
+            matches: VecDeque::new(),
+            seen_rank: None,
+            undecided: (0, None),
+        };
         let reading = slice.read(
             lane.partition.clone(),
             start..lane.left.end,
             INFLATED_BATCH_MAX,
             |record| {
-                // Records arrive oldest first. So a search for older ones gets furthest with the first, and
-                // its nearest matches come last and push earlier ones out.
-                if direction == Direction::Newer || seen_rank.is_none() {
-                    seen_rank = Some(direction.rank(record.timestamp));
-                }
-                let has_room = direction == Direction::Older || matches.len() < room;
-                if has_room && self.filter.as_ref().is_none_or(|it| it.matches(&record.fields)) {
-                    match direction {
-                        Direction::Newer => matches.push_back(Row::of(record, Cut::FOR_A_LIST)),
-                        Direction::Older => matches.push_front(Row::of(record, Cut::FOR_A_LIST)),
-                    }
-                    matches.truncate(room);
-                }
+                sifted.see(record, &self.query, &mut self.decoder);
             },
         );
         let reading = match reading {
@@ -260,7 +259,11 @@ impl Search {
         if !lane.advance(direction, step, start, size, &reading) {
             return;
         }
-        lane.seen_rank = seen_rank.unwrap_or(lane.seen_rank);
+        lane.seen_rank = sifted.seen_rank.unwrap_or(lane.seen_rank);
+        self.undecided = (
+            self.undecided.0 + sifted.undecided.0,
+            self.undecided.1.take().or(sifted.undecided.1),
+        );
         self.unread_batch_count += reading.unread.len();
         let unread = reading
             .unread
@@ -268,7 +271,7 @@ impl Search {
             .take(NAMED_BATCHES_MAX.saturating_sub(self.unread_batches.len()));
         self.unread_batches
             .extend(unread.map(|(offsets, error)| unread_batch(&lane.partition, offsets, error)));
-        for row in matches {
+        for row in sifted.matches {
             self.offer(step.lane, row);
         }
     }
@@ -294,21 +297,38 @@ impl Search {
     }
 }
 
-pub(super) fn unread_batch(partition: &TopicPartition, offsets: &Range<i64>, error: &RecordError) -> String {
-    let reason = match error {
-        RecordError::InflatedTooLarge { limit } => {
-            format!(
-                "inflates to more than {} MiB, which only a consumer reads",
-                limit >> 20
-            )
+/// What one fetch holds for the search.
+struct Sifted {
+    direction: Direction,
+    room: usize,
+    /// The nearest comes first.
+    matches: VecDeque<Row>,
+    seen_rank: Option<i64>,
+    undecided: (u64, Option<String>),
+}
+
+impl Sifted {
+    /// Records arrive oldest first. So a search for older ones gets furthest with the first, and its nearest
+    /// matches come last and push earlier ones out.
+    fn see(&mut self, record: &ConsumerRecord<'_>, query: &Query, decoder: &mut Decoder) {
+        let goes_on = self.direction == Direction::Newer;
+        if goes_on || self.seen_rank.is_none() {
+            self.seen_rank = Some(self.direction.rank(record.timestamp));
         }
-        _ => format!("is invalid: {error}"),
-    };
-    let (first, last) = (text::number(offsets.start), text::number(offsets.end - 1));
-    format!(
-        "The batch with the offsets {first} to {last} of partition {} {reason}.",
-        partition.partition
-    )
+        if goes_on && self.matches.len() == self.room {
+            return;
+        }
+        match query.judge(record, decoder) {
+            Finding::NoMatch => {}
+            Finding::Undecided(reason) => self.undecided = (self.undecided.0 + 1, Some(reason)),
+            Finding::Match => {
+                let row = Row::of(record, Cut::FOR_A_LIST, query, decoder);
+                self.matches
+                    .insert(if goes_on { self.matches.len() } else { 0 }, row);
+                self.matches.truncate(self.room);
+            }
+        }
+    }
 }
 
 #[cfg(test)]

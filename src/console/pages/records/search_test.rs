@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use super::*;
 use crate::record::control_record::{ControlRecordType, control_batch};
 use crate::record::{BatchBuilder, BatchOptions, Compression};
+use crate::tools::records::{Catalog, Criteria, Format};
 
 /// Each batch with the offset after it.
 type Log = Vec<(i64, Bytes)>;
@@ -51,7 +52,13 @@ fn pages(
     };
     let (mut ranges, mut pages) = (Vec::from_iter((0..).zip(logs).map(whole)), Vec::new());
     while ranges.iter().any(|(_, range)| !range.is_empty()) {
-        let mut search = Search::new(ranges, direction, filter.map(|it| Filter::new(it).unwrap()), 4);
+        let criteria = Criteria {
+            text: filter,
+            ..Criteria::default()
+        };
+        let query = Query::new(&criteria, Format::Auto).unwrap();
+        let decoder = Decoder::new([Format::Auto; 2], Catalog::of(Err(String::new())));
+        let mut search = Search::new(ranges, direction, query, decoder, 4);
         for round in 0.. {
             let steps = search.steps(2);
             if steps.is_empty() || (round >= rounds_max && search.offsets_passed() > 0) {

@@ -2,12 +2,14 @@
 
 use maud::{Markup, html};
 
-use super::payload::{Format, Payload, shown};
-use super::reading::{fetch, off_thread};
-use super::row::{Cut, Row};
-use super::search::{INFLATED_BATCH_MAX, unread_batch};
+use super::choice::{FORMATS, query_of};
+use super::controls::format_fields;
+use super::payload::{Payload, shown};
+use super::reading::{decoder, fetch, off_thread, problem_of};
+use super::row::{Cut, Row, remark, tone_of};
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::consumer::ConsumerRecord;
+use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
+use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
@@ -15,12 +17,13 @@ use crate::console::view::{text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::record::TimestampType;
+use crate::tools::records::{INFLATED_BATCH_MAX, Part, unread_batch};
 
 /// Returns what `keep` takes of the record that the page's URL names.
-async fn read<T: Send + 'static>(
+pub(super) async fn read<T: Send + 'static>(
     visit: &Visit,
     subject: &Subject<'_>,
-    keep: impl Fn(&ConsumerRecord<'_>) -> T + Send + 'static,
+    mut keep: impl FnMut(&ConsumerRecord<'_>) -> T + Send + 'static,
 ) -> ConsoleResult<T> {
     let place = visit
         .query
@@ -44,7 +47,7 @@ async fn read<T: Send + 'static>(
                 "The leader has sent nothing. The partition ends here, or a quota holds the record back.",
             ));
         }
-        slice => slice?,
+        slice => slice.map_err(|error| problem_of(error, "Read", subject.name))?,
     };
     off_thread(move || {
         let mut kept = None;
@@ -62,47 +65,26 @@ async fn read<T: Send + 'static>(
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
-    let row = read(visit, &subject, |record| Row::of(record, Cut::FOR_A_PAGE)).await?;
-    let format = Format::named(visit.query.text("format"));
-    let tabs = Format::OPTIONS.map(|(name, label)| (visit.here.clone().with("format", name), label));
-    let current = Format::OPTIONS
-        .into_iter()
-        .find(|(name, _)| Format::named(Some(name)) == format);
-    let download = row.link("record-download", subject.name);
-    let part = |title, name, payload: Option<&Payload>| {
-        let content = html! {
-            .padded {
-                pre { (shown(payload, format)) }
-                @if payload.is_some_and(Payload::is_cut) {
-                    p.muted { "This is its beginning. The download has all of it." }
-                }
-            }
-        };
-        widgets::card_with(
-            title,
-            download_link(payload, download.clone().with("part", name)),
-            content,
-        )
-    };
-    let headers = html! {
-        @for (index, (key, value)) in row.headers.iter().enumerate() {
-            tr {
-                td { (shown(Some(key), Format::Text)) }
-                td { (shown(value.as_ref(), format)) }
-                @let link = download.clone().with("part", format!("header-{index}"));
-                td.number { (download_link(value.as_ref(), link)) }
-            }
-        }
-        @if row.headers_left_out > 0 {
-            tr { td.muted colspan="3" { "There are " (text::number(row.headers_left_out)) " more." } }
-        }
-    };
-    let headers = html! { .record-headers { (widgets::table(&["Key", "Value", "#"], headers)) } };
+    let (query, mut decoder) = (query_of(&visit.query, None, None)?, decoder(visit).await);
+    let row = read(visit, &subject, move |record| {
+        Row::of(record, Cut::FOR_A_PAGE, &query, &mut decoder)
+    })
+    .await?;
+    let download = row.link("record-download", subject.name, &Fields::default());
+    let is_kept = |name: &str| !FORMATS.contains(&name) && name != "format";
     let body = html! {
-        (widgets::tabs(&tabs, current.map_or("", |(_, label)| label)))
-        (part("Key", "key", row.key.as_ref()))
-        (part("Value", "value", row.value.as_ref()))
-        @if !row.headers.is_empty() { (widgets::card("Headers", headers)) }
+        @if let Some(doubt) = row.doubt { (widgets::notice(tone_of(doubt), html! { (meaning_of(doubt)) })) }
+        form.controls action=(Link::to("record")) {
+            @for (name, value) in visit.here.query().iter().filter(|(name, _)| is_kept(name)) {
+                input type="hidden" name=(name) value=(value);
+            }
+            (format_fields(visit))
+            button { "Show" }
+        }
+        @for ((title, part), payload) in ["Key", "Value"].into_iter().zip(Part::BOTH).zip(&row.parts) {
+            (card_of(title, payload.as_ref(), download.clone().with("part", part.name())))
+        }
+        @if !row.headers.is_empty() { (headers_of(&row, &download)) }
     };
     let event = if row.timestamp_type == TimestampType::LogAppendTime {
         "Appended"
@@ -117,14 +99,65 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .with("partition", row.partition)
         .with("from", "offset")
         .with("at", row.offset);
+    let actions = html! {
+        a.button href=(onward) { "Read on from here" }
+        @if visit.may_change() && !subject.topic.is_internal {
+            a.button.primary href=(row.link("produce", subject.name, &visit.query)) { "Edit and send again" }
+        }
+    };
     let title = format!("Partition {}, offset {}", row.partition, text::number(row.offset));
     let page = subject
         .page_below(&title, body)
         .under(Link::records(subject.name), "Records");
-    Ok(page
-        .with_subtitle(subtitle)
-        .with_actions(html! { a.button href=(onward) { "Read on from here" } })
-        .into())
+    Ok(page.with_subtitle(subtitle).with_actions(actions).into())
+}
+
+pub(super) fn meaning_of(doubt: TransactionDoubt) -> &'static str {
+    match doubt {
+        TransactionDoubt::Aborted => {
+            "This record's transaction was aborted. Consumers of committed records do not get it."
+        }
+        TransactionDoubt::Pending => {
+            "This record's transaction is open, or lies behind an open one, so it may yet turn out aborted."
+        }
+    }
+}
+
+fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Markup {
+    let is_cut = payload.is_some_and(|it| it.is_cut);
+    let aside = html! {
+        @if let Some(label) = payload.and_then(|it| it.label.as_ref()) { span { (text::name(label)) } }
+        (download_link(payload, download))
+        @if payload.is_some_and(|it| it.size > 0) && !is_cut { button.copy type="button" hidden { "Copy" } }
+    };
+    let content = html! {
+        .padded {
+            @if let Some(problem) = payload.and_then(|it| it.problem.as_ref()) { p.problem { (text::name(problem)) } }
+            pre { (shown(payload)) }
+            @if is_cut { p.muted { "This is its beginning. The download has all of its bytes." } }
+        }
+    };
+    widgets::card_with(title, aside, content)
+}
+
+fn headers_of(row: &Row, download: &Link) -> Markup {
+    let rows = html! {
+        @for (index, header) in row.headers.iter().enumerate() {
+            tr.wanted[header.is_wanted] {
+                td { (shown(Some(&header.name))) }
+                td { (shown(header.value.as_ref())) (remark(header.value.as_ref())) }
+                @let link = download.clone().with("part", format!("header-{index}"));
+                td.number { (download_link(header.value.as_ref(), link)) }
+            }
+        }
+        @if row.headers_left_out > 0 {
+            tr { td.muted colspan="3" { "There are " (text::number(row.headers_left_out)) " more." } }
+        }
+    };
+    widgets::card(
+        "Headers",
+        html! { .record-headers { (widgets::table(&["Key", "Value", "#"], rows)) } },
+    )
 }
 
 fn download_link(payload: Option<&Payload>, link: Link) -> Markup {

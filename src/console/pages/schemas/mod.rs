@@ -45,7 +45,7 @@ pub(super) const ROUTES: &[Route] = &[
     }),
 ];
 
-async fn registry_of(visit: &Visit) -> ConsoleResult<RegistryClient> {
+pub(super) async fn registry_of(visit: &Visit) -> ConsoleResult<RegistryClient> {
     let (registry, listener) = match &visit.console.schemas {
         None => return Err(Problem::not_found("This console has no schema registry.")),
         Some(SchemaSource::Named(client)) => return Ok(client.clone()),

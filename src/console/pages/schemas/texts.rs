@@ -3,14 +3,15 @@
 use maud::{Markup, html};
 
 use super::diff::{self, LineFate};
-use crate::console::pages::records::payload::{check_json, indented, spelled_out};
+use crate::console::pages::records::payload::{indented, spelled_out};
 use crate::registry::client::SchemaText;
 use crate::registry::formats::SCHEMA_BYTES_MAX;
+use crate::tools::records::json_text;
 
 /// Returns `None` if it is too long for a page, which only another registry allows.
 pub(super) fn readable(schema: &SchemaText) -> Option<String> {
     let text = Some(schema.text.as_str()).filter(|text| text.len() <= SCHEMA_BYTES_MAX)?;
-    let json = check_json(text).ok().map(|()| indented(text));
+    let json = json_text::check(text).ok().map(|()| indented(text));
     let json = json.filter(|json| json.len() <= SCHEMA_BYTES_MAX);
     Some(json.unwrap_or_else(|| text.replace("\r\n", "\n")))
 }

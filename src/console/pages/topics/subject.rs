@@ -22,7 +22,10 @@ pub(in crate::console::pages) struct Subject<'a> {
 impl<'a> Subject<'a> {
     /// The topic whose name is in this field of the query.
     pub(in crate::console::pages) async fn of(visit: &'a Visit, field: &str) -> ConsoleResult<Self> {
-        let name = visit.query.required(field)?;
+        Self::named(visit, visit.query.required(field)?).await
+    }
+
+    pub(in crate::console::pages) async fn named(visit: &Visit, name: &'a str) -> ConsoleResult<Self> {
         let missing = || Problem::not_found(format!("There is no topic \"{name}\"."));
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(missing());

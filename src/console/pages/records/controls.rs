@@ -1,0 +1,82 @@
+//! The form above the list of records.
+
+use maud::{Markup, html};
+
+use super::choice::{FORMATS, PARTITIONS_MAX, block_name, formats_of};
+use crate::console::link::Link;
+use crate::console::pages::topics::subject::Subject;
+use crate::console::view::forms;
+use crate::console::visit::Visit;
+use crate::tools::records::Format;
+
+const ORIGINS: [(&str, &str); 4] = [
+    ("newest", "Newest"),
+    ("beginning", "Beginning"),
+    ("offset", "An offset"),
+    ("time", "A time"),
+];
+const ISOLATIONS: [(&str, &str); 2] = [("all", "All records"), ("committed", "Committed only")];
+
+pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
+    let select = |label, name: &str, options: &[(&str, &str)]| {
+        forms::field(label, None, forms::select(name, options, visit.query.text(name)))
+    };
+    // An address may repeat a field, and the form keeps each.
+    let input = |label, name: &str, example: &str| {
+        let mut values = Vec::from_iter(visit.query.all(name).filter(|value| !value.is_empty()));
+        values.resize(values.len().max(1), "");
+        html! {
+            @for value in values {
+                (forms::field(label, None, html! {
+                    input type=(if name == "q" { "search" } else { "text" }) name=(name) value=(value)
+                        placeholder=(example) autocomplete="off" spellcheck="false";
+                }))
+            }
+        }
+    };
+    let partitions = partition_names(subject.topic.partitions.len(), visit.query.text("partition"));
+    let partitions = partitions.iter().map(|name| (name.as_str(), name.as_str()));
+    html! {
+        form.finder role="search" action=(Link::to("records")) {
+            input type="hidden" name="topic" value=(subject.name);
+            .controls.wanted {
+                (input("Text", "q", "In key, value or headers"))
+                (input("Key", "key", "The whole key"))
+                (input("Header", "header", "name=value"))
+                (input("Field of the value", "field", "customer.name=Ada"))
+            }
+            .controls {
+                (select("Partition", "partition", &Vec::from_iter([("", "All")].into_iter().chain(partitions))))
+                (select("Start at", "from", &ORIGINS))
+                (input("Offset or time (UTC)", "at", ""))
+                (input("Until (UTC)", "until", "2026-01-31 14:30"))
+                (select("Transactions", "isolation", &ISOLATIONS))
+                (format_fields(visit))
+                button.primary { "Show" }
+            }
+        }
+    }
+}
+
+/// A topic with too many partitions for one page also offers blocks, such as `0-499`. A choice that the
+/// address holds and the list lacks is offered too, so that the form keeps it.
+fn partition_names(count: usize, chosen: Option<&str>) -> Vec<String> {
+    let firsts = (0..count)
+        .step_by(PARTITIONS_MAX)
+        .filter(|_| count > PARTITIONS_MAX);
+    let blocks = firsts.map(|first| block_name(&(first..count.min(first + PARTITIONS_MAX))));
+    let mut names = Vec::from_iter(blocks.chain((0..count).map(|index| index.to_string())));
+    let other = chosen.filter(|chosen| !names.iter().any(|name| name == chosen));
+    names.extend(other.map(str::to_owned));
+    names
+}
+
+pub(super) fn format_fields(visit: &Visit) -> Markup {
+    let options = Format::ALL.map(|(_, name, label)| (name, label));
+    let fields = ["Key format", "Value format"].into_iter().zip(FORMATS);
+    html! {
+        @for ((label, name), format) in fields.zip(formats_of(&visit.query)) {
+            (forms::field(label, None, forms::select(name, &options, Some(format.name()))))
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! What the steps of a long search have come to. Pure.
+//!
+//! One request searches for less than a second. It then offers a link to the next step, which the script
+//! follows at once. That link carries the totals, so the console keeps nothing, and to cancel is not to ask.
+
+use std::fmt::{self, Display};
+
+pub(super) const SO_FAR: &str = "so-far";
+
+/// An address has it as five numbers with dots between them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct SoFar {
+    pub(super) offsets: u64,
+    pub(super) matches: u64,
+    /// The batches and the partitions that could not be read.
+    pub(super) gaps: u64,
+    /// The records that could not be decoded, and may match.
+    pub(super) undecided: u64,
+    /// One bit for each of the constants below.
+    flags: u64,
+}
+
+impl SoFar {
+    /// The user has chosen all partitions, so the search goes on from one block of them to the next.
+    pub(super) const IS_FOR_ALL: u64 = 1;
+    /// The search began within a log, and has not looked at what lies on the other side.
+    pub(super) const BEGAN_WITHIN: u64 = 2;
+    /// An open transaction has held back records.
+    pub(super) const WAS_HELD_BACK: u64 = 4;
+    /// The search has taken a step in this block of partitions, so its cursor is not where it began.
+    pub(super) const IS_UNDER_WAY: u64 = 8;
+
+    pub(super) fn at_first(is_for_all: bool) -> Self {
+        Self::default().with(Self::IS_FOR_ALL, is_for_all)
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        // The bound keeps the sums from overflowing.
+        let number = |text: &str| text.parse().ok().filter(|number| *number < 1 << 62);
+        let numbers: Vec<u64> = text.split('.').map(number).collect::<Option<_>>()?;
+        let [offsets, matches, gaps, undecided, flags] = numbers.try_into().ok()?;
+        Some(Self {
+            offsets,
+            matches,
+            gaps,
+            undecided,
+            flags,
+        })
+    }
+
+    pub(super) fn has(self, flag: u64) -> bool {
+        self.flags & flag != 0
+    }
+
+    pub(super) fn with(mut self, flag: u64, is_set: bool) -> Self {
+        self.flags = if is_set {
+            self.flags | flag
+        } else {
+            self.flags & !flag
+        };
+        self
+    }
+}
+
+impl Display for SoFar {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            offsets,
+            matches,
+            gaps,
+            undecided,
+            flags,
+        } = self;
+        write!(formatter, "{offsets}.{matches}.{gaps}.{undecided}.{flags}")
+    }
+}
