@@ -11,7 +11,8 @@ import rights
 import screens
 import servers
 import statements
-from cluster import KINDS, Cluster, Node
+from cluster import KAVKA, KINDS, Cluster, Node
+from raw_clients import open_transaction
 from web import Visitor, own_console
 
 HERE = Path(__file__).parent
@@ -26,9 +27,16 @@ def same_pages_for_any_cluster() -> None:
             visitor = Visitor(url)
             record = {"value": "a record", "key-format": "null", "value-format": "text"}
             visitor.submit(visitor.get("produce", topic="orders").changes[0], **record).says("offset 0")
-            reset = "consumer-groups --reset-offsets --group billing --topic orders --to-earliest --execute"
-            command = [str(servers.kavka_binary()), *reset.split(), "--bootstrap-server", cluster.bootstrap]
-            subprocess.run(command, check=True, capture_output=True)
+            for group in ("consumer-groups --group billing", "share-groups --group jobs"):
+                reset = f"{group} --reset-offsets --topic orders --to-earliest --execute".split()
+                command = [str(servers.kavka_binary()), *reset, "--bootstrap-server", cluster.bootstrap]
+                subprocess.run(command, check=True, capture_output=True)
+            open_transaction(cluster, "payer", "orders")
+            is_apache = cluster[1].kind != KAVKA
+            visitor.get("group-in-flight", id="jobs").says("cannot be known" if is_apache else "No record is")
+            visitor.get("group", id="jobs").says("In flight")
+            visitor.get("group-configs", id="jobs").says("share.auto.offset.reset")
+            visitor.get("transactions").says("cannot be seen" if is_apache else "No transaction hangs")
             texts, waiting = {}, [""]
             while waiting:
                 page = waiting.pop()
@@ -40,6 +48,7 @@ def same_pages_for_any_cluster() -> None:
         ("", "1 of 1"),
         ("records", "a record"),
         ("group", "orders"),
+        ("transaction", "orders"),
         ("access", "authorizer"),
     ]:
         assert text in texts[page], texts[page]

@@ -1,7 +1,7 @@
 """For each route and user, the console allows exactly what the tools allow.
 
 A page counts as allowed if it shows a fact that the tool prints too. A change counts as allowed if it has
-taken effect, because exit codes do not tell.
+taken effect, because exit codes do not tell. A refusal must name a permission that its user really lacks.
 """
 
 import dataclasses
@@ -12,23 +12,26 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import servers
+import wire
 from asking import reassign
 from cluster import BROKER, Node, wait_for
+from raw_clients import ShareMember, asked_for_records_in_flight, open_transaction
 from results import expect
+from secured import password_of
 from stage import Stage
-from web import Form, Visitor, url_of
+from web import Answer, Form, Visitor, url_of
 
-ALL = "--topic * --group * --cluster"
+ALL = "--topic * --group * --transactional-id * --cluster"
 USERS = {
     "nobody": [],
     "describer": [f"Describe {ALL}"],
     "reader": ["Read --topic * --group *"],
-    "group-reader": ["Read --group *"],
+    "group-reader": ["Read --group *", "Describe --transactional-id *"],
     "writer": ["Write --topic *"],
     "creator": ["Create --topic *"],
     "deleter": ["Delete --topic * --group *"],
     "alterer": ["Alter --topic * --cluster"],
-    "configurer": ["AlterConfigs --topic * --cluster", "Describe --topic *"],
+    "configurer": ["AlterConfigs --topic * --group * --cluster", "Describe --topic *"],
     "operator": [f"All {ALL}"],
 }
 SPARE_BROKER = 4
@@ -45,6 +48,7 @@ class Look:
 
 CONSUME = "console-consumer --topic shown --partition 0 --offset 0 --max-messages 1 --timeout-ms 20000"
 DESCRIBE_GROUP = "consumer-groups --describe --group shown-group"
+DESCRIBE_TRANSACTION = "transactions describe --transactional-id shown-payer"
 LOOKS = [
     Look("", "metadata-quorum describe --status", "Controller quorum", "LeaderId"),
     Look("brokers", "log-dirs --describe", r"\d %", "totalBytes|logDir"),
@@ -62,6 +66,13 @@ LOOKS = [
     Look("groups", "consumer-groups --list", "shown-group"),
     Look("group?id=shown-group", DESCRIBE_GROUP, "shown(?!-)", r"shown +0"),
     Look("group-members?id=shown-group", f"{DESCRIBE_GROUP} --state", "(?i)no members", "Empty"),
+    Look(
+        "group-in-flight?id=shown-jobs", "share-groups --describe --group shown-jobs", "worker", "queued +0"
+    ),
+    Look("group-configs?id=shown-jobs", "configs --describe --group shown-jobs", "59999"),
+    Look("transactions", "transactions list", "shown-payer"),
+    Look("transaction?id=shown-payer", DESCRIBE_TRANSACTION, "Ongoing"),
+    Look("transaction?id=shown-payer", DESCRIBE_TRANSACTION, "undecided"),
     Look("moves", "reassign-partitions --list", "(?i)no (partition|replica|move)|nothing is", "No partition"),
     Look("balance", "balance", "Broker 4|broker 4", "(?i)move"),
     Look("balance-plan", "balance", '"partitions"', "(?i)move"),
@@ -151,6 +162,13 @@ CHANGES = [
         "configs --describe --topic @",
         "777777",
         topic,
+    ),
+    Change(
+        [f"config{step}?group=@&key=share.auto.offset.reset&value=earliest" for step in ("", "-preview")],
+        {},
+        "configs --alter --group @ --add-config share.auto.offset.reset=earliest",
+        "configs --describe --group @",
+        "reset=earliest",
     ),
     Change(
         ["records-delete?name=@", "records-delete-preview?name=@"],
@@ -273,6 +291,15 @@ def routes() -> set[str]:
     return set(re.findall(r'Route::\w+\(\s*"([a-z-]*)"', source))
 
 
+def check_refusal(answer: Answer, user: str, page: str) -> None:
+    if "lacks a permission" not in answer.text or re.match("record(?!s-delete)|produce", page):
+        return
+    named = re.search(r"for this: (\w+) on (?:the|a) (topic|group|cluster|transactional id)", answer.text)
+    assert named, f"{page} names no permission for {user}: {answer.text}"
+    held = [it for it in USERS[user] if it.split()[0] in (named[1], "All")]
+    assert not any(f"--{named[2].replace(' ', '-')}" in it for it in held), f"{user} has what {page} names"
+
+
 class Comparison:
     def __init__(self, stage: Stage) -> None:
         self.stage = stage
@@ -282,6 +309,7 @@ class Comparison:
     def look(self, look: Look, user: str) -> tuple[bool, bool]:
         answer = self.visitors[user].send(look.page)
         assert answer.status in (200, 403, 404), f"{look.page} for {user}: {answer.status} {answer.text}"
+        check_refusal(answer, user, look.page)
         printed = self.stage.tool(look.tool, user)
         shows = answer.status == 200 and re.search(look.in_page, answer.text)
         return bool(shows), bool(re.search(look.in_tool or look.in_page, printed))
@@ -291,7 +319,7 @@ class Comparison:
         found = re.search(change.evidence.removeprefix("!").replace("@", name), printed)
         return bool(found) != change.evidence.startswith("!")
 
-    def send(self, visitor: Visitor, form: Form, change: Change, name: str) -> int:
+    def send(self, visitor: Visitor, form: Form, change: Change, name: str) -> Answer:
         """Sends the form with the visitor's own token, and without the entries of other subjects."""
         token = visitor.get("brokers").forms[0].fields
         kept = [
@@ -301,7 +329,7 @@ class Comparison:
         answer = visitor.submit(Form(form.action, token + kept), **fields)
         if change.is_sent_twice and answer.status == 200:
             answer = visitor.submit(answer.changes[0], **fields)
-        return answer.status
+        return answer
 
     def change(self, change: Change, user: str) -> tuple[bool, bool]:
         in_console, in_tool = (f"{way}.{CHANGES.index(change)}.{user}.x" for way in ("console", "tool"))
@@ -309,15 +337,19 @@ class Comparison:
         pages = [page.replace("@", in_console) for page in change.pages]
         of_admin = self.visitors["admin"].send(pages[-1]).says("").changes[0]
         if user == "operator":
-            expect(self.send(self.read_only, of_admin, change, in_console), 403, "the read-only console")
+            expect(
+                self.send(self.read_only, of_admin, change, in_console).status, 403, "the read-only console"
+            )
             assert not self.read_only.send(pages[-1]).changes
         assert not self.is_made(change, in_console), f"{pages} before the change"
         answers = [self.visitors[user].send(page) for page in pages]
         # A user who is refused the preview can still send the form that it would have had.
         form = next(iter(answers[-1].changes), of_admin)
-        status = self.send(self.visitors[user], form, change, in_console)
+        outcome = self.send(self.visitors[user], form, change, in_console)
+        for answer in [*answers, outcome]:
+            check_refusal(answer, user, pages[0])
         is_made = self.is_made(change, in_console)
-        assert is_made or status != 200, f"{pages} told {user} of a success"
+        assert is_made or outcome.status != 200, f"{pages} told {user} of a success"
         assert not is_made or form is not of_admin, (
             f"{pages} offered {user} no form, but the change is allowed"
         )
@@ -354,15 +386,32 @@ def console_allows_what_the_tools_allow() -> None:
         schema(stage, "shown-value")
         schema(stage, "shown-value", '"long"')
         (stage.directory / "int.avsc").write_text('"int"')
+        for name in ("queued", "undecided"):
+            topic(stage, name)
+        open_transaction(stage, "shown-payer", "undecided")
+        stage.tool("configs --alter --group shown-jobs --add-config share.record.lock.duration.ms=59999")
+        stage.tool("share-groups --reset-offsets --group shown-jobs --topic queued --to-earliest --execute")
         both, found = Comparison(stage), []
-        for look in LOOKS:
-            found += differences(look.page, functools.partial(both.look, look))
+        with ShareMember(stage, "shown-jobs", "queued") as member:
+            for look in LOOKS:
+                if "in-flight" in look.page:
+                    member.acquire()
+                    records_in_flight_need_the_group_and_the_topic(stage)
+                found += differences(look.page, functools.partial(both.look, look))
         # A move to a broker that is down goes on until it is cancelled.
         stage.stop(SPARE_BROKER)
         for change in CHANGES:
             found += differences(change.pages[0], functools.partial(both.change, change))
         assert not found, "\n".join(found)
         move_is_not_cancelled_if_that_would_lose_records(stage, both.visitors["admin"])
+
+
+def records_in_flight_need_the_group_and_the_topic(stage: Stage) -> None:
+    """The page describes the group first, so only a request of its own shows what the broker refuses."""
+    address = f"{stage[1].host}:{stage[1].other_ports['USERS']}"
+    for user, is_told in [("describer", True), ("writer", False), ("group-reader", False)]:
+        with wire.Connection(address, login=("PLAIN", user, password_of(user))) as connection:
+            expect(b"queued" in asked_for_records_in_flight(connection, "shown-jobs"), is_told, user)
 
 
 def move_is_not_cancelled_if_that_would_lose_records(stage: Stage, admin: Visitor) -> None:

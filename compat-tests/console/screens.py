@@ -15,8 +15,9 @@ from collections.abc import Iterator
 from playwright.sync_api import Browser, expect
 
 import results
-from asking import reassign
+from asking import ask_any, produce, reassign
 from chromium import HOSTILE, Tab, chromium
+from raw_clients import RELEASE, ShareMember, fresh, open_transaction
 from stage import Stage
 from web import link, url_of
 
@@ -31,7 +32,7 @@ def traffic(stage: Stage) -> Iterator[None]:
     stage.tool("topics --create --topic payments --partitions 3")
     stage.tool("topics --create --topic audit --replica-assignment 3")
     stage.tool("consumer-groups --reset-offsets --group archive --topic orders --to-earliest --execute")
-    produce = stage.command("console-producer --topic orders --timeout 5 --reader-property parse.key=true")
+    writing = stage.command("console-producer --topic orders --timeout 5 --reader-property parse.key=true")
     consume = stage.command("console-consumer --topic orders --group billing --from-beginning")
     consume += ["--command-property=auto.commit.interval.ms=500", f"--command-property=client.id={HOSTILE}"]
     stop = threading.Event()
@@ -45,7 +46,7 @@ def traffic(stage: Stage) -> Iterator[None]:
             producer.stdin.flush()
 
     with (
-        subprocess.Popen(produce, stdin=subprocess.PIPE) as producer,
+        subprocess.Popen(writing, stdin=subprocess.PIPE) as producer,
         subprocess.Popen(consume, stdout=subprocess.DEVNULL) as consumer,
     ):
         feeder = threading.Thread(target=feed, args=[producer])
@@ -138,7 +139,10 @@ def group_is_shown_and_reset_after_a_preview(stage: Stage, tab: Tab, browser: Br
     tab.open("topic-groups?name=orders", "billing", picture="topic-groups")
     tab.open("group?id=archive")
     expect(tab.main.locator(".chart polyline")).to_be_attached()
-    tab.sees("orders", picture="group")
+    tab.sees("orders", "Falls behind", picture="group")
+    with tab.page.expect_navigation():
+        tab.main.get_by_title("Show the record that the group reads next.").first.click()
+    tab.sees("customer")
     tab.open("group-reset?id=archive", picture="group-reset")
     tab.fill(to="shift", value="2")
     tab.follow("Preview", picture="group-reset-preview")
@@ -151,6 +155,53 @@ def group_is_shown_and_reset_after_a_preview(stage: Stage, tab: Tab, browser: Br
     tab.main.locator("button.danger").click()
     tab.sees("reset")
     assert "2" in offsets(), offsets()
+
+
+def table_is_sorted_and_stays_so(stage: Stage, tab: Tab, browser: Browser) -> None:
+    tab.open("topics")
+    tab.follow("Size on disk", picture="topics-sorted")
+    names = tab.main.locator("tbody td:first-child")
+    expect(names.first).to_have_text("orders")
+    # The link has the focus again, so the keyboard turns the order.
+    with tab.page.expect_navigation():
+        tab.page.keyboard.press("Enter")
+    expect(tab.main.locator("[aria-sort=ascending]")).to_have_text("Size on disk")
+    expect(names.last).to_have_text("orders")
+    tab.open("group?id=billing")
+    tab.follow("Partition")
+    tab.sees("over the last", picture="group-sorted")
+    expect(tab.main.locator("tbody td:nth-child(2)")).to_have_text(list("543210"))
+    expect(tab.main.locator("[aria-sort=descending] a")).to_be_focused()
+
+
+def transactions_and_records_in_flight_are_shown(stage: Stage, tab: Tab, browser: Browser) -> None:
+    stage.tool("topics --create --topic ledger")
+    tab.follow("Transactions", "No transactions to show", picture="transactions-empty")
+    ending = open_transaction(stage, HOSTILE, "ledger")
+    verification = "configs --alter --broker-defaults --add-config transaction.partition.verification.enable"
+    stage.tool(f"{verification}=false")
+    stray = fresh("stray", producer_id=7777, producer_epoch=0, sequence=0, transactional=True)
+    produce(stage, "payments", stray, "stray")
+    tab.open("transactions", HOSTILE, "Ongoing", "hangs", picture="transactions")
+    stage.tool(tab.main.locator(".command").inner_text().split()[1:])
+    tab.follow(HOSTILE, "ledger", picture="transaction")
+    tab.follow("0", "undecided")
+    ask_any(stage.brokers, "EndTxn", 3, committed=True, **ending)
+
+    tab.follow("Groups")
+    tab.fill(id="jobs")
+    tab.follow("Configure a group before it starts", "no such group yet")
+    tab.follow("Change share.auto.offset.reset", "by_duration", picture="group-config")
+    tab.fill(value="earliest")
+    tab.follow("Preview")
+    tab.follow("Change it", "was changed", "earliest")
+    stage.tool("share-groups --reset-offsets --group jobs --topic orders --to-earliest --execute")
+    with ShareMember(stage, "jobs", "orders") as member:
+        member.acquire()
+        member.acknowledge(0, 0, RELEASE)
+        tab.open("group?id=jobs", "In flight", picture="share-group")
+        tab.follow("In flight", "awaits redelivery", "worker", picture="group-in-flight")
+    tab.follow("Configs", "this group", picture="group-configs")
 
 
 def access_is_listed_and_changed(stage: Stage, tab: Tab, browser: Browser) -> None:
@@ -209,6 +260,9 @@ def user_with_few_rights_sees_only_their_own(stage: Stage, tab: Tab, browser: Br
         assert not any(word in text for word in ("payments", "billing", "Throughput", "User:")), text
     guest.open("records?topic=orders", "customer")
     guest.open("records?topic=payments", "Not allowed", picture="guest-denied")
+    guest.open("transactions", "No transactions to show", "Describe on the cluster")
+    guest.open("group-delete?id=archive")
+    guest.follow("Delete the group", "Delete on the group archive", picture="guest-refused")
     guest.open("produce?topic=orders")
     guest.fill(value="forbidden")
     guest.main.locator("button.primary").click()
@@ -244,6 +298,8 @@ def run() -> None:
             topic_is_created_written_read_and_deleted,
             records_are_filtered_paged_and_followed,
             group_is_shown_and_reset_after_a_preview,
+            table_is_sorted_and_stays_so,
+            transactions_and_records_in_flight_are_shown,
             access_is_listed_and_changed,
             user_with_few_rights_sees_only_their_own,
             healthy_cluster_has_its_graphs,

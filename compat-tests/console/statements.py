@@ -2,16 +2,21 @@
 
 import contextlib
 import re
-import time
 from collections.abc import Iterator
 
-import wire
 from asking import ask_any, produce
 from cluster import BROKER, KAVKA, TEST_PROPERTIES, Cluster, Node, wait_for
 from guards import tool
+from raw_clients import ACCEPT, RELEASE, ShareMember, fresh, open_transaction
 from results import expect
 from secured import AUTHORIZER, SCRAM_MODULE, Properties, SecuredNode, jaas, password_of
 from web import Answer, Visitor, own_console, serve_console, url_of
+
+SMALL_TOPICS = {
+    f"{topic}.{key}": 1
+    for topic in ("share.coordinator.state.topic", "transaction.state.log")
+    for key in ("num.partitions", "replication.factor", "min.isr")
+}
 
 
 @contextlib.contextmanager
@@ -28,21 +33,12 @@ def commit(cluster: Cluster, group: str, offset: int) -> None:
     ask_any(cluster.brokers, "OffsetCommit", 8, groupId=group, generationIdOrMemberEpoch=-1, topics=topics)
 
 
-def fresh(*values: str, **options: int) -> bytes:
-    """A batch that retention leaves alone."""
-    return bytes(wire.batch(values, timestamp=int(time.time() * 1000), **options))
-
-
 def follow(visitor: Visitor, page: Answer, part: str) -> Answer:
     return visitor.send(next(link for link in page.links if part in link))
 
 
 def offset_outside_the_log_is_named_and_adds_no_lag() -> None:
-    state = {
-        f"share.coordinator.state.topic.{key}": 1
-        for key in ("num.partitions", "replication.factor", "min.isr")
-    }
-    with one_node(state) as (cluster, visitor):
+    with one_node(SMALL_TOPICS) as (cluster, visitor):
         cluster.create_topic("orders")
         produce(cluster, "orders", fresh(*["x"] * 100))
         for group, offset in [("low", 10), ("high", 5000), ("sound", 95)]:
@@ -59,6 +55,8 @@ def offset_outside_the_log_is_named_and_adds_no_lag() -> None:
         assert "outside" not in visitor.get("group", id="sound").says("Lag5records").text
         for page in (visitor.get("groups"), visitor.get("topic-groups", name="orders")):
             page.says("before the log's start 10").says("beyond the log's end 0")
+        for group, place in [("low", "&from=offset&at=90"), ("sound", "&from=offset&at=95"), ("high", "")]:
+            assert f"records?topic=orders&partition=0{place}" in visitor.get("group", id=group).links, group
 
 
 def open_transaction_is_named_where_it_holds_records_back() -> None:
@@ -75,6 +73,96 @@ def open_transaction_is_named_where_it_holds_records_back() -> None:
         visitor.get("records", topic="orders", isolation="committed", q="late").says("found so far")
         visitor.get("group", id="waiting").says("An open transaction blocks").says("offset 1 of orders-0")
         assert "transaction" not in visitor.get("group", id="passed").says("Lag2records").text
+        hanging = visitor.get("transactions").says("abort --topic orders --partition 0 --start-offset 1")
+        expect(hanging.rows[0][:3], ["orders-0", "hangs", "1"])
+
+
+def tables_sort_by_value_across_their_pages() -> None:
+    with one_node() as (cluster, visitor):
+        names = ["orders", *(f"topic-{index:02}" for index in range(59))]
+        topics = [{"name": name, "numPartitions": 1, "replicationFactor": 1} for name in names]
+        ask_any(cluster.brokers, "CreateTopics", 7, topics=topics)
+        for name, count in [("orders", 1200), ("topic-57", 90), ("topic-58", 200)]:
+            produce(cluster, name, fresh(*["x"] * count))
+        for index in range(60):
+            commit(cluster, f"group-{index:02}", {58: 0, 59: 300}.get(index, 1200 - index))
+        first = visitor.get("topics", q="o", page=2)
+        largest = follow(visitor, first, "sort=-size-on-disk")
+        expect(largest.column(0)[:4], ["orders", "topic-58", "topic-57", "topic-00"])
+        smallest = follow(visitor, follow(visitor, largest, "sort=size-on-disk"), "page=2")
+        expect(smallest.column(0)[-4:], ["topic-56", "topic-57", "topic-58", "orders"])
+        expect(visitor.get("topics", sort="-topic").column(0)[0], "topic-58")
+        expect(visitor.get("groups", sort="-lag").column(1)[:4], ["1,200", "900", "57", "56"])
+        expect(visitor.get("topic-groups", name="orders", sort="lag", page=2).column(3)[-1], "1,200")
+        values = visitor.get("topic-configs", name="orders", q=".ms", sort="value").column(1)
+        numbers = [int(value.split()[0]) for value in values]
+        expect(numbers, sorted(numbers))
+        # Each column of each table has a link, and the page that it leads to is sorted by that column.
+        for page in ("", "brokers", "broker?id=1", "topic?name=orders", "group?id=group-58", "balance"):
+            answer = visitor.send(page)
+            links = [link for link in answer.links if "sort=" in link and link.startswith(page or "?")]
+            expect(len(links), answer.body.count(b'scope="col"'), f"the links of {page!r}")
+            for link in links:
+                name = link.split("=")[-1].removeprefix("-")
+                marked = f'aria-sort="[a-z]+"><a id="[a-z-]*sort-{name}"'
+                assert re.search(marked, visitor.send(link).says("").body.decode()), link
+
+
+def group_says_when_it_will_have_caught_up() -> None:
+    with one_node(SMALL_TOPICS) as (cluster, visitor):
+        cluster.create_topic("orders")
+        produce(cluster, "orders", fresh(*["x"] * 1000))
+        for group in ("reading", "stopped"):
+            commit(cluster, group, 0)
+            visitor.get("group", id=group).says("known at the next refresh")
+        ending = open_transaction(cluster, "payer", "orders")
+        commit(cluster, "reading", 10)
+        wait_for("the rates", lambda: "Falls behind" in visitor.get("group", id="stopped").text)
+        visitor.get("group", id="stopped").says("Read0/s")
+        wait_for("the rates", lambda: "Catches up in " in visitor.get("group", id="reading").text)
+
+        listed = visitor.get("transactions").says("No transaction hangs")
+        expect(listed.rows[0][:2], ["payer", "Ongoing"])
+        transaction = follow(visitor, listed, "id=payer").says("Timeout10 min")
+        follow(visitor, transaction, "at=1000").says("undecided")
+        ask_any(cluster.brokers, "EndTxn", 3, committed=True, **ending)
+        wait_for(
+            "the marker", lambda: "No transaction is open" in visitor.get("transaction", id="payer").text
+        )
+        expect(visitor.get("transactions").rows[0][:3], ["payer", "CompleteCommit", "\N{EN DASH}"])
+        visitor.get("transaction", id="absent").says("No running broker knows", 404)
+        # Only the marker is left to read.
+        commit(cluster, "reading", 1001)
+        assert "records?topic=orders&partition=0" in visitor.get("group", id="reading").links
+
+
+def share_group_is_configured_and_shows_its_records_in_flight() -> None:
+    with one_node(SMALL_TOPICS) as (cluster, visitor):
+        cluster.create_topic("orders")
+        produce(cluster, "orders", fresh(*["x"] * 10))
+        visitor.get("group-configs", id="jobs").says("no such group yet")
+        preview = visitor.get("config-preview", group="jobs", key="share.auto.offset.reset", value="earliest")
+        changed = visitor.submit(preview.changes[0]).says("was changed")
+        expect(changed.rows[0][:3], ["share.auto.offset.reset", "earliest", "this group"])
+        tool(
+            cluster,
+            *"share-groups --reset-offsets --group jobs --topic orders --to-earliest --execute".split(),
+        )
+        assert "streams." not in visitor.get("group-configs", id="jobs").text
+        with ShareMember(cluster, "jobs", "orders") as member:
+            member.acquire()
+            member.acknowledge(2, 4, ACCEPT)
+            member.acknowledge(5, 5, RELEASE)
+            visitor.get("group", id="jobs").says("In flight7")
+            expect(
+                [[*row[2:6], row[7]] for row in visitor.get("group-in-flight", id="jobs").rows],
+                [
+                    ["0", "2", "acquired", "1", "worker"],
+                    ["5", "1", "awaits redelivery", "1", "\N{EN DASH}"],
+                    ["6", "4", "acquired", "1", "worker"],
+                ],
+            )
+        wait_for("the end", lambda: "No record is in" in visitor.get("group-in-flight", id="jobs").text)
 
 
 def search_denies_a_record_only_after_it_has_read_all() -> None:
@@ -110,8 +198,11 @@ def new_user_can_log_in_and_a_refusal_is_logged() -> None:
             )
             newcomer = Visitor(url_of(cluster.node)).log_in(user)
             visitor.submit(page.changes[0], **fields, mechanism="SCRAM-SHA-256").says("But no listener")
+        acl = {"principal": "user:bob", "host": "db.example", "name": "orders-*", "operation": "READ"}
+        acl |= {"type": "TOPIC", "pattern": "literal", "permission": "allow"}
+        expect(admin.submit(admin.get("acl-add").changes[0], **acl).text.count("Warning"), 3)
         newcomer.submit(newcomer.get("topic-create").changes[0], name="forbidden").says(
-            "lacks a permission", 403
+            "lacks a permission for this: Create on the topic forbidden.", 403
         )
         logged = 'action="topic-create" outcome="Your user lacks a permission'
         wait_for("the line of the refusal", lambda: logged in cluster.node.log())
@@ -149,6 +240,9 @@ def broker_that_is_dead_but_not_fenced_is_not_in_sync() -> None:
 
 
 TESTS = [
+    tables_sort_by_value_across_their_pages,
+    group_says_when_it_will_have_caught_up,
+    share_group_is_configured_and_shows_its_records_in_flight,
     offset_outside_the_log_is_named_and_adds_no_lag,
     open_transaction_is_named_where_it_holds_records_back,
     search_denies_a_record_only_after_it_has_read_all,

@@ -18,7 +18,7 @@ from secured import password_of
 Fields = Mapping[str, object] | list[tuple[str, str]]
 
 
-def link(page: str, **query: object) -> str:
+def link(page: str, /, **query: object) -> str:
     return f"{page}?{urllib.parse.urlencode(query)}" if query else page
 
 
@@ -29,7 +29,7 @@ class Form:
 
 
 class Answer(html.parser.HTMLParser):
-    """A response, with the text, the links and the POST forms of its page."""
+    """A response, with the text, the links, the rows of tables and the POST forms of its page."""
 
     def __init__(self, response: http.client.HTTPResponse) -> None:
         super().__init__()
@@ -37,15 +37,29 @@ class Answer(html.parser.HTMLParser):
         self.text = ""
         self.links: list[str] = []
         self.forms: list[Form] = []
+        self.rows: list[list[str]] = []
+        self._is_in_cell = False
         self.feed(self.body.decode(errors="replace"))
 
     def handle_data(self, data: str) -> None:
         self.text += data
+        if self._is_in_cell:
+            self.rows[-1][-1] += data
+
+    def handle_endtag(self, tag: str) -> None:
+        self._is_in_cell &= tag != "td"
+        if tag == "thead":
+            self.rows.pop()
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         values = {name: value or "" for name, value in attrs}
         if tag == "a" and "href" in values:
-            self.links.append(values["href"].removeprefix("./"))
+            self.links.append(re.sub(r"(?<=.)#.*", "", values["href"].removeprefix("./")))
+        if tag == "tr":
+            self.rows.append([])
+        if tag == "td":
+            self.rows[-1].append("")
+            self._is_in_cell = True
         if tag == "form":
             self.forms.append(
                 Form(values["action"].removeprefix("./") * (values.get("method") == "post"), [])
@@ -56,6 +70,9 @@ class Answer(html.parser.HTMLParser):
     @property
     def changes(self) -> list[Form]:
         return [form for form in self.forms if form.action not in ("", "logout")]
+
+    def column(self, index: int) -> list[str]:
+        return [row[index] for row in self.rows]
 
     def says(self, text: str, status: int = 200) -> "Answer":
         assert self.status == status and text in self.text, (

@@ -11,6 +11,7 @@ pub(crate) mod failed_creation;
 pub(crate) mod feature_table;
 mod health_question;
 pub(crate) mod ids;
+pub(crate) mod in_flight;
 pub(crate) mod meta_properties;
 pub(crate) mod metadata_version;
 pub(crate) mod node_report;

@@ -30,6 +30,15 @@ impl Link {
         Self::to("records").with("topic", topic)
     }
 
+    /// The records of a partition from this offset on. Unlike the page of one record, it also serves for
+    /// the offset of a marker, or of a record that compaction has removed.
+    pub(super) fn records_from(topic: &str, partition: i32, offset: i64) -> Self {
+        Self::records(topic)
+            .with("partition", partition)
+            .with("from", "offset")
+            .with("at", offset)
+    }
+
     pub(super) fn group(id: &str) -> Self {
         Self::to("group").with("id", id)
     }

@@ -102,6 +102,7 @@ impl From<&ClusterError> for Problem {
             (_, ErrorCode::TopicAuthorizationFailed) => return lacks("the topic"),
             (_, ErrorCode::GroupAuthorizationFailed) => return lacks("the group"),
             (_, ErrorCode::ClusterAuthorizationFailed) => return lacks("the cluster"),
+            (_, ErrorCode::TransactionalIdAuthorizationFailed) => return lacks("the transactional id"),
             (
                 _,
                 ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId | ErrorCode::GroupIdNotFound,

@@ -11,6 +11,7 @@ use super::history::Point;
 use super::link::Link;
 use super::reply::{ConsoleResult, Problem};
 use super::server::Console;
+use super::view::table::Table;
 use crate::cluster_client::Cluster;
 use crate::io::http::ConnectionPulse;
 
@@ -36,6 +37,11 @@ impl Visit {
     /// False on a read-only console, whose pages offer no change.
     pub(super) fn may_change(&self) -> bool {
         !self.console.is_read_only
+    }
+
+    /// A table with these [columns](Table::of), in the order and at the page that the address chooses.
+    pub(super) fn table<const N: usize>(&self, columns: [&'static str; N]) -> Table<N> {
+        Table::of(&self.here, &self.query, columns)
     }
 
     /// Notes the present `value` of a series, and returns what this session has noted of it so far.

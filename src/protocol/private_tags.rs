@@ -9,3 +9,5 @@ pub(crate) const HEALTH_TAG: i32 = 27_480;
 pub(crate) const FOUNDING_TAG: i32 = 27_481;
 /// In DescribeCluster and DescribeQuorum: the question for a node's troubles, and its report.
 pub(crate) const REPORT_TAG: i32 = 27_482;
+/// In DescribeShareGroupOffsets: the question for a group's records in flight, and its answer.
+pub(crate) const IN_FLIGHT_TAG: i32 = 27_483;

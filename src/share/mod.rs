@@ -16,12 +16,14 @@
 //! | `give_up_log` | names the records that are given up in the broker's log |
 //! | `dead_letters` | writes a letter for each record that is given up (KIP-1191) |
 //! | `troubles` | reports the groups that give up records, or whose dead letters wait |
+//! | `in_flight` | lists a group's records in flight, for the console |
 //! | `settings`, `metrics` | the configs of a group, and the numbers under Kafka's names |
 
 mod dead_letters;
 mod delivery;
 mod fetch;
 mod give_up_log;
+mod in_flight;
 mod keeper;
 mod log_reader;
 mod metrics;

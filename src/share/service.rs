@@ -56,7 +56,10 @@ pub(super) struct Table {
 }
 
 impl Table {
-    fn partitions_of<'a>(&'a self, group_id: &'a StrBytes) -> impl Iterator<Item = &'a Arc<SharePartition>> {
+    pub(super) fn partitions_of<'a>(
+        &'a self,
+        group_id: &'a StrBytes,
+    ) -> impl Iterator<Item = &'a Arc<SharePartition>> {
         let from_group = self.partitions.range(key_of(group_id, (Uuid::nil(), i32::MIN))..);
         let of_group = from_group.take_while(move |(key, _)| key.group_id == *group_id);
         of_group.map(|(_, partition)| partition)

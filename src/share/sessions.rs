@@ -167,6 +167,13 @@ impl Sessions {
         from_group.next().is_some_and(|((found, _), _)| found == group_id)
     }
 
+    /// The member id behind each holder of this group.
+    pub(super) fn members_of(&self, group_id: &StrBytes) -> impl Iterator<Item = (Holder, StrBytes)> {
+        let from_group = self.by_member.range((group_id.clone(), StrBytes::default())..);
+        let of_group = from_group.take_while(move |((found, _), _)| found == group_id);
+        of_group.map(|(_, session)| (session.holder, session.member_id.clone()))
+    }
+
     /// The number of sessions, and the sum of their partitions.
     pub(super) fn size(&self) -> (usize, usize) {
         let partitions = self

@@ -2,6 +2,8 @@
 //!
 //! Version 1 adds the lag: the records from the start offset on that are not finished (KIP-1226). As in
 //! Kafka, a partition whose state is missing or cannot be read has the start offset -1 and no error.
+//!
+//! The console also asks here for a group's [records in flight](crate::common::in_flight).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -26,6 +28,7 @@ use crate::protocol::messages::describe_share_group_offsets_response::{
 use crate::protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupId, TopicName,
 };
+use crate::protocol::private_tags::IN_FLIGHT_TAG;
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, ResourceType};
 
@@ -69,9 +72,25 @@ pub async fn handle(
             ..Default::default()
         });
     }
-    Ok(Reply::Value(
-        DescribeShareGroupOffsetsResponse::default().with_groups(groups),
-    ))
+    let mut response = DescribeShareGroupOffsetsResponse::default().with_groups(groups);
+    // A group without an error is one that the client may describe.
+    if let [group] = response.groups.as_slice()
+        && group.error_code == ErrorCode::None.code()
+        && request.unknown_tagged_fields.contains_key(&IN_FLIGHT_TAG)
+    {
+        let is_visible =
+            |topic: &str| context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, topic);
+        let in_flight = context
+            .broker
+            .share_partitions
+            .in_flight(&group.group_id, is_visible);
+        // These types have no map, so they always serialize.
+        let answer = serde_json::to_vec(&in_flight).unwrap_or_default();
+        response
+            .unknown_tagged_fields
+            .insert(IN_FLIGHT_TAG, answer.into());
+    }
+    Ok(Reply::Value(response))
 }
 
 struct GroupDescriber<'a> {

@@ -1,12 +1,17 @@
-//! Reads, changes and deletes the start offsets of share groups.
+//! Reads, changes and deletes the start offsets of share groups, and reads their records in flight.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::groups::{GroupOffsets, with_left_out};
 use crate::cluster_client::{
-    ByGroup, ByPartition, Cluster, ClusterResult, Node, by_topic, check, text, topic_name,
+    ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, Node, Route, by_topic, check, text,
+    topic_name,
 };
 use crate::common::TopicPartition;
+use crate::common::in_flight::InFlight;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -18,6 +23,7 @@ use crate::protocol::messages::{
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     GroupId,
 };
+use crate::protocol::private_tags::IN_FLIGHT_TAG;
 
 /// The values are missing until the group has read the partition or was given an offset.
 #[derive(Debug, Clone)]
@@ -45,6 +51,35 @@ impl Cluster {
         };
         // `i16::MAX` puts no limit on the version of the request.
         self.call_coordinators(i16::MAX, groups, request, read).await
+    }
+
+    /// The records in flight at one broker, to which `self` must be bound by `only_at`. There is no answer
+    /// from Apache Kafka or from an older kavka.
+    pub(crate) async fn in_flight(&self, group: &str) -> ClusterResult<Option<InFlight>> {
+        let request = |_| {
+            // Without topics, the broker looks up no offsets, so it need not be the coordinator.
+            let wanted = DescribeShareGroupOffsetsRequestGroup::default()
+                .with_group_id(GroupId(text(group)))
+                .with_topics(Some(Vec::new()));
+            let mut request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted]);
+            request.unknown_tagged_fields.insert(IN_FLIGHT_TAG, Bytes::new());
+            request
+        };
+        let read = |response: DescribeShareGroupOffsetsResponse| {
+            for group in &response.groups {
+                check(group.error_code, group.error_message.as_ref())?;
+            }
+            let invalid =
+                |error| ClusterError::Invalid(format!("The broker's answer makes no sense: {error}"));
+            let answer = response.unknown_tagged_fields.get(&IN_FLIGHT_TAG);
+            answer
+                .map(|json| serde_json::from_slice(json).map_err(invalid))
+                .transpose()
+        };
+        match self.call(Route::Any, request, read).await {
+            Err(error) if error.code() == ErrorCode::UnsupportedVersion => Ok(None),
+            answer => answer,
+        }
     }
 
     /// The coordinator refuses this while the group has members. It creates a group that does not exist.

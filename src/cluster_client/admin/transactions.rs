@@ -24,6 +24,10 @@ use crate::protocol::messages::{
 const FIRST_VERSION_WITH_PATTERN: i16 = 2;
 const UNFINISHED_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
+pub(crate) fn is_unfinished(state: &str) -> bool {
+    UNFINISHED_STATES.contains(&state)
+}
+
 /// The default lets every transaction pass.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TransactionFilter {
@@ -69,6 +73,16 @@ impl DescribedTransaction {
     }
 }
 
+fn listed_in(response: ListTransactionsResponse) -> ClusterResult<Vec<ListedTransaction>> {
+    check(response.error_code, None)?;
+    let listed = response.transaction_states.iter().map(|it| ListedTransaction {
+        transactional_id: it.transactional_id.to_string(),
+        producer_id: it.producer_id.0,
+        state: it.transaction_state.to_string(),
+    });
+    Ok(listed.collect())
+}
+
 /// What a partition's leader needs to end a transaction without its coordinator.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AbortMarker {
@@ -93,18 +107,13 @@ impl Cluster {
                 .with_duration_filter(filter.longer_than_ms.unwrap_or(-1))
                 .with_transactional_id_pattern(filter.pattern.as_deref().map(text))
         };
-        let read = |response: ListTransactionsResponse| {
-            check(response.error_code, None)?;
-            let listed = response.transaction_states.iter().map(|it| ListedTransaction {
-                transactional_id: it.transactional_id.to_string(),
-                producer_id: it.producer_id.0,
-                state: it.transaction_state.to_string(),
-            });
-            Ok(listed.collect())
-        };
         let brokers = self.nodes().await?;
         let ids = brokers.iter().map(|broker| broker.id);
-        let lists = try_join_all(ids.clone().map(|id| self.call(Route::Node(id), request, read))).await;
+        let lists = try_join_all(
+            ids.clone()
+                .map(|id| self.call(Route::Node(id), request, listed_in)),
+        )
+        .await;
         if is_too_old.load(Ordering::Relaxed) {
             let message = "Brokers filter by a pattern only from Apache Kafka 4.1 on.";
             return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
@@ -130,29 +139,40 @@ impl Cluster {
         .await
     }
 
+    /// The transactional ids of one coordinator. `self` must be bound to it by `only_at`.
+    pub(crate) async fn own_transactions(&self) -> ClusterResult<Vec<ListedTransaction>> {
+        self.call(Route::Any, |_| ListTransactionsRequest::default(), listed_in)
+            .await
+    }
+
+    /// Describes ids at one broker, to which `self` must be bound by `only_at`.
+    pub(crate) async fn describe_own_transactions(
+        &self,
+        ids: &[&str],
+    ) -> ClusterResult<Vec<ClusterResult<DescribedTransaction>>> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = |_| {
+            let ids = ids.iter().map(|id| TransactionalId(text(id)));
+            DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
+        };
+        let read = |response: DescribeTransactionsResponse| {
+            let described = response.transaction_states.iter();
+            let checked = described
+                .map(|found| check(found.error_code, None).map(|()| DescribedTransaction::of(found)));
+            Ok(checked.collect())
+        };
+        self.call(Route::Any, request, read).await
+    }
+
     /// The transactions that one coordinator has yet to finish. `self` must be bound to it by `only_at`.
     pub(crate) async fn unfinished_transactions(&self) -> ClusterResult<Vec<DescribedTransaction>> {
         let request =
             |_| ListTransactionsRequest::default().with_state_filters(UNFINISHED_STATES.map(text).into());
-        let read = |response: ListTransactionsResponse| {
-            check(response.error_code, None)?;
-            let listed = response.transaction_states.into_iter();
-            Ok(Vec::from_iter(
-                listed.map(|transaction| transaction.transactional_id),
-            ))
-        };
-        let ids = self.call(Route::Any, request, read).await?;
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let request = |_| DescribeTransactionsRequest::default().with_transactional_ids(ids.clone());
-        let read = |response: DescribeTransactionsResponse| {
-            let described = response.transaction_states.iter();
-            described
-                .map(|found| check(found.error_code, None).map(|()| DescribedTransaction::of(found)))
-                .collect()
-        };
-        self.call(Route::Any, request, read).await
+        let listed = self.call(Route::Any, request, listed_in).await?;
+        let ids = Vec::from_iter(listed.iter().map(|it| it.transactional_id.as_str()));
+        self.describe_own_transactions(&ids).await?.into_iter().collect()
     }
 
     /// Asks the replicas on `broker`, or else the leaders. Each of `partitions` has an entry in the result.

@@ -61,8 +61,8 @@ pub(crate) async fn check_acls(
                 Err(error) if error.code() == ErrorCode::SecurityDisabled => false,
                 Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => {
                     return Err(Problem::denied(format!(
-                        "Your user may not describe ACLs, so this console cannot tell whether its address would \
-                         give you permissions that yours does not. {REMEDY}"
+                        "Your user may not describe ACLs, which needs Describe on the cluster. So this console \
+                         cannot tell whether its address would give you permissions that yours does not. {REMEDY}"
                     )));
                 }
                 Err(error) => return Err(error.into()),

@@ -1,8 +1,9 @@
-//! The configs of a topic or a broker: their list, and the change of one, after a look at its effect.
+//! The configs of a topic, a broker or a group: their list, and the change of one after a look at its effect.
 
 use maud::{Markup, html};
 
 use super::Route;
+use super::refusal::{Need, Needing};
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::common::{ConfigResource, ConfigResourceType};
 use crate::config::describe::ConfigSource;
@@ -10,8 +11,10 @@ use crate::config::dynamic_config::{changeable_for_listener, needs_listener_pref
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
+use crate::console::view::table::{Key, keys};
 use crate::console::view::{Page, Section, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{self, AlterConfigs, DescribeConfigs};
 use crate::stable_sort::StableSort;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -20,7 +23,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::changes("config", Section::None, |visit| Box::pin(change(visit))),
 ];
 
-const SOURCES: [(ConfigSource, &str); 5] = [
+const SOURCES: [(ConfigSource, &str); 6] = [
+    (ConfigSource::GroupConfig, "this group"),
     (ConfigSource::TopicConfig, "this topic"),
     (ConfigSource::DynamicBrokerConfig, "this broker"),
     (ConfigSource::DynamicDefaultBrokerConfig, "all brokers"),
@@ -28,14 +32,46 @@ const SOURCES: [(ConfigSource, &str); 5] = [
     (ConfigSource::DefaultConfig, "default"),
 ];
 
-/// The body of a page that lists the configs. Those that are not at their default come first.
-pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleResult<Markup> {
+fn need(operation: AclOperation, resource: &ConfigResource) -> Need<'_> {
+    match resource.resource_type {
+        ConfigResourceType::Topic => Need::Topic(operation, &resource.name),
+        ConfigResourceType::Group => Need::Group(operation, &resource.name),
+        _ => Need::Cluster(operation),
+    }
+}
+
+async fn entries_of(visit: &Visit, resource: &ConfigResource) -> ConsoleResult<Vec<ConfigEntry>> {
+    let entries = visit.cluster.configs_of(resource).await;
+    entries.needing(&[need(DescribeConfigs, resource)])
+}
+
+/// The body of a page that lists the configs. Those that are not at their default come first. Unless
+/// `prefixes` is empty, it leaves out the keys that have none of them and are not set for this very group.
+pub(super) async fn list(
+    visit: &Visit,
+    resource: &ConfigResource,
+    prefixes: &[&str],
+) -> ConsoleResult<Markup> {
     let listing = Listing::of(&visit.here, &visit.query);
-    let mut entries = visit.cluster.configs_of(resource).await?;
-    entries.retain(|entry| listing.matches(&entry.name));
-    entries.stable_sort_by(|a, b| (a.config_source, &a.name).cmp(&(b.config_source, &b.name)));
-    let rows = html! {
-        @for entry in listing.shown(&entries) {
+    let mut entries = entries_of(visit, resource).await?;
+    let is_wanted = |entry: &ConfigEntry| {
+        let has_prefix = prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
+        prefixes.is_empty() || has_prefix || entry.config_source == ConfigSource::GroupConfig as i8
+    };
+    entries.retain(|entry| listing.matches(&entry.name) && is_wanted(entry));
+    entries.stable_sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));
+    let keys = |entry: &ConfigEntry| {
+        let value = entry.value.as_deref().filter(|_| !entry.is_sensitive);
+        let number = value.and_then(|text| text.parse::<f64>().ok());
+        keys![
+            entry.name.as_str(),
+            number.map_or_else(|| Key::from(value), Key::from),
+            rank(entry),
+            Key::Unknown
+        ]
+    };
+    let row = |entry: &ConfigEntry| {
+        html! {
             tr {
                 td.wide { (text::name(&entry.name)) }
                 td.wide { (value(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
@@ -55,7 +91,7 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
             @if entries.is_empty() {
                 (widgets::empty("No config has this in its name", html! {}))
             } @else {
-                (widgets::table(&["Config", "Value", "Set for", "#"], rows)) (listing.pager(entries.len()))
+                (visit.table(["Config", "Value", "Set for", "#"]).given_by("set-for").paged(entries, keys, row))
             }
         }
         @if visit.may_change() && resource.resource_type == ConfigResourceType::Broker {
@@ -67,6 +103,14 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
             }
         }
     })
+}
+
+/// The more special the source of its value, the lower.
+fn rank(entry: &ConfigEntry) -> usize {
+    let position = SOURCES
+        .iter()
+        .position(|(source, _)| *source as i8 == entry.config_source);
+    position.unwrap_or(SOURCES.len())
 }
 
 /// Times and sizes also get their meaning, unless they are small enough to read or stand for "no limit".
@@ -96,10 +140,10 @@ fn source(code: i8) -> Markup {
 }
 
 fn link(path: &'static str, resource: &ConfigResource, key: &str) -> Link {
-    let kind = if resource.resource_type == ConfigResourceType::Topic {
-        "topic"
-    } else {
-        "broker"
+    let kind = match resource.resource_type {
+        ConfigResourceType::Topic => "topic",
+        ConfigResourceType::Group => "group",
+        _ => "broker",
     };
     Link::to(path).with(kind, &resource.name).with("key", key)
 }
@@ -108,30 +152,45 @@ fn link(path: &'static str, resource: &ConfigResource, key: &str) -> Link {
 struct Subject<'a> {
     resource: ConfigResource,
     key: &'a str,
-    /// The page that lists it, and the name of its topic or broker.
+    /// The page that lists it, and the name of its topic, broker or group.
     back: (Link, String),
-    /// The source that a value has if it is set for this very topic or broker.
+    /// The source that a value has if it is set for this very topic, broker or group.
     own_source: ConfigSource,
 }
 
 impl<'a> Subject<'a> {
     fn of(visit: &'a Visit) -> ConsoleResult<Self> {
         let key = visit.query.required("key")?;
+        let query = &visit.query;
         Ok(
-            match (visit.query.exact("topic"), visit.query.number("broker")?) {
-                (Some(topic), None) => Self {
+            match (
+                query.exact("topic"),
+                query.number("broker")?,
+                query.exact("group"),
+            ) {
+                (Some(topic), None, None) => Self {
                     resource: ConfigResource::topic(topic),
                     key,
                     back: (Link::to("topic-configs").with("name", topic), topic.to_owned()),
                     own_source: ConfigSource::TopicConfig,
                 },
-                (None, Some(id)) => Self {
+                (None, Some(id), None) => Self {
                     resource: ConfigResource::broker(id),
                     key,
                     back: (Link::to("broker-configs").with("id", id), format!("Broker {id}")),
                     own_source: ConfigSource::DynamicBrokerConfig,
                 },
-                _ => return Err(Problem::invalid("The address must name one topic or one broker.")),
+                (None, None, Some(id)) => Self {
+                    resource: ConfigResource::new(ConfigResourceType::Group, id),
+                    key,
+                    back: (Link::to("group-configs").with("id", id), id.to_owned()),
+                    own_source: ConfigSource::GroupConfig,
+                },
+                _ => {
+                    return Err(Problem::invalid(
+                        "The address must name one topic, one broker or one group.",
+                    ));
+                }
             },
         )
     }
@@ -171,11 +230,10 @@ impl<'a> Subject<'a> {
 
     fn page(&self, content: Markup) -> Page {
         let body = html! { .card.narrow { .padded { (content) } } };
-        let is_topic = self.own_source == ConfigSource::TopicConfig;
-        let (path, name) = if is_topic {
-            ("topics", "Topics")
-        } else {
-            ("brokers", "Brokers")
+        let (path, name) = match self.resource.resource_type {
+            ConfigResourceType::Topic => ("topics", "Topics"),
+            ConfigResourceType::Group => ("groups", "Groups"),
+            _ => ("brokers", "Brokers"),
         };
         Page::new(self.key, body)
             .under(Link::to(path), name)
@@ -185,7 +243,7 @@ impl<'a> Subject<'a> {
 
 async fn form(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
-    let entries = visit.cluster.configs_of(&subject.resource).await?;
+    let entries = entries_of(visit, &subject.resource).await?;
     let entry = subject.entry_in(&entries)?;
     if needs_listener_prefix(subject.key) {
         return Ok(subject.choice_of_listener(&entries).into());
@@ -217,17 +275,28 @@ async fn form(visit: &Visit) -> ConsoleResult {
         } @else {
             form.stack action=(Link::to("config-preview")) {
                 @for (key, value) in subject.link("").query() { input type="hidden" name=(key) value=(value); }
-                (forms::field("New value", None, html! { input name="value" value=[typed] spellcheck="false" autofocus; }))
+                (forms::field("New value", hint(subject.key), html! { input name="value" value=[typed] spellcheck="false" autofocus; }))
                 (buttons("Preview"))
             }
         }
     }).into())
 }
 
+fn hint(key: &str) -> Option<&'static str> {
+    match key {
+        "share.auto.offset.reset" => Some(
+            "Write latest, earliest, or a time back such as by_duration:PT1H. It holds only for the partitions \
+             that the group has not begun to read.",
+        ),
+        "share.isolation.level" => Some("Write read_uncommitted or read_committed."),
+        _ => None,
+    }
+}
+
 /// Without a value, the config returns to its default.
 async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
-    let entries = visit.cluster.configs_of(&subject.resource).await?;
+    let entries = entries_of(visit, &subject.resource).await?;
     let entry = subject.entry_in(&entries)?;
     let new = visit.query.exact("value").map(str::trim);
     // Synonyms come in the order of their precedence, so the first other one holds after a deletion.
@@ -292,7 +361,8 @@ async fn change(visit: &Visit) -> ConsoleResult {
     visit
         .cluster
         .alter_configs_of(&subject.resource, vec![change])
-        .await?;
+        .await
+        .needing(&[need(AlterConfigs, &subject.resource)])?;
     visit.cluster.settle().await;
     Ok(Reply::Done(subject.back.0, format!("{} {done}.", subject.key)))
 }

@@ -7,11 +7,13 @@ use std::str::FromStr;
 
 use maud::{Markup, html};
 
+use super::refusal::{self, Need};
 use crate::cluster_client::ByPartition;
 use crate::common::TopicPartition;
 use crate::console::fields::Fields;
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
+use crate::security::acl::AclOperation;
 
 /// So many fit into a form, even with the longest names.
 pub(super) const PARTITIONS_MAX: usize = 10_000;
@@ -67,15 +69,21 @@ pub(super) fn topics_of<'a>(partitions: impl IntoIterator<Item = &'a TopicPartit
     topics
 }
 
-/// Fails with the first refusal, and says for how many partitions the change was made all the same.
-pub(super) fn require_all(results: &ByPartition<()>) -> ConsoleResult<()> {
+/// Fails with the first refusal, and says for how many partitions the change was made all the same. The
+/// change needs `on_topics` on the topic of each partition, and also `needs`.
+pub(super) fn require_all(
+    results: &ByPartition<()>,
+    on_topics: AclOperation,
+    needs: Need<'_>,
+) -> ConsoleResult<()> {
     let mut failures = results
         .iter()
         .filter_map(|(it, result)| Some((it, result.as_ref().err()?)));
     let Some((partition, error)) = failures.next() else {
         return Ok(());
     };
-    let Problem { kind, message } = error.into();
+    let Problem { kind, message } =
+        refusal::problem(error, &[Need::Topic(on_topics, &partition.topic), needs]);
     let done = text::number(results.len() - 1 - failures.count());
     let all = text::counted(results.len(), "partition");
     Err(Problem::new(
@@ -114,7 +122,14 @@ mod confirmation_test {
                 Err(ErrorCode::TopicAuthorizationFailed.into()),
             ),
         ]);
-        let message = require_all(&results).unwrap_err().message;
+        let message = require_all(
+            &results,
+            AclOperation::Read,
+            Need::Group(AclOperation::Delete, "g"),
+        )
+        .unwrap_err()
+        .message;
         assert!(message.starts_with("The change was made for 1 of 2 partitions. b-0: "));
+        assert!(message.ends_with("Read on the topic b."));
     }
 }

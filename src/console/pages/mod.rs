@@ -1,6 +1,7 @@
 //! The routes. Each folder holds the pages of one subject, and lists them in its `ROUTES`.
 //!
-//! A page asks the cluster only for the rows that it shows. A part that cannot be read hides no other.
+//! A page asks the cluster only for the rows that it shows, unless their order needs all (`measuring`). A
+//! part that cannot be read hides no other, and a `refusal` names the permission that is lacking.
 
 mod access;
 mod cluster;
@@ -8,10 +9,13 @@ mod configs;
 mod confirmation;
 mod groups;
 mod lag;
+mod measuring;
 mod moves;
 mod records;
+mod refusal;
 mod schemas;
 mod topics;
+mod transactions;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -26,6 +30,7 @@ static FOLDERS: &[&[Route]] = &[
     records::ROUTES,
     schemas::ROUTES,
     groups::ROUTES,
+    transactions::ROUTES,
     moves::ROUTES,
     access::ROUTES,
 ];

@@ -15,17 +15,19 @@ pub(crate) enum Section {
     Topics,
     Schemas,
     Groups,
+    Transactions,
     Moves,
     Access,
     None,
 }
 
-const NAVIGATION: [(Section, &str, &str); 7] = [
+const NAVIGATION: [(Section, &str, &str); 8] = [
     (Section::Overview, "", "Overview"),
     (Section::Brokers, "brokers", "Brokers"),
     (Section::Topics, "topics", "Topics"),
     (Section::Schemas, "schemas", "Schemas"),
     (Section::Groups, "groups", "Groups"),
+    (Section::Transactions, "transactions", "Transactions"),
     (Section::Moves, "moves", "Moves"),
     (Section::Access, "access", "Access"),
 ];

@@ -47,6 +47,10 @@ impl Listing {
             .unwrap_or_default()
     }
 
+    pub(super) fn first_page(&self) -> Link {
+        self.here.clone().without(PAGE)
+    }
+
     fn page_of(&self, count: usize) -> usize {
         self.page.clamp(1, count.div_ceil(ROWS).max(1))
     }

@@ -4,6 +4,7 @@
 //! layout    a page, and the frame around it
 //! widgets   cards, tables, figures, notices, and the page for when there is nothing to show
 //! lists     the search field and the pages of a long list
+//! table     a table that sorts by its columns
 //! forms     fields, forms that change something, and the question before a deletion
 //! chart     graphs, as SVG
 //! text      numbers, sizes, times and hostile names as text
@@ -15,6 +16,7 @@ pub(super) mod chart;
 pub(super) mod forms;
 pub(super) mod layout;
 pub(super) mod lists;
+pub(super) mod table;
 pub(super) mod text;
 pub(super) mod widgets;
 

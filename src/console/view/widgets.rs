@@ -40,20 +40,20 @@ pub(crate) fn live(id: &str, content: Markup) -> Markup {
     html! { .live id=(id) { (content) } }
 }
 
-/// A column whose name begins with `#` holds numbers, and its cells are `td.number`.
+/// A table whose rows have one order, unlike a [`Table`](super::table::Table). A column whose name begins
+/// with
+/// `#` holds numbers, and its cells are `td.number`.
 pub(crate) fn table(columns: &[&str], rows: Markup) -> Markup {
-    html! {
-        .scroll {
-            table {
-                thead { tr {
-                    @for column in columns {
-                        th.number[column.starts_with('#')] scope="col" { (column.trim_start_matches('#')) }
-                    }
-                } }
-                tbody { (rows) }
-            }
+    let head = html! {
+        @for column in columns {
+            th.number[column.starts_with('#')] scope="col" { (column.trim_start_matches('#')) }
         }
-    }
+    };
+    table_below(head, rows)
+}
+
+pub(super) fn table_below(head: Markup, rows: Markup) -> Markup {
+    html! { .scroll { table { thead { tr { (head) } } tbody { (rows) } } } }
 }
 
 /// A row of large figures, each with its name and a remark below it.

@@ -29,7 +29,8 @@ pub(crate) use acknowledge::{AcknowledgeType, Acknowledgement};
 pub(crate) use acquire::AcquiredRange;
 pub(super) use acquire::{Acquisition, BatchSpan};
 pub(super) use given_up::{GiveUpReason, GivenUp};
-use runs::{Lock, RecordState, Runs, Storage};
+pub(super) use runs::RecordState;
+use runs::{Lock, Run, Runs, Storage};
 use writes::Progress;
 pub(super) use writes::Write;
 
@@ -45,7 +46,7 @@ pub(crate) struct Rules {
 }
 
 /// Stands for a member as long as it has a session on this broker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Holder(pub u64);
 
 /// Why a record gets a dead letter.
@@ -86,6 +87,12 @@ impl Window {
     /// The number of offsets that the window spans, and the number of runs that they form.
     pub(super) fn size(&self) -> (i64, usize) {
         (self.runs.end() - self.runs.start(), self.runs.iter().len())
+    }
+
+    /// The runs of records that were delivered, and are not finished.
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = &Run> {
+        let delivered = self.runs.iter().filter(|run| run.status.delivery_count > 0);
+        delivered.filter(|run| !run.status.state.is_finished())
     }
 
     pub(super) fn next_expiry_ms(&self) -> Option<i64> {

@@ -15,7 +15,7 @@
 pub(crate) mod diagnosis;
 mod json;
 mod large_topics;
-mod open_transactions;
+pub(crate) mod open_transactions;
 pub(crate) mod overview;
 pub(crate) mod restart_check;
 mod screen;

@@ -4,28 +4,29 @@
 //! which would tear a sound transaction apart. So a transaction counts as hanging only if all coordinators
 //! have denied it twice, and its leader still had it open after each time.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::overview::{BrokerAnswers, OpenTransaction, TransactionOwner};
+use super::overview::{OpenTransaction, TransactionOwner};
 use crate::cluster_client::admin::transactions::DescribedTransaction;
-use crate::cluster_client::{Cluster, ClusterResult, Metadata};
+use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node};
 use crate::common::node_report::{NodeReport, TroubleKind};
 
 /// While a coordinator moves, neither its old broker nor its new one may list its transactions for a moment.
 const SECOND_LOOK_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) async fn ask(
+/// `brokers` has each running broker with its report.
+pub(crate) async fn ask(
     cluster: &Cluster,
-    brokers: &BTreeMap<i32, BrokerAnswers>,
+    brokers: &[(&Node, &ClusterResult<Option<NodeReport>>)],
     metadata: &ClusterResult<Metadata>,
 ) -> Vec<OpenTransaction> {
-    let reports = brokers.values().flat_map(|broker| broker.report.iter().flatten());
+    let reports = brokers.iter().flat_map(|(_, report)| report.iter().flatten());
     let mut open = Vec::from_iter(reports.flat_map(open_in));
-    let answering = brokers.values().filter(|broker| broker.report.is_ok());
-    let clients = Vec::from_iter(answering.map(|broker| cluster.only_at(broker.node.address.clone())));
+    let answering = brokers.iter().filter(|(_, report)| report.is_ok());
+    let clients = Vec::from_iter(answering.map(|(node, _)| cluster.only_at(node.address.clone())));
     let is_visible = |topic: &str| {
         metadata
             .as_ref()

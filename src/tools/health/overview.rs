@@ -86,7 +86,7 @@ pub(crate) enum TransactionOwner {
 }
 
 impl OpenTransaction {
-    pub(super) fn has_no_owner(&self) -> bool {
+    pub(crate) fn has_no_owner(&self) -> bool {
         matches!(self.owner, TransactionOwner::Nobody)
     }
 }

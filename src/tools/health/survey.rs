@@ -67,15 +67,12 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
             cluster.lags(&commits, metadata, has_answered),
         )
     };
-    let of_transactions = async {
-        match depth.transactions {
-            true => open_transactions::ask(cluster, &brokers, &metadata).await,
-            false => Vec::new(),
-        }
-    };
+    // Without reports, no transaction is open.
+    let reporting = brokers.values().filter(|_| depth.transactions);
+    let reports = Vec::from_iter(reporting.map(|broker| (&broker.node, &broker.report)));
     let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
         of_topics,
-        of_transactions,
+        open_transactions::ask(cluster, &reports, &metadata),
         large_topics::retentions(cluster, &brokers),
         ask_fenced_brokers(cluster, &registrations)
     );

@@ -6,9 +6,11 @@ use super::acls::in_words;
 use super::{ACLS, form_page};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms, text};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::Alter;
 use crate::security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
 use crate::tools::security::acl_text::{RESOURCE_TYPES, operation_name};
 
@@ -139,7 +141,11 @@ fn notice(acls: &[AccessControlEntry]) -> String {
 pub(super) async fn add(visit: &Visit) -> ConsoleResult {
     let adding = async {
         let acls = acls_of(&visit.form)?;
-        visit.cluster.create_acls(&acls).await?;
+        visit
+            .cluster
+            .create_acls(&acls)
+            .await
+            .needing(&[Need::Cluster(Alter)])?;
         // This waits briefly for all nodes to apply the change, so that the next page shows it.
         visit.cluster.settle().await;
         Ok(Reply::Done(Link::to(ACLS.0), notice(&acls)))

@@ -4,11 +4,14 @@ use maud::{Markup, html};
 
 use super::{ACLS, form_page, list_page};
 use crate::console::link::Link;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
+use crate::console::view::table::{Key, keys};
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
+use crate::security::acl::AclOperation::{Alter, Describe};
 use crate::security::acl::{AccessControlEntry, AclFilter, codes};
 use crate::stable_sort::StableSort;
 use crate::tools::security::ALL_ACLS;
@@ -41,7 +44,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         visit,
         ACLS,
         Some(("acl-add", "Add ACLs")),
-        list.map_err(Problem::from),
+        list.needing(&[Need::Cluster(Describe)]),
     )
 }
 
@@ -53,8 +56,19 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
             .any(|it| listing.matches(it))
     });
     acls.stable_sort_by(|a, b| a.principal.cmp(&b.principal));
-    let rows = html! {
-        @for acl in listing.shown(&acls) {
+    let columns = ["Principal", "Permission", "Operation", "Resource", "Host", "#"];
+    let keys = |acl: &AccessControlEntry| {
+        keys![
+            &*acl.principal,
+            permission_type_name(acl.permission_type),
+            operation_name(acl.operation),
+            format!("{} {}", resource_type_name(acl.resource_type), acl.resource_name),
+            &*acl.host,
+            Key::Unknown,
+        ]
+    };
+    let row = |acl: &AccessControlEntry| {
+        html! {
             tr {
                 td.wide { (text::name(&acl.principal)) }
                 td { (permission(acl)) }
@@ -69,8 +83,7 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
         (listing.search_form("Search principals, names and hosts", &[], html! {}))
         .card {
             @if !acls.is_empty() {
-                (widgets::table(&["Principal", "Permission", "Operation", "Resource", "Host", "#"], rows))
-                (listing.pager(acls.len()))
+                (visit.table(columns).given_by("principal").paged(acls, keys, row))
             } @else if listing.is_searching() {
                 (widgets::empty("No ACL matches", html! {}))
             } @else {
@@ -137,7 +150,11 @@ async fn named(visit: &Visit) -> ConsoleResult<AccessControlEntry> {
         operation: code("operation")?,
         permission_type: code("permission")?,
     };
-    let found = visit.cluster.describe_acls(filter_of(&acl)).await?;
+    let found = visit
+        .cluster
+        .describe_acls(filter_of(&acl))
+        .await
+        .needing(&[Need::Cluster(Describe)])?;
     (found.len() == 1 && found.contains(&acl))
         .then_some(acl)
         .ok_or_else(missing)
@@ -171,7 +188,11 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let acl = named(visit).await?;
-    visit.cluster.delete_acls(&[filter_of(&acl)]).await?;
+    visit
+        .cluster
+        .delete_acls(&[filter_of(&acl)])
+        .await
+        .needing(&[Need::Cluster(Alter)])?;
     visit.cluster.settle().await;
     Ok(Reply::Done(
         Link::to(ACLS.0),

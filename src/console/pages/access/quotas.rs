@@ -15,10 +15,13 @@ use crate::common::client_quotas::{
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::confirmation;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
+use crate::console::view::table::{Key, keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{AlterConfigs, DescribeConfigs};
 use crate::stable_sort::StableSort;
 use crate::tools::shell::units::parse_bytes;
 
@@ -111,7 +114,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         visit,
         QUOTAS,
         Some(("quota-set", "Set a quota")),
-        list.map_err(Problem::from),
+        list.needing(&[Need::Cluster(DescribeConfigs)]),
     )
 }
 
@@ -122,21 +125,33 @@ fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Markup {
             .values()
             .any(|name| listing.matches(name.as_deref().unwrap_or("default")))
     });
-    let rows = html! {
-        @for it in listing.shown(&all) {
-            @for (key, value) in &it.values {
-                tr {
-                    td.wide { (subject(&it.entity)) }
-                    td { (text::name(key)) }
-                    td.number { (limit(key, *value)) }
-                    td.number {
-                        @if visit.may_change() {
-                            a href=(link("quota-set", &it.entity).with("key", key).with("value", value)) {
-                                "Change"
-                            }
-                            " · "
-                            a.danger href=(link("quota-delete", &it.entity).with("key", key)) { "Delete" }
+    let rows = all
+        .iter()
+        .flat_map(|it| it.values.iter().map(|(key, value)| (&it.entity, key, *value)));
+    let keys = |&(entity, key, value): &(&ClientQuotaEntity, &String, f64)| {
+        let parts = PARTS
+            .iter()
+            .filter_map(|(part, label)| Some([*label, entity.get(*part)?.as_deref().unwrap_or("")]));
+        keys![
+            Vec::from_iter(parts.flatten()).join(" "),
+            key,
+            value,
+            Key::Unknown
+        ]
+    };
+    let row = |&(entity, key, value): &(&ClientQuotaEntity, &String, f64)| {
+        html! {
+            tr {
+                td.wide { (subject(entity)) }
+                td { (text::name(key)) }
+                td.number { (limit(key, value)) }
+                td.number {
+                    @if visit.may_change() {
+                        a href=(link("quota-set", entity).with("key", key).with("value", value)) {
+                            "Change"
                         }
+                        " · "
+                        a.danger href=(link("quota-delete", entity).with("key", key)) { "Delete" }
                     }
                 }
             }
@@ -146,8 +161,7 @@ fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Markup {
         (listing.search_form("Search users, client ids and IPs", &[], html! {}))
         .card {
             @if !all.is_empty() {
-                (widgets::table(&["For", "Quota", "#Limit on each broker", "#"], rows))
-                (listing.pager(all.len()))
+                (visit.table(["For", "Quota", "#Limit on each broker", "#"]).paged(rows.collect(), keys, row))
             } @else if listing.is_searching() {
                 (widgets::empty("No quota matches", html! {}))
             } @else {
@@ -228,7 +242,11 @@ pub(super) async fn set(visit: &Visit) -> ConsoleResult {
         let value = value.ok_or_else(|| Problem::invalid("The limit must be a number above 0."))?;
         // Like `kavka configs`, this changes no quota for a user who may not describe it.
         quotas_of(visit, &entity).await?;
-        visit.cluster.alter_quotas(&entity, &[(key, Some(value))]).await?;
+        visit
+            .cluster
+            .alter_quotas(&entity, &[(key, Some(value))])
+            .await
+            .needing(&[Need::Cluster(AlterConfigs)])?;
         visit.cluster.settle().await;
         Ok(Reply::Done(Link::to(QUOTAS.0), format!("{key} was set.")))
     };
@@ -245,7 +263,11 @@ async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> ConsoleResult<V
             name.as_deref().map_or(QuotaMatch::Default, QuotaMatch::Name),
         )
     });
-    let found = visit.cluster.describe_quotas(&Vec::from_iter(filter)).await?;
+    let found = visit
+        .cluster
+        .describe_quotas(&Vec::from_iter(filter))
+        .await
+        .needing(&[Need::Cluster(DescribeConfigs)])?;
     Ok(found.into_iter().flat_map(|it| it.values).collect())
 }
 
@@ -286,7 +308,11 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let (entity, key, value) = named(visit).await?;
     confirmation::require_unchanged(&visit.form, value.to_bits())?;
-    visit.cluster.alter_quotas(&entity, &[(&key, None)]).await?;
+    visit
+        .cluster
+        .alter_quotas(&entity, &[(&key, None)])
+        .await
+        .needing(&[Need::Cluster(AlterConfigs)])?;
     visit.cluster.settle().await;
     Ok(Reply::Done(Link::to(QUOTAS.0), format!("{key} was deleted.")))
 }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use maud::{Markup, html};
 
 use super::{USERS, form_page, list_page};
+use crate::cluster_client::ClusterError;
 use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
 use crate::common::ConfigResource;
@@ -12,33 +13,61 @@ use crate::common::web_port::PASSWORD_MECHANISMS;
 use crate::console::fields::Fields;
 use crate::console::gate::Entrance;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::pages::topics::measures::impatient;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
+use crate::console::view::table::{Key, keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{Alter, Describe, DescribeConfigs};
 use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 use crate::stable_sort::StableSort;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     // `kavka configs --describe` asks for the same two things about users, so it needs the same permissions.
-    let list = tokio::try_join!(
+    let (users, quotas) = tokio::join!(
         visit.cluster.describe_scram_users(None),
         visit.cluster.describe_quotas(&[("user", QuotaMatch::Any)]),
     );
-    let list = list.map(|(users, quotas)| table(visit, users, &quotas));
-    list_page(
-        visit,
-        USERS,
-        Some(("user-password", "Add a user")),
-        list.map_err(Problem::from),
-    )
+    let list = users.needing(&[Need::Cluster(Describe)]).and_then(|users| {
+        let quotas = quotas.needing(&[Need::Cluster(DescribeConfigs)])?;
+        Ok(table(visit, users, &quotas))
+    });
+    list_page(visit, USERS, Some(("user-password", "Add a user")), list)
 }
 
 fn link(path: &'static str, user: &str, mechanism: ScramMechanism) -> Link {
     Link::to(path)
         .with("user", user)
         .with("mechanism", mechanism.name())
+}
+
+/// A user's name, and one mechanism with its iterations.
+type Row<'a> = (&'a str, Result<(Option<ScramMechanism>, i32), &'a ClusterError>);
+
+fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Markup {
+    html! {
+        tr {
+            td.wide {
+                (text::name(name))
+                @if has_quotas { " · " a href=(Link::to("quotas").with("q", name)) { "has quotas" } }
+            }
+            @match credential {
+                Ok((mechanism, iterations)) => {
+                    td.nowrap { (text::or_unknown(mechanism.map(ScramMechanism::name))) }
+                    td.number { (text::number(iterations)) }
+                    td.number {
+                        @if let Some(it) = mechanism.filter(|_| visit.may_change()) {
+                            a href=(link("user-password", name, it).with("iterations", iterations)) { "Set password" }
+                            " · " a.danger href=(link("user-delete", name, it)) { "Delete" }
+                        }
+                    }
+                },
+                Err(error) => td colspan="3" { (widgets::unread(error)) },
+            }
+        }
+    }
 }
 
 fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> Markup {
@@ -49,40 +78,28 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
     let listing = Listing::of(&visit.here, &visit.query);
     users.retain(|it| listing.matches(&it.name));
     users.stable_sort_by(|a, b| a.name.cmp(&b.name));
-    let rows = html! {
-        @for user in listing.shown(&users) {
-            @if let Err(error) = &user.credentials {
-                tr { td.wide { (text::name(&user.name)) } td colspan="3" { (widgets::unread(error)) } }
-            }
-            @for (mechanism, iterations) in user.credentials.iter().flatten() {
-                tr {
-                    td.wide {
-                        (text::name(&user.name))
-                        @if with_quotas.contains(user.name.as_str()) {
-                            " · " a href=(Link::to("quotas").with("q", &user.name)) { "has quotas" }
-                        }
-                    }
-                    td.nowrap { (text::or_unknown(mechanism.map(ScramMechanism::name))) }
-                    td.number { (text::number(iterations)) }
-                    td.number {
-                        @if let Some(it) = mechanism.filter(|_| visit.may_change()) {
-                            a href=(link("user-password", &user.name, it).with("iterations", iterations)) {
-                                "Set password"
-                            }
-                            " · " a.danger href=(link("user-delete", &user.name, it)) { "Delete" }
-                        }
-                    }
-                }
-            }
+    let mut rows = Vec::new();
+    for user in &users {
+        match &user.credentials {
+            Ok(all) => rows.extend(all.iter().map(|credential| (user.name.as_str(), Ok(*credential)))),
+            Err(error) => rows.push((user.name.as_str(), Err(error))),
         }
+    }
+    let keys = |&(name, credential): &Row<'_>| {
+        let (mechanism, iterations) = credential.ok().unzip();
+        keys![
+            name,
+            mechanism.flatten().map(ScramMechanism::name),
+            iterations,
+            Key::Unknown
+        ]
     };
+    let row = |it: &Row<'_>| row(visit, it, with_quotas.contains(it.0));
     html! {
         (listing.search_form("Search users", &[], html! {}))
         .card {
             @if !users.is_empty() {
-                // A `#` in front of a title marks a column that is aligned like numbers.
-                (widgets::table(&["User", "Mechanism", "#Iterations", "#"], rows))
-                (listing.pager(users.len()))
+                (visit.table(["User", "Mechanism", "#Iterations", "#"]).given_by("user").paged(rows, keys, row))
             } @else if listing.is_searching() {
                 (widgets::empty("No user matches", html! {}))
             } @else {
@@ -196,7 +213,11 @@ pub(super) async fn set(visit: &Visit) -> ConsoleResult {
             iterations: visit.form.number("iterations")?.unwrap_or(MIN_ITERATIONS),
             password: visit.form.required("password")?,
         };
-        visit.cluster.alter_scram_user(user, &[credential], &[]).await?;
+        visit
+            .cluster
+            .alter_scram_user(user, &[credential], &[])
+            .await
+            .needing(&[Need::Cluster(Alter)])?;
         visit.cluster.settle().await;
         let mut done = format!("The {} password of {user} was set.", mechanism.name());
         if offered
@@ -215,7 +236,12 @@ pub(super) async fn set(visit: &Visit) -> ConsoleResult {
 /// Asks whether a password is really to be deleted, and says what follows from that.
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
-    let found = visit.cluster.describe_scram_users(Some(user)).await?.pop();
+    let found = visit
+        .cluster
+        .describe_scram_users(Some(user))
+        .await
+        .needing(&[Need::Cluster(Describe)])?
+        .pop();
     let credentials = found.map(|it| it.credentials).transpose()?.unwrap_or_default();
     if !credentials.iter().any(|(it, _)| *it == Some(mechanism)) {
         return Err(Problem::not_found(format!(
@@ -242,7 +268,11 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
-    visit.cluster.alter_scram_user(user, &[], &[mechanism]).await?;
+    visit
+        .cluster
+        .alter_scram_user(user, &[], &[mechanism])
+        .await
+        .needing(&[Need::Cluster(Alter)])?;
     visit.cluster.settle().await;
     Ok(Reply::Done(
         Link::to(USERS.0),

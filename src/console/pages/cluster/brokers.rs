@@ -7,10 +7,12 @@ use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::common::ConfigResource;
 use crate::console::link::Link;
 use crate::console::pages::configs;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{Describe, DescribeConfigs};
 use crate::stable_sort::StableSort;
 use crate::tools::health::diagnosis::DISK_SHARE_MAX;
 use crate::tools::health::overview::{Broker, BrokerState, stored_bytes};
@@ -29,12 +31,26 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     .await?;
     let (overview, is_cluster_hidden) = as_far_as_allowed(answers);
     let count = |count: usize| text::or_unknown(overview.partitions.as_ref().map(|_| text::number(count)));
-    let rows = html! {
-        @for (id, broker) in &overview.brokers {
-            @let node = broker.node.as_ref();
+    let keys = |(id, broker): &(&i32, &Broker)| {
+        let (node, is_counted) = (broker.node.as_ref(), overview.partitions.is_some());
+        let shares = broker.log_dirs.iter().flatten().filter_map(LogDir::used_share);
+        keys![
+            **id,
+            state(broker).1,
+            node.map(|it| it.address.to_string()),
+            node.and_then(|it| it.rack.as_ref()),
+            is_counted.then_some(broker.leaders),
+            is_counted.then_some(broker.replicas),
+            broker.bytes(),
+            shares.reduce(f64::max),
+        ]
+    };
+    let row = |(id, broker): &(&i32, &Broker)| {
+        let (node, (tone, state)) = (broker.node.as_ref(), state(broker));
+        html! {
             tr {
-                td.nowrap { a href=(Link::broker(*id)) { "Broker " (id) } }
-                td { (state(broker)) }
+                td.nowrap { a href=(Link::broker(**id)) { "Broker " (id) } }
+                td { (widgets::badge(tone, state)) }
                 td.nowrap { (text::or_unknown(node.map(|it| text::name(&it.address.to_string())))) }
                 td { (text::or_unknown(node.and_then(|it| it.rack.as_deref()).map(text::name))) }
                 td.number { (count(broker.leaders)) }
@@ -57,20 +73,24 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         "#Data",
         "Disks",
     ];
+    let table = visit
+        .table(columns)
+        .given_by("broker")
+        .whole(Vec::from_iter(&overview.brokers), keys, row);
     let body = html! {
-        (widgets::live("brokers", html! { .card { (widgets::table(&columns, rows)) } }))
+        (widgets::live("brokers", html! { .card { (table) } }))
         @if is_cluster_hidden {
-            p.muted { "Your user may not describe the cluster, so the disks are hidden. The counts cover the topics that you may see." }
+            p.muted { "Your user lacks Describe on the cluster, so the disks are hidden. The counts cover the topics that you may see." }
         }
     };
     Ok(Page::new("Brokers", body).refreshed_every(15).into())
 }
 
-fn state(broker: &Broker) -> Markup {
+fn state(broker: &Broker) -> (Tone, &'static str) {
     match broker.state {
-        BrokerState::Running => widgets::badge(Tone::Good, "running"),
-        BrokerState::Silent => widgets::badge(Tone::Bad, "does not answer"),
-        BrokerState::Fenced | BrokerState::Missing => widgets::badge(Tone::Bad, "down"),
+        BrokerState::Running => (Tone::Good, "running"),
+        BrokerState::Silent => (Tone::Bad, "does not answer"),
+        BrokerState::Fenced | BrokerState::Missing => (Tone::Bad, "down"),
     }
 }
 
@@ -134,20 +154,31 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
         .cluster
         .only_at(node.address.clone())
         .describe_log_dirs(id)
-        .await;
-    let body =
-        log_dirs.map(|log_dirs| html! { (directories(&log_dirs)) (largest_replicas(visit, &log_dirs)) });
+        .await
+        .needing(&[Need::Cluster(Describe)]);
+    let body = log_dirs
+        .map(|log_dirs| html! { (directories(visit, &log_dirs)) (largest_replicas(visit, &log_dirs)) });
     let subtitle = html! {
         (text::name(&node.address.to_string())) @if let Some(rack) = &node.rack { ", in rack " (text::name(rack)) }
     };
-    Ok(page(id, "Disks", or_problem_card(body.map_err(Problem::from)))
+    Ok(page(id, "Disks", or_problem_card(body))
         .with_subtitle(subtitle)
         .into())
 }
 
-fn directories(log_dirs: &[LogDir]) -> Markup {
-    let rows = html! {
-        @for directory in log_dirs {
+fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
+    let keys = |it: &&LogDir| {
+        keys![
+            &it.path,
+            it.used_share(),
+            it.replicas.len(),
+            stored_bytes(it),
+            it.usable_bytes,
+            it.total_bytes
+        ]
+    };
+    let row = |directory: &&LogDir| {
+        html! {
             tr {
                 td.wide { (text::name(&directory.path)) }
                 td { (fill(directory)) }
@@ -161,7 +192,12 @@ fn directories(log_dirs: &[LogDir]) -> Markup {
     let columns = ["Path", "Used", "#Replicas", "#Data", "#Free", "#Disk"];
     let remark =
         html! { span.muted { "Replicas that have left use their space for another minute by default." } };
-    widgets::card_with("Log directories", remark, widgets::table(&columns, rows))
+    let table = visit.table(columns).named("directories");
+    widgets::card_with(
+        "Log directories",
+        remark,
+        table.whole(Vec::from_iter(log_dirs), keys, row),
+    )
 }
 
 fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
@@ -171,31 +207,32 @@ fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
             .flat_map(|it| it.replicas.iter().map(move |replica| (it, replica))),
     );
     all.stable_sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
-    let listing = Listing::of(&visit.here, &visit.query);
-    let rows = html! {
-        @for (directory, replica) in listing.shown(&all) {
-            tr {
-                td.wide {
-                    a href=(Link::topic(&replica.partition.topic)) { (text::name(&replica.partition.to_string())) }
-                    @if replica.is_future { " " (widgets::badge(Tone::Plain, "being copied")) }
+    if all.is_empty() {
+        let advice = html! {
+            p { "New topics get some, and a " a href=(Link::to("moves")) { "balance" } " brings those of others." }
+        };
+        return widgets::card(
+            "Replicas",
+            widgets::empty("This broker holds no replicas", advice),
+        );
+    }
+    let table = visit.table(["Partition", "Directory", "#Size"]).given_by("-size").paged(
+        all,
+        |(directory, replica)| keys![&replica.partition, &directory.path, replica.size_bytes],
+        |(directory, replica)| {
+            html! {
+                tr {
+                    td.wide {
+                        a href=(Link::topic(&replica.partition.topic)) { (text::name(&replica.partition.to_string())) }
+                        @if replica.is_future { " " (widgets::badge(Tone::Plain, "being copied")) }
+                    }
+                    td.muted { (text::name(&directory.path)) }
+                    td.number { (text::bytes(replica.size_bytes.max(0).cast_unsigned())) }
                 }
-                td.muted { (text::name(&directory.path)) }
-                td.number { (text::bytes(replica.size_bytes.max(0).cast_unsigned())) }
-            }
-        }
-    };
-    widgets::card(
-        "Replicas, the largest first",
-        html! {
-            @if all.is_empty() {
-                (widgets::empty("This broker holds no replicas", html! {
-                    p { "New topics get some, and a " a href=(Link::to("moves")) { "balance" } " brings those of others." }
-                }))
-            } @else {
-                (widgets::table(&["Partition", "Directory", "#Size"], rows)) (listing.pager(all.len()))
             }
         },
-    )
+    );
+    widgets::card("Replicas", table)
 }
 
 pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
@@ -204,7 +241,7 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
     Ok(page(
         id,
         "Configs",
-        configs::list(visit, &ConfigResource::broker(id)).await?,
+        configs::list(visit, &ConfigResource::broker(id), &[]).await?,
     )
     .into())
 }
@@ -212,8 +249,15 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
 pub(super) async fn restart(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     let _turn = visit.turn_at_heavy_work().await?;
+    let needs = [
+        Need::Cluster(Describe),
+        Need::SomeTopic(DescribeConfigs, "the broker holds"),
+    ];
+    let findings = restart_check::investigate(&visit.cluster, id)
+        .await
+        .needing(&needs)?;
     // `true` accepts that partitions without a replica to spare pause. They are still among the reasons.
-    let verdict = Verdict::of(restart_check::investigate(&visit.cluster, id).await?, id, true);
+    let verdict = Verdict::of(findings, id, true);
     let reasons = verdict.reasons();
     let (tone, answer, meaning) = match verdict.can_stop() {
         true if reasons.is_empty() => (

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use crate::console::link::Link;
 use crate::console::view::{Tone, text, widgets};
 use crate::tools::health::diagnosis::{self, Finding, Level};
 
@@ -46,6 +47,9 @@ fn one(finding: &Finding) -> Markup {
                 @for step in &finding.advice {
                     li { (text::printable(&step.text)) @for command in &step.commands { pre { (command) } } }
                 }
+            }
+            @if finding.is_about_disk_space() {
+                p { a href=(Link::to("topics").with("sort", "-size-on-disk")) { "Show the largest topics" } }
             }
         }
     }

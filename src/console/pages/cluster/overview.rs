@@ -1,6 +1,6 @@
 //! The first page: what is wrong, then figures, graphs, the quorum and the groups that lag most.
 //!
-//! A `live` part of the page is replaced at each refresh. A `#` before a column's title marks it as numeric.
+//! A `live` part of the page is replaced at each refresh.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,7 @@ use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::lag::GroupLag;
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::tools::health::diagnosis::{self, Circumstances, PATIENCE_MS};
@@ -66,11 +67,11 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
                 p.muted { "With so many groups, their offsets are checked only by " code { "kavka status" } "." }
             }
             @if is_limited {
-                p.muted { "Your user may not describe the cluster, so its disks, its quorum and its moves are not checked." }
+                p.muted { "Your user lacks Describe on the cluster, so its disks, its quorum and its moves are not checked." }
             }
             (figures(&overview, groups, lag))
             @if !has_topics { (first_steps(visit, &overview)) }
-            (partitions_in_trouble(&overview))
+            (partitions_in_trouble(visit, &overview))
         }))
         (widgets::live("graphs", html! {
             .grid.pairs {
@@ -81,8 +82,8 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }))
         (widgets::live("tables", html! {
             .grid.pairs {
-                @if let Some(voters) = &overview.voters { (quorum(voters)) }
-                @if let Some(lags) = lags { (most_lag(lags)) }
+                @if let Some(voters) = &overview.voters { (quorum(visit, voters)) }
+                @if let Some(lags) = lags { (most_lag(visit, lags)) }
             }
         }))
     };
@@ -181,9 +182,16 @@ fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
 }
 
 /// The closures say which brokers are marked: the replicas that are out of sync, or all without a leader.
-fn partitions_in_trouble(overview: &Overview) -> Markup {
+fn partitions_in_trouble(visit: &Visit, overview: &Overview) -> Markup {
     let all = overview.partitions.iter().flat_map(|it| &it.in_trouble);
-    let all = Vec::from_iter(all.filter(|(trouble, _)| *trouble != Trouble::Reassigning));
+    let mut all = Vec::from_iter(all.filter(|(trouble, _)| *trouble != Trouble::Reassigning));
+    let table = visit
+        .table(["Partition", "State", "Leader", "Replicas"])
+        .named("trouble")
+        .given_by("state");
+    table.sort(&mut all, |(trouble, set)| {
+        keys![set.partition.as_ref(), *trouble as i32, set.leader, &set.members]
+    });
     let rows = html! {
         @for (trouble, set) in all.iter().take(ROWS_MAX) {
             tr {
@@ -195,40 +203,45 @@ fn partitions_in_trouble(overview: &Overview) -> Markup {
         }
     };
     let count =
-        html! { @if all.len() > ROWS_MAX { "the worst " (ROWS_MAX) " of " (text::number(all.len())) } };
+        html! { @if all.len() > ROWS_MAX { "the first " (ROWS_MAX) " of " (text::number(all.len())) } };
     html! {
         @if !all.is_empty() {
-            (widgets::card_with("Partitions in trouble", count, widgets::table(&["Partition", "State", "Leader", "Replicas"], rows)))
+            (widgets::card_with("Partitions in trouble", count, table.around(rows)))
         }
     }
 }
 
-fn quorum(voters: &[Voter]) -> Markup {
-    let rows = html! {
-        @for voter in voters {
+fn quorum(visit: &Visit, voters: &[Voter]) -> Markup {
+    let state = |voter: &Voter| match (voter.is_leader, voter.is_silent()) {
+        (true, _) => (Tone::Good, "leader"),
+        (_, true) => (Tone::Bad, "silent"),
+        _ => (Tone::Plain, "follower"),
+    };
+    let fetch_age_ms = |voter: &Voter| voter.last_fetch_ms_ago.filter(|_| !voter.is_leader);
+    let keys = |voter: &&Voter| keys![voter.id, state(voter).1, voter.lag, fetch_age_ms(voter)];
+    let row = |voter: &&Voter| {
+        html! {
             tr {
                 td { (voter.id) }
-                td {
-                    @if voter.is_leader { (widgets::badge(Tone::Good, "leader")) }
-                    @else if voter.is_silent() { (widgets::badge(Tone::Bad, "silent")) }
-                    @else { (widgets::badge(Tone::Plain, "follower")) }
-                }
+                td { (widgets::badge(state(voter).0, state(voter).1)) }
                 td.number { (text::or_unknown(voter.lag.map(text::number))) }
-                td.number {
-                    (text::or_unknown(voter.last_fetch_ms_ago.filter(|_| !voter.is_leader).map(|ms| format!("{} ago", text::duration(ms)))))
-                }
+                td.number { (text::or_unknown(fetch_age_ms(voter).map(|ms| format!("{} ago", text::duration(ms))))) }
             }
         }
     };
+    let table = visit
+        .table(["Controller", "State", "#Lag", "#Last fetch"])
+        .named("quorum");
     widgets::card(
         "Controller quorum",
-        widgets::table(&["Controller", "State", "#Lag", "#Last fetch"], rows),
+        table.whole(Vec::from_iter(voters), keys, row),
     )
 }
 
-fn most_lag(lags: &[GroupLag]) -> Markup {
-    let rows = html! {
-        @for group in lags.iter().take(LAGGING_GROUPS_SHOWN_MAX) {
+fn most_lag(visit: &Visit, lags: &[GroupLag]) -> Markup {
+    let keys = |group: &&GroupLag| keys![&group.group_id, &group.state, group.lag];
+    let row = |group: &&GroupLag| {
+        html! {
             tr {
                 td.wide { a href=(Link::group(&group.group_id)) { (text::name(&group.group_id)) } }
                 td { (text::name(&group.state)) }
@@ -236,10 +249,11 @@ fn most_lag(lags: &[GroupLag]) -> Markup {
             }
         }
     };
-    let all = html! { a href=(Link::to("groups")) { "All groups" } };
-    widgets::card_with(
-        "Groups with the most lag",
-        all,
-        widgets::table(&["Group", "State", "#Lag"], rows),
-    )
+    let table = visit
+        .table(["Group", "State", "#Lag"])
+        .named("groups")
+        .given_by("-lag");
+    let most = Vec::from_iter(lags.iter().take(LAGGING_GROUPS_SHOWN_MAX));
+    let all = html! { a href=(Link::to("groups").with("sort", "-lag")) { "All groups" } };
+    widgets::card_with("Groups with the most lag", all, table.whole(most, keys, row))
 }

@@ -11,10 +11,12 @@ use crate::cluster_client::{completed, take_group};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{Delete, Read};
 use crate::tools::groups::Kind;
 
 fn partitions_with_offsets(group: &Group, topic: Option<&str>) -> Vec<TopicPartition> {
@@ -26,32 +28,34 @@ fn partitions_with_offsets(group: &Group, topic: Option<&str>) -> Vec<TopicParti
 }
 
 fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Markup {
-    let listing = Listing::of(&visit.here, &visit.query);
     let setting = if group.kind == Kind::Share {
         "share.auto.offset.reset"
     } else {
         "auto.offset.reset"
     };
-    let rows = html! {
-        @for it in listing.shown(partitions) {
-            tr {
-                td.wide { (topic_link(&it.topic)) }
-                td.number { (it.partition) }
-                td.number {
-                    (text::or_unknown(group.position(it).ok().and_then(|it| it.offset).map(text::number)))
+    let table = visit
+        .table(["Topic", "#Partition", "#Offset"])
+        .given_by("topic")
+        .paged(
+            Vec::from_iter(partitions),
+            |it| keys![&*it.topic, it.partition, group.offset(it)],
+            |it| {
+                html! {
+                    tr {
+                        td.wide { (topic_link(&it.topic)) }
+                        td.number { (it.partition) }
+                        td.number { (text::or_unknown(group.offset(it).map(text::number))) }
+                    }
                 }
-            }
-        }
-    };
+            },
+        );
     html! {
         (widgets::notice(Tone::Warn, html! {
             strong { "The group loses its place in " (text::counted(partitions.len(), "partition")) "." }
             " A consumer then begins where " code { (setting) }
             " says, and may skip records or read them again."
         }))
-        .card {
-            (widgets::table(&["Topic", "#Partition", "#Offset"], rows)) (listing.pager(partitions.len()))
-        }
+        .card { (table) }
     }
 }
 
@@ -81,7 +85,8 @@ pub(super) async fn delete_group(visit: &Visit) -> ConsoleResult {
     take_group(
         &mut visit.cluster.delete_groups(std::slice::from_ref(&group.id)).await,
         &group.id,
-    )?;
+    )
+    .needing(&[Need::Group(Delete, &group.id)])?;
     Ok(Reply::Done(
         Link::to("groups"),
         format!("The group {} was deleted.", group.id),
@@ -137,18 +142,25 @@ pub(super) async fn delete_offsets(visit: &Visit) -> ConsoleResult {
     let (group, topic) = (reading::named(visit).await?, visit.query.required("topic")?);
     let partitions = deletable(&group, topic)?;
     confirmation::require_unchanged(&visit.form, group.fingerprint(|it| it == topic))?;
+    let on_group = Need::Group(Delete, &group.id);
     if group.kind == Kind::Share {
         let topics = [topic.to_owned()];
-        let results = visit.cluster.delete_share_offsets(&group.id, &topics).await?;
+        let results = visit
+            .cluster
+            .delete_share_offsets(&group.id, &topics)
+            .await
+            .needing(&[on_group])?;
         completed(results, topics)
             .into_values()
-            .collect::<Result<(), _>>()?;
+            .collect::<Result<(), _>>()
+            .needing(&[Need::Topic(Read, topic)])?;
     } else {
         let results = visit
             .cluster
             .delete_committed_offsets(&group.id, &partitions)
-            .await?;
-        confirmation::require_all(&completed(results, partitions))?;
+            .await
+            .needing(&[on_group])?;
+        confirmation::require_all(&completed(results, partitions), Read, on_group)?;
     }
     Ok(Reply::Done(
         Link::group(&group.id),

@@ -1,23 +1,24 @@
-//! One group: its figures and its lag, its partitions, and its members.
+//! One group: its figures and its lag, its members and its configs.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use maud::{Markup, html};
 
 use super::group::{Group, Lag};
-use super::hindrances::{self, HeldBack};
+use super::in_flight::Flights;
+use super::pace::{self, Pace};
+use super::partitions::{self, host};
 use super::reading::{self, span_in};
-use super::{link, state_badge, topic_link};
+use super::{hindrances, link, state_badge, topic_link};
+use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
-use crate::cluster_client::{ByPartition, ClusterResult};
-use crate::common::TopicPartition;
+use crate::common::{ConfigResource, ConfigResourceType};
 use crate::console::history::SAMPLE_STEP_MAX_MS;
 use crate::console::link::Link;
-use crate::console::pages::lag::{self, Outside};
-use crate::console::reply::{ConsoleResult, Problem};
+use crate::console::pages::{configs, confirmation};
+use crate::console::reply::{ConsoleResult, ProblemKind, Reply};
 use crate::console::view::chart::Chart;
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
@@ -25,18 +26,22 @@ use crate::tools::groups::Kind;
 use crate::tools::groups::logs::{Logs, Wanted};
 use crate::tools::shell::units::listed;
 
-const OWNERS_SHOWN_MAX: usize = 3;
+pub(super) fn live_tab(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Reply {
+    page(visit, group, tab, widgets::live("group", content))
+        .refreshed_every(5)
+        .into()
+}
 
-fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> ConsoleResult {
+fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Page {
     let id = &group.id;
-    let tabs = [
+    let mut tabs = vec![
         (Link::group(id), "Partitions"),
         (link("group-members", id), "Members"),
     ];
-    let body = html! { (widgets::tabs(&tabs, tab)) (widgets::live("group", content)) };
-    let mut page = Page::new(id, body)
-        .under(Link::to("groups"), "Groups")
-        .refreshed_every(5);
+    tabs.extend((group.kind == Kind::Share).then(|| (link("group-in-flight", id), "In flight")));
+    tabs.push((link("group-configs", id), "Configs"));
+    let body = html! { (widgets::tabs(&tabs, tab)) (content) };
+    let mut page = Page::new(id, body).under(Link::to("groups"), "Groups");
     if let Ok(it) = &group.description {
         let name = match group.kind {
             Kind::Consumer if !is_consumer_protocol(&it.protocol_type) => &it.protocol_type,
@@ -57,7 +62,7 @@ fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> ConsoleResu
             a.button.danger href=(link("group-delete", id)) { "Delete group" }
         });
     }
-    Ok(page.into())
+    page
 }
 
 pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
@@ -65,8 +70,13 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let all = Vec::from_iter(group.partitions());
     let logs = Logs::read(&visit.cluster, all.iter().copied(), Wanted::RANGES).await;
     let lag = group.lag(|partition| span_in(&logs, partition));
-    let held_back = hindrances::held_back(visit, &group, &logs).await;
-    let listing = Listing::of(&visit.here, &visit.query);
+    let pace = sample_pace(visit, &group, &logs, &lag);
+    let (held_back, in_flight) = tokio::join!(
+        hindrances::held_back(visit, &group, &logs),
+        in_flight(visit, &group)
+    );
+    let mut flow = pace::figures(pace, lag.records.filter(|_| lag.unknown == 0));
+    flow.extend(in_flight.map(|count| ("In flight", count, html! { "delivered, and not finished" })));
     let table = match &group.positions {
         // `widgets::unread` stands in for a part of the page that could not be read, and says why.
         Err(error) => widgets::unread(error),
@@ -76,19 +86,51 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
                 p { "They appear when a member reads a topic that your user may describe." }
             },
         ),
-        Ok(_) => {
-            let table = table(visit, &group, &logs, &held_back, listing.shown(&all)).await;
-            html! { (table) (listing.pager(all.len())) }
-        }
+        Ok(_) => partitions::table(visit, &group, &logs, &held_back).await,
     };
     let content = html! {
         (hindrances::outside_notice(&group, &lag.outside))
         (hindrances::transaction_notice(&held_back))
         (figures(&group, &lag))
-        @if !all.is_empty() { (graph(visit, &group, &lag)) }
+        @if !all.is_empty() { (widgets::figures(&flow)) (graph(visit, &group, &lag)) }
         (widgets::card("Partitions", table))
     };
-    page(visit, &group, "Partitions", content)
+    Ok(live_tab(visit, &group, "Partitions", content))
+}
+
+async fn in_flight(visit: &Visit, group: &Group) -> Option<Markup> {
+    if group.kind != Kind::Share {
+        return None;
+    }
+    let flights = Flights::of(visit, group).await.ok();
+    Some(text::or_unknown(flights.map(|flights| flights.figure(group))))
+}
+
+/// Notes how many records were written to the partitions that have an offset, and how many were read.
+fn sample_pace(visit: &Visit, group: &Group, logs: &ClusterResult<Logs>, lag: &Lag) -> Option<Pace> {
+    let (mut counted, mut written, mut read) = (Vec::new(), 0.0, 0.0);
+    for partition in group.partitions() {
+        let Some(offset) = group.offset(partition) else {
+            continue;
+        };
+        let end = span_in(logs, partition)?.end;
+        written += end as f64;
+        // A share group also finishes records beyond its start offset.
+        read += match group.position(partition).ok()?.share_lag {
+            Some(lag) => end.saturating_sub(lag),
+            None => offset.min(end),
+        } as f64;
+        counted.push(partition);
+    }
+    if counted.is_empty() || lag.unknown > 0 {
+        return None;
+    }
+    // A partition that joins the sums would look like a flood of records, so it begins new series.
+    let name = confirmation::fingerprint((&group.id, counted));
+    Pace::of(
+        &visit.sample(&format!("written for the group {name}"), written),
+        &visit.sample(&format!("read by the group {name}"), read),
+    )
 }
 
 fn figures(group: &Group, lag: &Lag) -> Markup {
@@ -146,140 +188,22 @@ fn graph(visit: &Visit, group: &Group, lag: &Lag) -> Markup {
     chart.card(visit.now_ms)
 }
 
-async fn table(
-    visit: &Visit,
-    group: &Group,
-    logs: &ClusterResult<Logs>,
-    held_back: &BTreeMap<TopicPartition, HeldBack>,
-    shown: &[&TopicPartition],
-) -> Markup {
-    let lag_of = |it: &TopicPartition| group.lag_of(it, span_in(logs, it).as_ref());
-    // These are the offsets that the group has yet to consume. The time of the first gives the lag in time.
-    let unread = shown
-        .iter()
-        .filter(|it| lag_of(it) != Some(0))
-        .filter_map(|&it| Some((it.clone(), lag::unread(group.offset(it)?, &span_in(logs, it)?))));
-    let unread = BTreeMap::from_iter(unread);
-    let times = match logs {
-        Ok(logs) => visit.cluster.first_record_times(&logs.metadata, &unread).await,
-        Err(_) => ByPartition::new(),
-    };
-    let rows = html! {
-        @for &partition in shown {
-            @let span = span_in(logs, partition);
-            tr {
-                td { (topic_link(&partition.topic)) }
-                td.number { (partition.partition) }
-                td.number {
-                    @if let Some(held) = held_back.get(partition) { (transaction_badge(held)) }
-                    (text::or_unknown(lag_of(partition).map(text::number)))
-                }
-                td.number { (age(visit.now_ms, lag_of(partition), times.get(partition))) }
-                td.number {
-                    @match group.position(partition).map(|it| it.offset) {
-                        Ok(Some(offset)) => { (outside_badge(offset, span.as_ref())) (text::number(offset)) },
-                        Ok(None) => span.muted { "none" },
-                        Err(error) => (unknown_because(error)),
-                    }
-                }
-                td.number { (text::or_unknown(span.as_ref().map(|span| text::number(span.start)))) }
-                td.number { (text::or_unknown(span.as_ref().map(|span| text::number(span.end)))) }
-                td.wide { (owners(group, partition)) }
-            }
-        }
-    };
-    // A `#` before the name of a column marks it as one of numbers.
-    let offset = if group.kind == Kind::Share {
-        "#Start offset"
-    } else {
-        "#Committed"
-    };
-    let columns = [
-        "Topic",
-        "#Partition",
-        "#Lag",
-        "#Lag in time",
-        offset,
-        "#First",
-        "#End",
-        "Member",
-    ];
-    html! {
-        (widgets::table(&columns, rows))
-        @if times.len() < unread.len() {
-            p.unread {
-                "The search for the first unread records stopped at its limit, so "
-                (text::counted(unread.len() - times.len(), "partition")) " got no lag in time."
-            }
-        }
-    }
-}
-
-fn transaction_badge(held: &HeldBack) -> Markup {
-    let count = text::number(lag::length(&held.offsets));
-    html! { (widgets::badge(Tone::Plain, format!("{count} behind an open transaction"))) " " }
-}
-
-fn outside_badge(offset: i64, span: Option<&Range<i64>>) -> Markup {
-    let mut outside = Outside::default();
-    if let Some(span) = span {
-        outside.add(offset, span);
-    }
-    outside.badge()
-}
-
-fn unknown_because(problem: impl Into<Problem>) -> Markup {
-    html! { span.muted title=(text::printable(&problem.into().message)) { "unknown" } }
-}
-
-/// The age of the first unread record.
-fn age(now_ms: i64, lag: Option<i64>, time: Option<&ClusterResult<Option<i64>>>) -> Markup {
-    html! {
-        @match (lag, time) {
-            (Some(0), _) | (_, Some(Ok(None))) => "0 s",
-            (_, Some(Ok(Some(time_ms @ 0..)))) => {
-                span title={ "The first unread record is from " (text::time(*time_ms)) " UTC." } {
-                    (text::duration(now_ms.saturating_sub(*time_ms).max(0)))
-                }
-            },
-            (_, Some(Err(error))) => (unknown_because(error)),
-            _ => (text::unknown()),
-        }
-    }
-}
-
-/// The members of a share group may read the same partition.
-fn owners(group: &Group, partition: &TopicPartition) -> Markup {
-    let owners = Vec::from_iter(
-        group
-            .members()
-            .iter()
-            .filter(|it| it.assignment.contains(partition)),
-    );
-    html! {
-        @for member in owners.iter().take(OWNERS_SHOWN_MAX) {
-            div title=(text::printable(&member.member_id)) {
-                (text::name(&member.client_id)) " " span.muted { (host(member)) }
-            }
-        }
-        @if owners.len() > OWNERS_SHOWN_MAX {
-            span.muted { "and " (owners.len() - OWNERS_SHOWN_MAX) " more" }
-        }
-        @if owners.is_empty() { (text::unknown()) }
-    }
-}
-
-fn host(member: &GroupMember) -> Markup {
-    text::name(member.host.trim_start_matches('/'))
-}
-
 pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let mut all = Vec::from_iter(group.members());
     all.stable_sort_by_key(|it| (&it.client_id, &it.member_id));
-    let listing = Listing::of(&visit.here, &visit.query);
-    let rows = html! {
-        @for member in listing.shown(&all) {
+    let columns = ["Client id", "Host", "Instance id", "Assignment", "Member id"];
+    let keys = |it: &&GroupMember| {
+        keys![
+            &it.client_id,
+            &it.host,
+            it.instance_id.as_ref(),
+            it.assignment.first(),
+            &it.member_id
+        ]
+    };
+    let row = |member: &&GroupMember| {
+        html! {
             tr {
                 td.wide { (text::name(&member.client_id)) }
                 td.nowrap { (host(member)) }
@@ -291,17 +215,16 @@ pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     };
     let content = html! {
         .card {
-            @if let Err(error) = &group.description {
-                (widgets::unread(error))
+            @if let Err(problem) = group.described() {
+                (widgets::unread(problem))
             } @else if all.is_empty() {
                 (widgets::empty("This group has no members", html! { p { "Its offsets can be reset now." } }))
             } @else {
-                (widgets::table(&["Client id", "Host", "Instance id", "Assignment", "Member id"], rows))
-                (listing.pager(all.len()))
+                (visit.table(columns).given_by("client-id").paged(all, keys, row))
             }
         }
     };
-    page(visit, &group, "Members", content)
+    Ok(live_tab(visit, &group, "Members", content))
 }
 
 fn assignment(member: &GroupMember) -> Markup {
@@ -313,4 +236,54 @@ fn assignment(member: &GroupMember) -> Markup {
         @for (topic, indexes) in &topics { div { (topic_link(topic)) " " span.muted { (listed(indexes)) } } }
         @if topics.is_empty() { (text::unknown()) }
     }
+}
+
+/// A group can have configs before it exists, and `share.auto.offset.reset` must be set by then. They also
+/// need no permission to describe the group.
+pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
+    let id = visit.query.required("id")?;
+    let group = reading::named(visit).await;
+    let prefixes: &[&str] = match group.as_ref().map(|group| group.kind) {
+        Ok(Kind::Consumer) => &["consumer."],
+        Ok(Kind::Share) => &["share.", "errors."],
+        Ok(Kind::Streams) => &["streams."],
+        Err(_) => &[],
+    };
+    let list = configs::list(
+        visit,
+        &ConfigResource::new(ConfigResourceType::Group, id),
+        prefixes,
+    )
+    .await;
+    let (list, failure) = match list {
+        Ok(list) => (list, None),
+        Err(problem) => (html! {}, Some(problem)),
+    };
+    let page = match group {
+        Ok(group) => {
+            let is_classic = group
+                .description
+                .as_ref()
+                .is_ok_and(|it| it.group_epoch.is_none());
+            let body = html! {
+                (list)
+                @if group.kind == Kind::Consumer && is_classic && failure.is_none() {
+                    p.muted { "These configs hold only for members with " code { "group.protocol=consumer" } "." }
+                }
+            };
+            page(visit, &group, "Configs", body)
+        }
+        Err(problem) => {
+            let body = html! {
+                @if problem.kind == ProblemKind::NotFound {
+                    (widgets::notice(Tone::Plain, html! {
+                        "There is no such group yet. What you set here holds once it starts."
+                    }))
+                }
+                (list)
+            };
+            Page::new(id, body).under(Link::to("groups"), "Groups")
+        }
+    };
+    Ok(failure.into_iter().fold(page, Page::failed).into())
 }

@@ -10,8 +10,10 @@ use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::pages::confirmation;
 use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
+use crate::security::acl::AclOperation::Describe;
 use crate::stable_sort::CollectByInsert;
 use crate::tools::groups::{Kind, is_inactive};
 
@@ -45,6 +47,15 @@ pub(super) struct Lag {
 }
 
 impl Group {
+    /// The coordinator describes no group whose members read a topic that the user may not see.
+    pub(super) fn described(&self) -> ConsoleResult<&GroupDescription> {
+        let needs = [
+            Need::SomeTopic(Describe, "the group reads"),
+            Need::Group(Describe, &self.id),
+        ];
+        self.description.as_ref().needing(&needs)
+    }
+
     pub(super) fn members(&self) -> &[GroupMember] {
         self.description.as_ref().map_or(&[], |it| &it.members)
     }
@@ -121,7 +132,7 @@ impl Group {
 
     /// `change` completes the sentence "Only a group without members can ...".
     pub(super) fn require_inactive(&self, change: &str) -> ConsoleResult<()> {
-        let description = self.description.as_ref()?;
+        let description = self.described()?;
         if is_inactive(&description.state) {
             return Ok(());
         }

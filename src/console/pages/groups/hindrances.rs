@@ -10,6 +10,7 @@ use super::reading::span_in;
 use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
+use crate::console::link::Link;
 use crate::console::pages::lag::{self, Outside};
 use crate::console::pages::topics::measures::impatient;
 use crate::console::view::{Tone, text, widgets};
@@ -71,7 +72,8 @@ pub(super) fn transaction_notice(held_back: &BTreeMap<TopicPartition, HeldBack>)
                 "It begins at offset " (text::number(held.offsets.start)) " of "
                 (text::name(&partition.to_string())) ". "
                 @if others > 0 { "The same holds for " (text::counted(others, "other partition")) ". " }
-                "If that lasts, this command names its producer: "
+                "If that lasts, look at the " a href=(Link::to("transactions")) { "open transactions" }
+                ". This command names its producer: "
                 code {
                     "kavka transactions describe-producers --topic " (&*partition.topic) " --partition "
                     (partition.partition)

@@ -1,17 +1,19 @@
-//! The list of all groups. Only the groups on the present page are described, since that takes more requests.
+//! The list of all groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
-use super::group::Group;
+use super::group::{Group, Lag};
 use super::{reading, state_badge, topic_link};
 use crate::cluster_client::admin::group_members::is_consumer_protocol;
 use crate::cluster_client::admin::groups::ListedGroup;
 use crate::console::link::Link;
+use crate::console::pages::measuring::{self, LARGE_BATCH};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::CollectByInsert;
@@ -34,7 +36,6 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let mut options = vec![("", "Any state")];
     options.extend(states.into_iter().map(|it| (it, it)));
     let filter = html! { label.check { "State" (forms::select("state", &options, state)) } };
-    let rows = rows(visit, listing.shown(&listed)).await;
     let list = html! {
         @for (id, error) in &failures {
             (widgets::notice(Tone::Warn, html! {
@@ -44,9 +45,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
         .card {
             @if !listed.is_empty() {
-                // A `#` marks a column of numbers.
-                (widgets::table(&["Group", "#Lag", "State", "Type", "#Members", "Topics"], rows))
-                (listing.pager(listed.len()))
+                (table(visit, listed).await)
             } @else if listing.is_searching() || state.is_some() {
                 (widgets::empty("No group matches", html! {
                     a href=(Link::to("groups")) { "Show all groups" }
@@ -62,13 +61,28 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let body = html! {
         (listing.search_form("Search groups", &["state"], filter))
         (widgets::live("groups", list))
+        @if visit.may_change() {
+            form.toolbar action=(Link::to("group-configs")) {
+                input name="id" placeholder="Group id" aria-label="The id of a group" spellcheck="false" required;
+                button { "Configure a group before it starts" }
+            }
+        }
     };
     Ok(Page::new("Groups", body).refreshed_every(15).into())
 }
 
-async fn rows(visit: &Visit, shown: &[ListedGroup]) -> Markup {
+/// What takes more requests than the listing of a group.
+#[derive(Default)]
+struct Summary {
+    state: Option<String>,
+    members: Option<usize>,
+    topics: Vec<String>,
+    lag: Lag,
+}
+
+async fn summaries(visit: &Visit, listed: &[ListedGroup]) -> Vec<Summary> {
     let read = async |kind: Kind| {
-        let ids = shown
+        let ids = listed
             .iter()
             .filter(|it| kind_of(it) == kind)
             .map(|it| it.group_id.clone());
@@ -82,26 +96,55 @@ async fn rows(visit: &Visit, shown: &[ListedGroup]) -> Markup {
         .collect_by_insert();
     let partitions = groups.values().flat_map(|it| it.partitions());
     let logs = Logs::read(&visit.cluster, partitions, Wanted::RANGES).await;
+    let summary = |group: &&Group| Summary {
+        state: group.description.as_ref().ok().map(|it| it.state.clone()),
+        members: group.description.as_ref().ok().map(|it| it.members.len()),
+        topics: group.topics().into_iter().map(str::to_owned).collect(),
+        lag: group.lag(|partition| reading::span_in(&logs, partition)),
+    };
+    let summaries = listed.iter().map(|it| groups.get(&*it.group_id).map(summary));
+    summaries.map(Option::unwrap_or_default).collect()
+}
+
+async fn table(visit: &Visit, listed: Vec<ListedGroup>) -> Markup {
+    let columns = ["Group", "#Lag*", "State", "Type", "#Members*", "Topics*"];
+    measuring::paged(
+        &visit.table(columns).given_by("group"),
+        listed,
+        LARGE_BATCH,
+        async |some| summaries(visit, some).await,
+        |listed, summary| {
+            keys![
+                &listed.group_id,
+                summary.and_then(|it| it.lag.records),
+                summary.and_then(|it| it.state.as_ref()).unwrap_or(&listed.state),
+                type_of(listed),
+                summary.and_then(|it| it.members),
+                summary.and_then(|it| it.topics.first()),
+            ]
+        },
+        row,
+    )
+    .await
+}
+
+fn row(listed: &ListedGroup, summary: &Summary) -> Markup {
+    let Summary { topics, lag, .. } = summary;
     html! {
-        @for (listed, group) in shown.iter().filter_map(|it| Some((it, groups.get(&*it.group_id)?))) {
-            @let description = group.description.as_ref().ok();
-            @let topics = group.topics();
-            @let lag = group.lag(|partition| reading::span_in(&logs, partition));
-            tr {
-                td.wide { a href=(Link::group(&group.id)) { (text::name(&group.id)) } }
-                td.number { (lag.outside.badge()) (lag.shown()) }
-                td { (state_badge(description.map_or(&listed.state, |it| &it.state))) }
-                td { (text::name(&type_of(listed))) }
-                td.number { (text::or_unknown(description.map(|it| text::number(it.members.len())))) }
-                td.wide {
-                    @for (index, topic) in topics.iter().take(TOPICS_SHOWN_MAX).enumerate() {
-                        @if index > 0 { ", " } (topic_link(topic))
-                    }
-                    @if topics.len() > TOPICS_SHOWN_MAX {
-                        span.muted { " and " (text::number(topics.len() - TOPICS_SHOWN_MAX)) " more" }
-                    }
-                    @if topics.is_empty() { (text::unknown()) }
+        tr {
+            td.wide { a href=(Link::group(&listed.group_id)) { (text::name(&listed.group_id)) } }
+            td.number { (lag.outside.badge()) (lag.shown()) }
+            td { (state_badge(summary.state.as_ref().unwrap_or(&listed.state))) }
+            td { (text::name(&type_of(listed))) }
+            td.number { (text::or_unknown(summary.members.map(text::number))) }
+            td.wide {
+                @for (index, topic) in topics.iter().take(TOPICS_SHOWN_MAX).enumerate() {
+                    @if index > 0 { ", " } (topic_link(topic))
                 }
+                @if topics.len() > TOPICS_SHOWN_MAX {
+                    span.muted { " and " (text::number(topics.len() - TOPICS_SHOWN_MAX)) " more" }
+                }
+                @if topics.is_empty() { (text::unknown()) }
             }
         }
     }

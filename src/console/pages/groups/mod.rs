@@ -4,7 +4,10 @@
 //! reading    asks about groups, and gives all types one form
 //! group      what is known of one group, and its lag
 //! list       all groups
-//! detail     one group, with its partitions and its members
+//! detail     one group, with its partitions, its members and its configs
+//! partitions the table of its partitions
+//! pace       how fast it reads, and when it will have caught up
+//! in_flight  the records that a share group has in flight
 //! hindrances what keeps a group from reading on
 //! reset      the form, the preview and the confirmation of a reset
 //! deletion   deletes a group, or its offsets of one topic
@@ -14,7 +17,10 @@ mod deletion;
 mod detail;
 mod group;
 mod hindrances;
+mod in_flight;
 mod list;
+mod pace;
+mod partitions;
 mod reading;
 mod reset;
 
@@ -30,6 +36,10 @@ pub(super) const ROUTES: &[Route] = &[
     Route::shows("groups", Groups, |visit| Box::pin(list::show(visit))),
     Route::shows("group", Groups, |visit| Box::pin(detail::partitions(visit))),
     Route::shows("group-members", Groups, |visit| Box::pin(detail::members(visit))),
+    Route::shows("group-in-flight", Groups, |visit| {
+        Box::pin(in_flight::show(visit))
+    }),
+    Route::shows("group-configs", Groups, |visit| Box::pin(detail::configs(visit))),
     Route::prepares("group-reset", Groups, |visit| Box::pin(reset::form(visit))),
     Route::prepares("group-reset-preview", Groups, |visit| {
         Box::pin(reset::preview(visit))

@@ -8,9 +8,11 @@ use crate::cluster_client::admin::group_members::GroupDescription;
 use crate::cluster_client::admin::groups::GroupOffsets;
 use crate::cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
 use crate::common::TopicPartition;
+use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
+use crate::security::acl::AclOperation::Describe;
 use crate::tools::groups::Kind;
 use crate::tools::groups::logs::Logs;
 
@@ -30,7 +32,7 @@ pub(super) async fn named(visit: &Visit) -> ConsoleResult<Group> {
                 ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => {}
                 // The members read a topic that the user may not see, but the other offsets can be shown.
                 ErrorCode::TopicAuthorizationFailed => return Ok(group),
-                _ => return Err(error.into()),
+                _ => return Err(refusal::problem(error, &[Need::Group(Describe, id)])),
             },
         }
     }

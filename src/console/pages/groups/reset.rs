@@ -13,10 +13,12 @@ use crate::common::TopicPartition;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{Describe, Read};
 use crate::tools::groups::Kind;
 use crate::tools::groups::logs::{Logs, Wanted, partitions_of};
 use crate::tools::groups::plan::{LogRange, Step, Target};
@@ -50,7 +52,7 @@ impl Row {
 }
 
 fn require_resettable(group: &Group) -> ConsoleResult<()> {
-    let protocol = &group.description.as_ref()?.protocol_type;
+    let protocol = &group.described()?.protocol_type;
     if group.kind == Kind::Consumer && !is_consumer_protocol(protocol) {
         return Err(Problem::invalid(format!(
             "This is a {protocol} group, and not one of consumers."
@@ -134,6 +136,7 @@ async fn scope(visit: &Visit, group: &Group) -> ConsoleResult<Vec<TopicPartition
     let partitions = match (visit.query.text("topic"), visit.query.number("partition")?) {
         (Some(topic), Some(index)) => vec![TopicPartition::new(topic, index)],
         (Some(topic), None) => partitions_of(&visit.cluster.metadata(Some(&[topic])).await?, topic)
+            .needing(&[Need::Topic(Describe, topic)])
             .map_err(|it| about(topic, it))?,
         (None, Some(_)) => return Err(Problem::invalid("Name the topic of this partition.")),
         (None, None) => {
@@ -171,7 +174,9 @@ async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
     let seen = fingerprint(group, &confirmation::topics_of(&partitions), &logs.metadata);
     let mut rows = Vec::new();
     for partition in partitions {
-        let log = logs.range(&partition)?;
+        let log = logs
+            .range(&partition)
+            .needing(&[Need::Topic(Describe, &partition.topic)])?;
         let old = group
             .position(&partition)
             .map_err(|error| about(&partition, error))?
@@ -211,9 +216,18 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         html! { (text::number(distances.sum::<i128>())) }
     };
     let new = rows.iter().filter(|it| it.old.is_none()).count();
-    let listing = Listing::of(&visit.here, &visit.query);
-    // A `#` marks a column of numbers.
-    let columns = ["Topic", "#Partition", "#Now", "#Afterwards", "Effect"];
+    let table = visit
+        .table(["Topic", "#Partition", "#Now", "#Afterwards", "Effect"])
+        .given_by("topic");
+    let keys = |it: &&Row| {
+        keys![
+            &*it.partition.topic,
+            it.partition.partition,
+            it.old,
+            it.step.offset,
+            it.distance()
+        ]
+    };
     let back = Link::to("group-reset").with_all(visit.query.pairs().to_vec());
     let body = html! {
         (widgets::figures(&[
@@ -223,10 +237,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             ("Skipped", sum(1), html! { "records that the group will not read" }),
             ("Read again", sum(-1), html! { "records that it will read once more" }),
         ]))
-        .card {
-            (widgets::table(&columns, html! { @for it in listing.shown(&rows) { (row(it)) } }))
-            (listing.pager(rows.len()))
-        }
+        .card { (table.paged(Vec::from_iter(&rows), keys, |it| row(it))) }
         @match group.kind {
             Kind::Share => p.muted { "The group also forgets which later records it has acknowledged." },
             Kind::Streams => p.muted {
@@ -279,10 +290,12 @@ pub(super) async fn commit(visit: &Visit) -> ConsoleResult {
     let topics = confirmation::topics_of(offsets.iter().map(|(it, _)| it));
     let metadata = visit.cluster.metadata(Some(&topics)).await?;
     confirmation::require_unchanged(&visit.form, fingerprint(&group, &topics, &metadata))?;
-    confirmation::require_all(&match group.kind {
-        Kind::Share => visit.cluster.alter_share_offsets(&group.id, &offsets).await?,
-        _ => visit.cluster.alter_committed_offsets(&group.id, &offsets).await?,
-    })?;
+    let results = match group.kind {
+        Kind::Share => visit.cluster.alter_share_offsets(&group.id, &offsets).await,
+        _ => visit.cluster.alter_committed_offsets(&group.id, &offsets).await,
+    };
+    let on_group = Need::Group(Read, &group.id);
+    confirmation::require_all(&results.needing(&[on_group])?, Read, on_group)?;
     let done = format!(
         "The group was reset for {}.",
         text::counted(offsets.len(), "partition")

@@ -1,6 +1,7 @@
 //! Shows what `kavka balance` would do. The console never carries it out, since that takes a process that
 //! stays to pace the moves and to remove its throttles.
 
+use std::slice;
 use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
@@ -10,11 +11,14 @@ use crate::balance::layout::{Drain, Layout};
 use crate::balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes};
 use crate::balance::{MIN_DIFFERENCE_BYTES, report, survey};
 use crate::console::link::Link;
+use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::Describe;
 use crate::stable_sort::StableSort;
+use crate::tools::shell::ToolError;
 
 const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLICAS_MAX: usize = 300_000;
@@ -29,7 +33,10 @@ async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
         return Err(too_large());
     }
     drop(metadata);
-    let layout = survey::look(&visit.cluster).await?;
+    let layout = survey::look(&visit.cluster).await.map_err(|error| match error {
+        ToolError::Cluster(error) => refusal::problem(&error, &[Need::Cluster(Describe)]),
+        error => error.into(),
+    })?;
     let deadline = Instant::now() + PLANNING_TIME_MAX;
     let planning = tokio::task::spawn_blocking(move || {
         let wishes = Wishes {
@@ -79,8 +86,8 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
                 ("Elections due", count(elections), html! {}),
             ]))
         }
-        (widgets::card("Brokers, now and afterwards", loads(&layout, &plan)))
-        (disks(&layout, &plan))
+        (widgets::card("Brokers, now and afterwards", loads(visit, &layout, &plan)))
+        (disks(visit, &layout, &plan))
         @if !plan.unmet.is_empty() {
             (widgets::card("Goals that the plan misses", html! { .padded { ul {
                 @for it in plan.unmet.iter().take(UNMET_SHOWN_MAX) { li { (text::name(&it.explanation)) } }
@@ -93,7 +100,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             } } }))
         }
         @if !plan.changes.is_empty() {
-            (command(visit)) (widgets::card("Moves, the largest first", moves(visit, &plan)))
+            (command(visit)) (widgets::card("Moves", moves(visit, &plan)))
         }
     };
     Ok(page("Balance", body).into())
@@ -136,8 +143,16 @@ fn percent(percent: Option<u64>) -> String {
     percent.map_or("–".to_owned(), |percent| format!("{percent} %"))
 }
 
-fn disks(layout: &Layout, plan: &Plan) -> Markup {
-    let disks = report::changed_disks(layout, plan);
+/// Like the table of brokers, it sorts by the values afterwards.
+fn disks(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
+    let mut disks = report::changed_disks(layout, plan);
+    let table = visit
+        .table(["Broker", "Log directory", "#Data", "#Full"])
+        .named("disks")
+        .given_by("broker");
+    table.sort(&mut disks, |it| {
+        keys![it.broker, it.path, it.bytes[1], it.percent[1]]
+    });
     let rows = html! {
         @for disk in &disks {
             tr {
@@ -151,14 +166,34 @@ fn disks(layout: &Layout, plan: &Plan) -> Markup {
             }
         }
     };
-    let table = widgets::table(&["Broker", "Log directory", "#Data", "#Full"], rows);
+    let table = table.around(rows);
     html! { @if !disks.is_empty() { (widgets::card("Disks, now and afterwards", table)) } }
 }
 
-fn loads(layout: &Layout, plan: &Plan) -> Markup {
+fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
     let change = |loads: &[Load; 2], show: fn(Load) -> String| before_and_after(loads.map(show));
+    let columns = [
+        "Broker",
+        "Rack",
+        "#Replicas",
+        "#Leaders",
+        "#Data",
+        "#Fullest disk",
+    ];
+    let table = visit.table(columns).named("brokers").given_by("broker");
+    let mut all = Vec::from_iter(layout.brokers.iter().zip(&plan.loads));
+    table.sort(&mut all, |(broker, [_, after])| {
+        keys![
+            broker.id,
+            broker.rack.as_deref(),
+            after.replicas,
+            after.leaders,
+            after.bytes,
+            after.fullest_disk_percent
+        ]
+    });
     let rows = html! {
-        @for (broker, loads) in layout.brokers.iter().zip(&plan.loads) {
+        @for (broker, loads) in all {
             @let state = report::state(broker, &Drain::default());
             tr {
                 td.nowrap {
@@ -173,17 +208,7 @@ fn loads(layout: &Layout, plan: &Plan) -> Markup {
             }
         }
     };
-    widgets::table(
-        &[
-            "Broker",
-            "Rack",
-            "#Replicas",
-            "#Leaders",
-            "#Data",
-            "#Fullest disk",
-        ],
-        rows,
-    )
+    table.around(rows)
 }
 
 fn moves(visit: &Visit, plan: &Plan) -> Markup {
@@ -191,7 +216,6 @@ fn moves(visit: &Visit, plan: &Plan) -> Markup {
     let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan).map(|(it, a)| (it, Some(a))).collect();
     all.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     all.extend(report::reorders(plan).map(|change| (change, None)));
-    let listing = Listing::of(&visit.here, &visit.query);
     let place = |it: &Place| {
         html! {
             td {
@@ -199,8 +223,21 @@ fn moves(visit: &Visit, plan: &Plan) -> Markup {
             }
         }
     };
-    let rows = html! {
-        @for (change, step) in listing.shown(&all) {
+    let reason = |step: Option<&Move>| report::reason(step.map_or(Goal::Leaders, |it| it.reason));
+    let keys = |&(change, step): &(&Change, Option<&Move>)| {
+        let (from, to) = step.map_or((&*change.before, &*change.after), |it| {
+            (slice::from_ref(&it.from.broker), slice::from_ref(&it.to.broker))
+        });
+        keys![
+            &change.partition,
+            step.map(|_| change.bytes),
+            from,
+            to,
+            reason(step)
+        ]
+    };
+    let row = |&(change, step): &(&Change, Option<&Move>)| {
+        html! {
             tr {
                 td.wide { (partition_link(&change.partition)) }
                 td.number { (text::or_unknown(step.map(|_| text::bytes(change.bytes)))) }
@@ -208,11 +245,10 @@ fn moves(visit: &Visit, plan: &Plan) -> Markup {
                     Some(it) => { (place(&it.from)) (place(&it.to)) },
                     None => { td { (brokers(&change.before)) } td { (brokers(&change.after)) } },
                 }
-                td.wide { (report::reason(step.map_or(Goal::Leaders, |it| it.reason))) }
+                td.wide { (reason(step)) }
             }
         }
     };
-    html! {
-        (widgets::table(&["Partition", "#To copy", "From", "To", "Reason"], rows)) (listing.pager(all.len()))
-    }
+    let table = visit.table(["Partition", "#To copy", "From", "To", "Reason"]);
+    table.given_by("-to-copy").paged(all, keys, row)
 }

@@ -9,10 +9,12 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{Alter, Describe};
 use crate::stable_sort::CollectByInsert;
 
 const NAMED_MAX: usize = 5;
@@ -56,7 +58,11 @@ fn about_lossy(partitions: &[String]) -> String {
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let only = visit.query.exact("partition");
-    let mut all = visit.cluster.list_reassignments().await?;
+    let mut all = visit
+        .cluster
+        .list_reassignments()
+        .await
+        .needing(&[Need::Cluster(Describe)])?;
     all.retain(|it, _| only.is_none_or(|only| it.to_string() == only));
     if all.is_empty() {
         return Err(Problem::not_found(
@@ -70,18 +76,20 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let mut all = Vec::from_iter(all);
     let beyond = all.len().saturating_sub(PARTITIONS_MAX);
     all.truncate(PARTITIONS_MAX);
-    let (listing, count) = (
-        Listing::of(&visit.here, &visit.query),
-        text::counted(all.len(), "move"),
-    );
-    let rows = html! {
-        @for (partition, it) in listing.shown(&all) {
-            @let [from, _] = ends_of(it);
-            tr {
-                td.wide { (partition_link(partition)) } td { (brokers(&from)) } td { (brokers(&it.adding)) }
+    let count = text::counted(all.len(), "move");
+    let table = visit.table(["Partition", "Stays on", "Copy deleted on"]).given_by("partition").paged(
+        Vec::from_iter(&all),
+        |(partition, it)| {
+            let [from, _] = ends_of(it);
+            keys![partition, &from, &it.adding]
+        },
+        |(partition, it)| {
+            let [from, _] = ends_of(it);
+            html! {
+                tr { td.wide { (partition_link(partition)) } td { (brokers(&from)) } td { (brokers(&it.adding)) } }
             }
-        }
-    };
+        },
+    );
     let body = html! {
         (widgets::notice(Tone::Warn, html! {
             strong { "Each partition stays on its old brokers." }
@@ -89,9 +97,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             @if beyond > 0 { " The console leaves " (text::counted(beyond, "move")) " for a second round." }
         }))
         @if !lossy.is_empty() { (widgets::notice(Tone::Bad, html! { (about_lossy(&lossy)) })) }
-        .card {
-            (widgets::table(&["Partition", "Stays on", "Copy deleted on"], rows)) (listing.pager(all.len()))
-        }
+        .card { (table) }
         p.muted {
             "Throttles stay as they are. " code { "kavka reassign-partitions --verify" }
             " with the plan's file "
@@ -112,7 +118,11 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
 
 pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
     let shown = confirmation::entries::<u64>(&visit.form)?;
-    let mut running = visit.cluster.list_reassignments().await?;
+    let mut running = visit
+        .cluster
+        .list_reassignments()
+        .await
+        .needing(&[Need::Cluster(Describe)])?;
     running.retain(|partition, it| shown.get(partition) == Some(&fingerprint(it)));
     take_out_lossy(visit, &mut running).await?;
     // A target of `None` cancels. The `true` below allows the replication factor to change.
@@ -122,10 +132,14 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
             "These moves have ended or changed since, so none was cancelled.",
         ));
     }
-    let results = visit.cluster.reassign(&targets, true).await?;
+    let results = visit
+        .cluster
+        .reassign(&targets, true)
+        .await
+        .needing(&[Need::Cluster(Alter)])?;
     // The next page must show the change, so this waits until the brokers know of it.
     visit.cluster.settle().await;
-    confirmation::require_all(&results)?;
+    confirmation::require_all(&results, Describe, Need::Cluster(Alter))?;
     let mut done = format!("Cancelled {}.", text::counted(targets.len(), "move"));
     if let others @ 1.. = shown.len() - targets.len() {
         done += &format!(

@@ -7,11 +7,13 @@ use crate::cluster_client::admin::reassignments::ElectionType;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
+use crate::security::acl::AclOperation::{Alter, Describe};
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let metadata = visit.cluster.metadata(None).await?;
@@ -30,16 +32,22 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     }
     let beyond = due.len().saturating_sub(PARTITIONS_MAX);
     due.truncate(PARTITIONS_MAX);
-    let listing = Listing::of(&visit.here, &visit.query);
-    let rows = html! {
-        @for (partition, leader, preferred) in listing.shown(&due) {
-            tr {
-                td.wide { (partition_link(partition)) }
-                td { (brokers(leader.as_slice())) }
-                td { (brokers(&[*preferred])) }
-            }
-        }
-    };
+    let table = visit
+        .table(["Partition", "Leader", "Preferred leader"])
+        .given_by("partition")
+        .paged(
+            Vec::from_iter(&due),
+            |(partition, leader, preferred)| keys![partition, *leader, *preferred],
+            |(partition, leader, preferred)| {
+                html! {
+                    tr {
+                        td.wide { (partition_link(partition)) }
+                        td { (brokers(leader.as_slice())) }
+                        td { (brokers(&[*preferred])) }
+                    }
+                }
+            },
+        );
     let body = html! {
         @if due.is_empty() {
             .card { (widgets::empty("No election is due", html! {
@@ -52,10 +60,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
                 "An election copies nothing and loses no record. Clients turn to the new leader by "
                 "themselves."
             }
-            .card {
-                (widgets::table(&["Partition", "Leader", "Preferred leader"], rows))
-                (listing.pager(due.len()))
-            }
+            .card { (table) }
         }
         @if unready > 0 {
             p.muted {
@@ -97,7 +102,8 @@ pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
     let mut results = visit
         .cluster
         .elect_leaders(ElectionType::Preferred, Some(&partitions))
-        .await?;
+        .await
+        .needing(&[Need::Cluster(Alter)])?;
     // A partition that already had its preferred leader counts neither as elected nor as failed.
     results.retain(|_, it| {
         !it.as_ref()
@@ -105,7 +111,7 @@ pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
     });
     // Wait until all nodes know the new leaders, so that the next page shows them.
     visit.cluster.settle().await;
-    confirmation::require_all(&results)?;
+    confirmation::require_all(&results, Describe, Need::Cluster(Alter))?;
     let done = format!("Elected {}.", text::counted(results.len(), "preferred leader"));
     Ok(Reply::Done(Link::to("leaders"), done))
 }

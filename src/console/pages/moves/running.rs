@@ -11,10 +11,12 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{ClusterResult, Node};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::ConsoleResult;
-use crate::console::view::lists::Listing;
+use crate::console::view::table::{Key, keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::Describe;
 
 const COPIES_SHOWN_MAX: usize = 50;
 
@@ -22,13 +24,26 @@ const COPIES_SHOWN_MAX: usize = 50;
 type Stored<'a> = BTreeMap<(i32, &'a TopicPartition, bool), (&'a str, u64)>;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
-    let all = match visit.cluster.list_reassignments().await {
+    let mut all = match visit
+        .cluster
+        .list_reassignments()
+        .await
+        .needing(&[Need::Cluster(Describe)])
+    {
         Ok(all) => Vec::from_iter(all),
-        Err(error) => return Ok(page("Running", html! {}).failed(error.into()).into()),
+        Err(problem) => return Ok(page("Running", html! {}).failed(problem).into()),
     };
-    let listing = Listing::of(&visit.here, &visit.query);
-    let shown = listing.shown(&all);
-    let partitions = Vec::from_iter(shown.iter().map(|(it, _)| it));
+    let table = visit
+        .table(["Partition", "From", "To", "Copied*", "#"])
+        .given_by("partition");
+    table.sort(&mut all, |(partition, it)| keys_of(partition, it, &Stored::new()));
+    // One request to each broker brings the sizes, however many are asked for.
+    let measured = if table.is_sorted_by_a_measure() {
+        &all
+    } else {
+        table.listing().shown(&all)
+    };
+    let partitions = Vec::from_iter(measured.iter().map(|(it, _)| it));
     let nodes = visit.cluster.nodes().await?;
     let answers = join_all(nodes.iter().map(|node| log_dirs(visit, node, &partitions))).await;
     let mut stored = Stored::new();
@@ -41,7 +56,11 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
     }
     let is_down = |id| !nodes.iter().any(|node| node.id == id);
-    let rows = html! { @for (partition, it) in shown { (row(visit, partition, it, &stored, is_down)) } };
+    let table = table.paged(
+        Vec::from_iter(&all),
+        |(partition, it)| keys_of(partition, it, &stored),
+        |(partition, it)| row(visit, partition, it, &stored, is_down),
+    );
     let cancel =
         html! { @if visit.may_change() { a.danger href=(Link::to("moves-cancel")) { "Cancel all" } } };
     let content = html! {
@@ -50,11 +69,9 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
                 p { "The " a href=(Link::to("balance")) { "balance" } " shows whether some should be." }
             })) }
         } @else {
-            (widgets::card_with(text::counted(all.len(), "reassignment"), cancel, html! {
-                (widgets::table(&["Partition", "From", "To", "Copied", "#"], rows)) (listing.pager(all.len()))
-            }))
+            (widgets::card_with(text::counted(all.len(), "reassignment"), cancel, table))
         }
-        (copies(&stored))
+        (copies(visit, &stored))
         @for (node, _) in nodes.iter().zip(&answers).filter(|(_, answer)| answer.is_err()) {
             p.muted { "Broker " (node.id) " has not described its disks, so its copies are unknown." }
         }
@@ -74,6 +91,33 @@ async fn log_dirs(visit: &Visit, node: &Node, partitions: &[&TopicPartition]) ->
     }
 }
 
+/// The size of the largest of these replicas, which shows how much is to be copied.
+fn largest(stored: &Stored<'_>, partition: &TopicPartition, brokers: &[i32]) -> Option<u64> {
+    let sizes = brokers
+        .iter()
+        .filter_map(|id| stored.get(&(*id, partition, false)));
+    sizes.map(|(_, size)| *size).max()
+}
+
+/// A reassignment has come as far as its slowest copy.
+fn keys_of(partition: &TopicPartition, reassignment: &Reassignment, stored: &Stored<'_>) -> [Key; 5] {
+    let [from, to] = ends_of(reassignment);
+    let copies = reassignment
+        .adding
+        .iter()
+        .map(|id| largest(stored, partition, &[*id]));
+    let share = copies
+        .min()
+        .flatten()
+        .zip(largest(stored, partition, &from))
+        .map(share);
+    keys![partition, &from, &to, share, Key::Unknown]
+}
+
+fn share((copied, whole): (u64, u64)) -> f64 {
+    copied as f64 / whole.max(1) as f64
+}
+
 fn row(
     visit: &Visit,
     partition: &TopicPartition,
@@ -81,11 +125,10 @@ fn row(
     stored: &Stored<'_>,
     is_down: impl Fn(i32) -> bool,
 ) -> Markup {
-    // These are the replicas before the reassignment and after it. The largest old one shows how much is to
-    // be copied.
+    // These are the replicas before the reassignment and after it.
     let [from, to] = ends_of(reassignment);
-    let size_on = |id: &i32| stored.get(&(*id, partition, false)).map(|(_, size)| *size);
-    let whole = from.iter().filter_map(size_on).max();
+    let size_on = |id: &i32| largest(stored, partition, &[*id]);
+    let whole = largest(stored, partition, &from);
     let cancel = Link::to("moves-cancel").with("partition", partition);
     html! {
         tr {
@@ -116,11 +159,25 @@ fn row(
 
 fn progress((copied, whole): (u64, u64)) -> Markup {
     let label = format!("{} of {}", text::bytes(copied), text::bytes(whole));
-    widgets::meter(Tone::Plain, copied as f64 / whole as f64, label)
+    widgets::meter(Tone::Plain, share((copied, whole)), label)
 }
 
-fn copies(stored: &Stored<'_>) -> Markup {
-    let copies = Vec::from_iter(stored.iter().filter(|((_, _, is_future), _)| *is_future));
+fn copies(visit: &Visit, stored: &Stored<'_>) -> Markup {
+    let mut copies = Vec::from_iter(stored.iter().filter(|((_, _, is_future), _)| *is_future));
+    let table = visit
+        .table(["Partition", "Broker", "From", "To", "Copied"])
+        .named("copies")
+        .given_by("broker");
+    table.sort(&mut copies, |((id, partition, _), (path, copied))| {
+        let (source, whole) = stored.get(&(*id, *partition, false)).copied().unzip();
+        keys![
+            *partition,
+            *id,
+            source,
+            *path,
+            whole.map(|whole| share((*copied, whole)))
+        ]
+    });
     let rows = html! {
         @for ((id, partition, _), (path, copied)) in copies.iter().take(COPIES_SHOWN_MAX) {
             @let source = stored.get(&(*id, *partition, false));
@@ -138,6 +195,6 @@ fn copies(stored: &Stored<'_>) -> Markup {
             "The first " (COPIES_SHOWN_MAX) " of " (text::number(copies.len()))
         }
     };
-    let table = widgets::table(&["Partition", "Broker", "From", "To", "Copied"], rows);
+    let table = table.around(rows);
     html! { @if !copies.is_empty() { (widgets::card_with("Copies between log directories", cut, table)) } }
 }

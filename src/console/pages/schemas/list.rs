@@ -1,15 +1,17 @@
-//! The list of subjects. The latest version is asked for the shown rows only.
+//! The list of subjects.
 
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::{link, registry_of};
 use crate::console::link::Link;
+use crate::console::pages::measuring::{self, SMALL_BATCH};
 use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, text, widgets};
 use crate::console::visit::Visit;
-use crate::registry::client::RegistryClient;
+use crate::registry::client::{RegistryCallError, RegistryClient};
 
 /// Each may take a thread and a connection, and brings a whole schema.
 const ROWS_AT_A_TIME: usize = 5;
@@ -19,17 +21,11 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let listing = Listing::of(&visit.here, &visit.query);
     let mut subjects = registry.subjects().await?;
     subjects.retain(|subject| listing.matches(subject));
-    let mut rows: Vec<Markup> = Vec::new();
-    for some in listing.shown(&subjects).chunks(ROWS_AT_A_TIME) {
-        rows.extend(join_all(some.iter().map(|subject| row_of(&registry, subject))).await);
-    }
-    let columns = ["Subject", "Type", "#Latest version", "#Id"];
     let body = html! {
         (listing.search_form("Search subjects", &[], html! {}))
         .card {
             @if !subjects.is_empty() {
-                (widgets::table(&columns, html! { @for row in &rows { (row) } }))
-                (listing.pager(subjects.len()))
+                (table(visit, &registry, &subjects).await)
             } @else if listing.is_searching() {
                 (widgets::empty("No subject has this in its name", html! {
                     p { a href=(Link::to("schemas")) { "Show all subjects" } }
@@ -50,19 +46,64 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-async fn row_of(registry: &RegistryClient, subject: &str) -> Markup {
-    let latest = registry.version(subject, None).await;
-    html! {
-        tr {
-            td.wide { a href=(link("schema", subject)) { (text::name(subject)) } }
-            @match &latest {
-                Ok(latest) => {
-                    td { (text::name(latest.schema.type_name())) }
-                    td.number { (latest.version) }
-                    td.number { (latest.id) }
-                },
-                Err(error) => td.muted colspan="3" { (text::name(&error.to_string())) },
-            }
-        }
+/// The latest version of a subject, without its text.
+struct Latest {
+    type_name: String,
+    version: u32,
+    id: u32,
+}
+
+async fn latest_of(
+    registry: &RegistryClient,
+    subjects: &[&String],
+) -> Vec<Result<Latest, RegistryCallError>> {
+    let latest = async |subject: &&String| {
+        let found = registry.version(subject, None).await?;
+        Ok(Latest {
+            type_name: found.schema.type_name().to_owned(),
+            version: found.version,
+            id: found.id,
+        })
+    };
+    let mut all = Vec::new();
+    for some in subjects.chunks(ROWS_AT_A_TIME) {
+        all.extend(join_all(some.iter().map(latest)).await);
     }
+    all
+}
+
+async fn table(visit: &Visit, registry: &RegistryClient, subjects: &[String]) -> Markup {
+    measuring::paged(
+        &visit
+            .table(["Subject", "Type*", "#Latest version*", "#Id*"])
+            .given_by("subject"),
+        Vec::from_iter(subjects),
+        SMALL_BATCH,
+        async |some| latest_of(registry, some).await,
+        |subject, latest| {
+            let latest = latest.and_then(|latest| latest.as_ref().ok());
+            keys![
+                *subject,
+                latest.map(|it| &it.type_name),
+                latest.map(|it| it.version),
+                latest.map(|it| it.id)
+            ]
+        },
+        |subject, latest| {
+            html! {
+                tr {
+                    td.wide { a href=(link("schema", subject)) { (text::name(subject)) } }
+                    @match latest {
+                        Ok(latest) => {
+                            td { (text::name(&latest.type_name)) }
+                            td.number { (latest.version) }
+                            td.number { (latest.id) }
+                        },
+                        Err(error) => td.muted colspan="3" { (text::name(&error.to_string())) },
+                    }
+                }
+            }
+        },
+    )
+    .await
 }

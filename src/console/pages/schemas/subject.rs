@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::{link, page_under, registry_of, texts};
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Page, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::registry::client::SubjectVersion;
@@ -68,9 +68,8 @@ fn version_table(visit: &Visit, subject: &str, versions: &[u32]) -> Markup {
     let predecessors = std::iter::once(None).chain(versions.iter().copied().map(Some));
     let mut pairs = Vec::from_iter(versions.iter().copied().zip(predecessors));
     pairs.reverse();
-    let listing = Listing::of(&visit.here, &visit.query);
-    let rows = html! {
-        @for (version, predecessor) in listing.shown(&pairs) {
+    let row = |(version, predecessor): &(u32, Option<u32>)| {
+        html! {
             tr {
                 td { a href=(visit.here.clone().with("version", version)) { "Version " (version) } }
                 td {
@@ -83,7 +82,8 @@ fn version_table(visit: &Visit, subject: &str, versions: &[u32]) -> Markup {
             }
         }
     };
-    html! { (widgets::table(&["Version", "Difference"], rows)) (listing.pager(pairs.len())) }
+    let table = visit.table(["Version", "Difference"]).given_by("-version");
+    table.paged(pairs, |&(version, predecessor)| keys![version, predecessor], row)
 }
 
 pub(super) async fn compare(visit: &Visit) -> ConsoleResult {

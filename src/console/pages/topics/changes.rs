@@ -8,14 +8,16 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::groups::Readers;
+use super::groups::{Readers, SEARCH_TIME_MAX};
 use super::measures::Measures;
 use super::subject::Subject;
 use crate::cluster_client::admin::topics::NewPartitions;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{self, Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::{Alter, Delete};
 
 const NAMED_GROUPS_MAX: usize = 10;
 
@@ -63,7 +65,8 @@ pub(super) async fn grow(visit: &Visit) -> ConsoleResult {
             .create_partitions(&wanted)
             .await?
             .into_values()
-            .try_for_each(|result| result)?;
+            .try_for_each(|result| result)
+            .needing(&[Need::Topic(Alter, subject.name)])?;
         visit.cluster.settle().await;
         let done = format!("The topic now has {}.", text::counted(count, "partition"));
         Ok(Reply::Done(Link::topic(subject.name), done))
@@ -84,7 +87,7 @@ async fn deletion_page(visit: &Visit, subject: &Subject<'_>) -> Page {
     // The readers are the groups of the topic. They are searched from the id "" on, which is the first.
     let (measures, readers) = tokio::join!(
         Measures::of(visit, &subject.brokers, &all),
-        Readers::of(visit, subject, "")
+        Readers::of(visit, subject, "", SEARCH_TIME_MAX)
     );
     let fields = html! {
         (subject.id_field())
@@ -136,7 +139,8 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
         return Ok(deletion_page(visit, &subject).await.failed(problem).into());
     }
     if let Err(error) = visit.cluster.delete_topic_by_id(subject.topic.id).await {
-        return Ok(deletion_page(visit, &subject).await.failed(error.into()).into());
+        let problem = refusal::problem(&error, &[Need::Topic(Delete, subject.name)]);
+        return Ok(deletion_page(visit, &subject).await.failed(problem).into());
     }
     visit.cluster.settle().await;
     Ok(Reply::Done(

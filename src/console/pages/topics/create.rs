@@ -7,9 +7,11 @@ use maud::html;
 use crate::cluster_client::admin::topics::NewTopic;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{Need, Needing};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::Create;
 
 const COMMON_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "min.insync.replicas"];
 const POLICIES: [(&str, &str); 4] = [
@@ -67,7 +69,11 @@ fn page(visit: &Visit) -> Page {
 pub(super) async fn create(visit: &Visit) -> ConsoleResult {
     let attempt = async {
         let topic = new_topic(&visit.form)?;
-        visit.cluster.create_topic(&topic).await?;
+        visit
+            .cluster
+            .create_topic(&topic)
+            .await
+            .needing(&[Need::Topic(Create, &topic.name)])?;
         visit.cluster.settle().await;
         Ok(Reply::Done(
             Link::topic(&topic.name),

@@ -13,8 +13,9 @@ use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::measuring;
 use crate::console::reply::ConsoleResult;
-use crate::console::view::lists::Listing;
+use crate::console::view::table::{Table, keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -23,8 +24,8 @@ use crate::stable_sort::StableSort;
 
 const GROUPS_AT_ONCE: usize = 500;
 const GROUPS_MAX: usize = 20_000;
-/// No further groups are asked after this time.
-const TIME_MAX: Duration = Duration::from_millis(700);
+/// The time for the search, unless the user has chosen an order, which ought to cover all groups.
+pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// A group that has committed on the topic.
 pub(super) struct Reader {
@@ -59,8 +60,13 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    /// Looks at the groups in the order of their ids, from `first` on.
-    pub(super) async fn of(visit: &Visit, subject: &Subject<'_>, first: &str) -> ConsoleResult<Self> {
+    /// Looks at the groups in the order of their ids, from `first` on. It asks no more after `time_max`.
+    pub(super) async fn of(
+        visit: &Visit,
+        subject: &Subject<'_>,
+        first: &str,
+        time_max: Duration,
+    ) -> ConsoleResult<Self> {
         let _turn = visit.turn_at_heavy_work().await?;
         // An `impatient` client has short timeouts, so that a dead broker does not hold up the page.
         let (cluster, partitions) = (impatient(visit), subject.partitions());
@@ -85,7 +91,7 @@ impl Readers {
         groups.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
         let began = Instant::now();
         for some in groups.chunks(GROUPS_AT_ONCE) {
-            if began.elapsed() >= TIME_MAX || readers.looked_at >= GROUPS_MAX {
+            if began.elapsed() >= time_max || readers.looked_at >= GROUPS_MAX {
                 readers.next = some.first().map(|it| it.group_id.clone());
                 break;
             }
@@ -130,17 +136,26 @@ impl Readers {
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
-    let body = match Readers::of(visit, &subject, visit.query.exact("from").unwrap_or_default()).await {
-        Ok(readers) => list(visit, &subject, &readers),
+    let table = visit
+        .table(["Group", "State", "#Partitions", "#Lag"])
+        .given_by("-lag");
+    let time_max = if table.is_sorted() {
+        measuring::TIME_MAX
+    } else {
+        SEARCH_TIME_MAX
+    };
+    let first = visit.query.exact("from").unwrap_or_default();
+    let body = match Readers::of(visit, &subject, first, time_max).await {
+        Ok(readers) => list(&table, &subject, &readers),
         Err(problem) => html! { .card { (widgets::unread(problem)) } },
     };
     Ok(subject.tab(visit, "Groups", body).into())
 }
 
-fn list(visit: &Visit, subject: &Subject<'_>, readers: &Readers) -> Markup {
-    let listing = Listing::of(&visit.here, &visit.query);
-    let rows = html! {
-        @for reader in listing.shown(&readers.found) {
+fn list(table: &Table<4>, subject: &Subject<'_>, readers: &Readers) -> Markup {
+    let keys = |it: &&Reader| keys![&it.id, &it.state, it.offsets.len(), it.lag];
+    let row = |reader: &&Reader| {
+        html! {
             tr {
                 td.wide { a href=(Link::group(&reader.id)) { (text::name(&reader.id)) } }
                 td {
@@ -173,8 +188,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, readers: &Readers) -> Markup {
                     p { "A group that you may describe appears here after its first commit." }
                 }))
             } @else {
-                (widgets::table(&["Group", "State", "#Partitions", "#Lag"], rows))
-                (listing.pager(readers.found.len()))
+                (table.paged(Vec::from_iter(&readers.found), keys, row))
             }
         }
     }

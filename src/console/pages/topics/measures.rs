@@ -10,6 +10,7 @@ use maud::{Markup, html};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, ClusterError, Node, Partition};
 use crate::common::TopicPartition;
+use crate::console::view::table::Key;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
@@ -80,6 +81,14 @@ impl FromIterator<Option<i64>> for Total {
     }
 }
 
+impl From<Total> for Key {
+    fn from(total: Total) -> Self {
+        (total.known > 0 || total.unknown == 0)
+            .then_some(total.sum)
+            .into()
+    }
+}
+
 impl Total {
     pub(super) fn number(self) -> Markup {
         self.shown_as(text::number(self.sum))
@@ -95,6 +104,40 @@ impl Total {
             (0, _) => text::unknown(),
             _ => html! { span title="A part could not be read." { "≥ " (sum) } },
         }
+    }
+}
+
+/// The worst state of some partitions, and how many are in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Health {
+    Offline(usize),
+    NotAnswering(usize),
+    UnderReplicated(usize),
+    InSync,
+}
+
+impl Health {
+    pub(super) fn badge(self) -> Markup {
+        let (tone, count, state) = match self {
+            Self::Offline(count) => (Tone::Bad, count, "offline"),
+            Self::NotAnswering(count) => (Tone::Warn, count, "not answering"),
+            Self::UnderReplicated(count) => (Tone::Warn, count, "under-replicated"),
+            Self::InSync => return widgets::badge(Tone::Good, "in sync"),
+        };
+        widgets::badge(tone, format!("{} {state}", text::number(count)))
+    }
+}
+
+/// The worst comes first.
+impl From<Health> for Key {
+    fn from(health: Health) -> Self {
+        let (rank, count) = match health {
+            Health::Offline(count) => (0, count),
+            Health::NotAnswering(count) => (1, count),
+            Health::UnderReplicated(count) => (2, count),
+            Health::InSync => (3, 0),
+        };
+        Self::Numbers(vec![rank, -i32::try_from(count).unwrap_or(i32::MAX)])
     }
 }
 
@@ -157,21 +200,19 @@ impl Measures {
         answering.copied().collect()
     }
 
-    /// A badge for the worst state of these partitions.
-    pub(super) fn health(&self, partitions: &Partitions<'_>) -> Markup {
+    pub(super) fn health(&self, partitions: &Partitions<'_>) -> Health {
         let (mut offline, mut unread, mut behind) = (0, 0, 0);
         for (id, partition) in partitions {
             offline += usize::from(self.is_offline(id, partition));
             unread += usize::from(!self.spans.contains_key(id));
             behind += usize::from(self.in_sync(partition).len() < partition.replicas.len());
         }
-        let (tone, count, state) = match (offline, unread, behind) {
-            (0, 0, 0) => return widgets::badge(Tone::Good, "in sync"),
-            (0, 0, _) => (Tone::Warn, behind, "under-replicated"),
-            (0, _, _) => (Tone::Warn, unread, "not answering"),
-            _ => (Tone::Bad, offline, "offline"),
-        };
-        widgets::badge(tone, format!("{} {state}", text::number(count)))
+        match (offline, unread, behind) {
+            (0, 0, 0) => Health::InSync,
+            (0, 0, _) => Health::UnderReplicated(behind),
+            (0, _, _) => Health::NotAnswering(unread),
+            _ => Health::Offline(offline),
+        }
     }
 
     /// The number of offsets. Compaction and transaction markers make it larger than that of the records.

@@ -5,11 +5,12 @@ use maud::{Markup, html};
 use super::graph;
 use super::measures::{self, Measures};
 use super::subject::Subject;
-use crate::common::ConfigResource;
+use crate::cluster_client::Partition;
+use crate::common::{ConfigResource, TopicPartition};
 use crate::console::link::Link;
 use crate::console::pages::configs;
 use crate::console::reply::ConsoleResult;
-use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 
@@ -24,7 +25,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         (
             "Partitions",
             html! { (text::number(all.len())) },
-            measures.health(&all),
+            measures.health(&all).badge(),
         ),
         (
             "Replicas",
@@ -61,11 +62,21 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 }
 
 fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
-    let (listing, all) = (Listing::of(&visit.here, &visit.query), subject.partitions());
-    let rows = html! {
-        @for row @ (id, partition) in listing.shown(&all) {
-            @let (span, row) = (measures.spans.get(id), std::slice::from_ref(row));
-            @let in_sync = measures.in_sync(partition);
+    let keys = |row @ (id, partition): &(TopicPartition, &Partition)| {
+        let (span, size) = (measures.spans.get(id), measures.size(std::slice::from_ref(row)));
+        keys![
+            id.partition,
+            partition.leader,
+            &partition.replicas,
+            span.map(|it| it.start),
+            span.map(|it| it.end),
+            size
+        ]
+    };
+    let row = |row @ (id, partition): &(TopicPartition, &Partition)| {
+        let (span, row) = (measures.spans.get(id), std::slice::from_ref(row));
+        let in_sync = measures.in_sync(partition);
+        html! {
             tr {
                 td.nowrap {
                     a href=(Link::records(subject.name).with("partition", id.partition)) {
@@ -91,7 +102,6 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
             }
         }
     };
-    // A `#` marks a column of numbers.
     let columns = [
         "Partition",
         "Leader",
@@ -100,15 +110,13 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
         "#End offset",
         "#Size on disk",
     ];
-    widgets::card(
-        "Partitions",
-        html! { (widgets::table(&columns, rows)) (listing.pager(all.len())) },
-    )
+    let table = visit.table(columns).given_by("partition");
+    widgets::card("Partitions", table.paged(subject.partitions(), keys, row))
 }
 
 pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
-    let page = match configs::list(visit, &ConfigResource::topic(subject.name)).await {
+    let page = match configs::list(visit, &ConfigResource::topic(subject.name), &[]).await {
         Ok(body) => subject.tab(visit, "Configs", body),
         Err(problem) => subject.tab(visit, "Configs", html! {}).failed(problem),
     };

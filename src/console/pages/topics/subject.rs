@@ -5,10 +5,12 @@ use maud::{Markup, html};
 use crate::cluster_client::{Node, Partition, Topic};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::{Page, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
+use crate::security::acl::AclOperation::Describe;
 
 const TOPIC_ID: &str = "topic-id";
 const NAME_BYTES_MAX: usize = 249;
@@ -34,7 +36,7 @@ impl<'a> Subject<'a> {
         let topic = metadata.topics.remove(name).ok_or_else(missing)?;
         let topic = topic.map_err(|error| match error.code() {
             ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException => missing(),
-            _ => error.into(),
+            _ => refusal::problem(&error, &[Need::Topic(Describe, name)]),
         })?;
         Ok(Self {
             name,

@@ -11,9 +11,12 @@ use super::subject::Subject;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
+use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
+use crate::console::view::table::keys;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::Delete;
 
 const TITLE: &str = "Delete records";
 
@@ -98,16 +101,21 @@ fn confirmation(
             .iter()
             .map(|(id, span)| format!("{}:{}", id.partition, span.end)),
     );
-    let rows = html! {
-        @for (id, span) in to_delete {
-            tr {
-                td { (id.partition) }
-                td.number { (text::number(span.start)) }
-                td.number { (text::number(span.end)) }
-                td.number { (text::number(span.end - span.start)) }
+    let columns = ["Partition", "#Begins at", "#Afterwards", "#Deleted"];
+    let table = visit.table(columns).given_by("partition").whole(
+        Vec::from_iter(to_delete),
+        |(id, span)| keys![id.partition, span.start, span.end, span.end - span.start],
+        |(id, span)| {
+            html! {
+                tr {
+                    td { (id.partition) }
+                    td.number { (text::number(span.start)) }
+                    td.number { (text::number(span.end)) }
+                    td.number { (text::number(span.end - span.start)) }
+                }
             }
-        }
-    };
+        },
+    );
     let fields = html! {
         (subject.id_field())
         input type="hidden" name="offsets" value=(offsets.join(","));
@@ -119,7 +127,7 @@ fn confirmation(
                 p { (text::counted(unread, "partition")) " could not be read, and will be left alone." }
             }
         }))
-        .card { (widgets::table(&["Partition", "#Begins at", "#Afterwards", "#Deleted"], rows)) }
+        .card { (table) }
         (forms::confirm("Delete the records", &Link::topic(subject.name)))
     };
     forms::post(visit, &subject.link("records-delete"), fields)
@@ -155,7 +163,7 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
             format!("The records were deleted from {done}."),
         ));
     };
-    let Problem { kind, message } = Problem::from(*error);
+    let Problem { kind, message } = refusal::problem(error, &[Need::Topic(Delete, subject.name)]);
     let (failed, index) = (text::number(failures.len()), id.partition);
     let summary =
         format!("The deletion is confirmed for {done}, and not for {failed}. Partition {index}: {message}");

@@ -131,6 +131,10 @@ impl Finding {
         self
     }
 
+    pub(crate) fn is_about_disk_space(&self) -> bool {
+        matches!(self.kind, Kind::DiskFull | Kind::DiskNearlyFull)
+    }
+
     /// Since when it is so, and what it does to clients.
     pub(crate) fn explanation(&self) -> String {
         match self.since_ms_ago {

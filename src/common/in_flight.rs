@@ -1,0 +1,42 @@
+//! The records that a share group has in flight at one broker, as they travel to the console. Pure.
+//!
+//! The question is a tagged field of a DescribeShareGroupOffsets request about one group, which Apache Kafka
+//! ignores. The answer is JSON in a tagged field of the response. Like the group's offsets, it needs Describe
+//! on the group, and leaves out the topics that the user may not describe.
+
+use serde::{Deserialize, Serialize};
+
+/// An answer lists at most this many ranges.
+pub(crate) const RANGES_MAX: usize = 5000;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct InFlight {
+    pub(crate) ranges: Vec<RangeInFlight>,
+    /// The number of all records, including those of the ranges beyond the limit.
+    pub(crate) records: u64,
+}
+
+/// Neighbouring records that were delivered equally often, and are not finished.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RangeInFlight {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) first_offset: i64,
+    pub(crate) records: u64,
+    pub(crate) delivery_count: i16,
+    pub(crate) state: FlightState,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum FlightState {
+    Acquired {
+        member_id: Option<String>,
+        lock_ms_left: i64,
+    },
+    /// The records were released, and wait for their next delivery.
+    Available,
+    /// The group has given them up, and their dead letters are yet to be written.
+    Archiving,
+}

@@ -1,0 +1,254 @@
+//! The table of a group's partitions, each with its lag and a link to the record at which the group stands.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+
+use maud::{Markup, html};
+
+use super::group::Group;
+use super::hindrances::HeldBack;
+use super::reading::span_in;
+use super::topic_link;
+use crate::cluster_client::admin::group_members::GroupMember;
+use crate::cluster_client::{ByPartition, ClusterResult};
+use crate::common::TopicPartition;
+use crate::console::link::Link;
+use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::measuring::{self, SMALL_BATCH};
+use crate::console::pages::refusal::{self, Need};
+use crate::console::reply::Problem;
+use crate::console::view::table::keys;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+use crate::security::acl::AclOperation::Read;
+use crate::tools::groups::Kind;
+use crate::tools::groups::logs::Logs;
+
+const OWNERS_SHOWN_MAX: usize = 3;
+
+struct Row<'a> {
+    partition: &'a TopicPartition,
+    offset: ClusterResult<Option<i64>>,
+    span: Option<Range<i64>>,
+    lag: Option<i64>,
+    /// The members of a share group may read the same partition.
+    owners: Vec<&'a GroupMember>,
+    held_back: Option<&'a HeldBack>,
+}
+
+impl Row<'_> {
+    fn offset(&self) -> Option<i64> {
+        *self.offset.as_ref().ok()?
+    }
+
+    fn unread(&self) -> Option<Range<i64>> {
+        Some(lag::unread(self.offset()?, self.span.as_ref()?))
+    }
+}
+
+/// What is known of the first record that the group has yet to read.
+enum NextRecord {
+    /// The group stands at the end, or only markers follow.
+    None,
+    At {
+        time_ms: i64,
+    },
+    Refused(Problem),
+    Unknown,
+}
+
+impl NextRecord {
+    fn age_ms(&self, now_ms: i64) -> Option<i64> {
+        match self {
+            Self::None => Some(0),
+            Self::At { time_ms } => Some(now_ms.saturating_sub(*time_ms).max(0)),
+            Self::Refused(_) | Self::Unknown => None,
+        }
+    }
+}
+
+/// It sets `is_cut` if the search stops at its limit.
+async fn next_records(
+    visit: &Visit,
+    logs: &ClusterResult<Logs>,
+    rows: &[Row<'_>],
+    is_cut: &Cell<bool>,
+) -> Vec<NextRecord> {
+    let lagging = rows.iter().filter(|row| row.lag != Some(0));
+    let unread = BTreeMap::from_iter(lagging.filter_map(|row| Some((row.partition.clone(), row.unread()?))));
+    let times = match logs {
+        Ok(logs) => visit.cluster.first_record_times(&logs.metadata, &unread).await,
+        Err(_) => ByPartition::new(),
+    };
+    is_cut.set(is_cut.get() || times.len() < unread.len());
+    let next = |row: &Row<'_>| match (row.lag, times.get(row.partition)) {
+        (Some(0), _) | (_, Some(Ok(None))) => NextRecord::None,
+        (_, Some(Ok(Some(time_ms @ 0..)))) => NextRecord::At { time_ms: *time_ms },
+        (_, Some(Err(error))) => NextRecord::Refused(refusal::problem(
+            error,
+            &[Need::Topic(Read, &row.partition.topic)],
+        )),
+        _ => NextRecord::Unknown,
+    };
+    rows.iter().map(next).collect()
+}
+
+pub(super) async fn table(
+    visit: &Visit,
+    group: &Group,
+    logs: &ClusterResult<Logs>,
+    held_back: &BTreeMap<TopicPartition, HeldBack>,
+) -> Markup {
+    let mut owners = HashMap::<&TopicPartition, Vec<&GroupMember>>::new();
+    for member in group.members() {
+        for partition in &member.assignment {
+            owners.entry(partition).or_default().push(member);
+        }
+    }
+    let rows = group.partitions().into_iter().map(|partition| {
+        let span = span_in(logs, partition);
+        Row {
+            partition,
+            offset: group.position(partition).map(|it| it.offset),
+            lag: group.lag_of(partition, span.as_ref()),
+            span,
+            owners: owners.remove(partition).unwrap_or_default(),
+            held_back: held_back.get(partition),
+        }
+    });
+    let offset = match group.kind {
+        Kind::Share => "#Start offset",
+        _ => "#Committed",
+    };
+    let columns = [
+        "Topic",
+        "#Partition",
+        "#Lag",
+        "#Lag in time*",
+        offset,
+        "#First",
+        "#End",
+        "Member",
+    ];
+    let is_cut = Cell::new(false);
+    let table = measuring::paged(
+        &visit.table(columns).given_by("topic"),
+        rows.collect(),
+        SMALL_BATCH,
+        async |some| next_records(visit, logs, some, &is_cut).await,
+        |it, next| {
+            keys![
+                &*it.partition.topic,
+                it.partition.partition,
+                it.lag,
+                next.and_then(|next| next.age_ms(visit.now_ms)),
+                it.offset(),
+                it.span.as_ref().map(|span| span.start),
+                it.span.as_ref().map(|span| span.end),
+                it.owners.first().map(|member| &member.client_id),
+            ]
+        },
+        |it, next| row(it, next, visit.now_ms),
+    )
+    .await;
+    html! {
+        (table)
+        @if is_cut.get() {
+            p.unread {
+                "The search for the first unread records stopped at its limit, so some partitions got no lag in time."
+            }
+        }
+    }
+}
+
+fn row(row: &Row<'_>, next: &NextRecord, now_ms: i64) -> Markup {
+    let span = row.span.as_ref();
+    html! {
+        tr {
+            td { (topic_link(&row.partition.topic)) }
+            td.number { (row.partition.partition) }
+            td.number {
+                @if let Some(held) = row.held_back { (transaction_badge(held)) }
+                (text::or_unknown(row.lag.map(text::number)))
+            }
+            td.number { (age(next, now_ms)) }
+            td.number {
+                @match &row.offset {
+                    Ok(Some(offset)) => { (outside_badge(*offset, span)) (linked_offset(row, *offset, next)) },
+                    Ok(None) => span.muted { "none" },
+                    Err(error) => (unknown_because(error)),
+                }
+            }
+            td.number { (text::or_unknown(span.map(|span| text::number(span.start)))) }
+            td.number { (text::or_unknown(span.map(|span| text::number(span.end)))) }
+            td.wide { (owners(&row.owners)) }
+        }
+    }
+}
+
+/// If no record is left to read, it leads to the newest ones instead.
+fn linked_offset(row: &Row<'_>, offset: i64, next: &NextRecord) -> Markup {
+    let (topic, index) = (&*row.partition.topic, row.partition.partition);
+    let has_records = row.span.as_ref().is_some_and(|span| !span.is_empty());
+    let number = text::number(offset);
+    html! {
+        @match (row.unread().filter(|_| has_records), next) {
+            (None, _) => (number),
+            (Some(_), NextRecord::None) => a href=(Link::records(topic).with("partition", index))
+                title="Nothing is left to read. Show the newest records." { (number) },
+            (Some(unread), _) => a href=(Link::records_from(topic, index, unread.start))
+                title="Show the record that the group reads next." { (number) },
+        }
+    }
+}
+
+fn transaction_badge(held: &HeldBack) -> Markup {
+    let count = text::number(lag::length(&held.offsets));
+    html! { (widgets::badge(Tone::Plain, format!("{count} behind an open transaction"))) " " }
+}
+
+fn outside_badge(offset: i64, span: Option<&Range<i64>>) -> Markup {
+    let mut outside = Outside::default();
+    if let Some(span) = span {
+        outside.add(offset, span);
+    }
+    outside.badge()
+}
+
+fn unknown_because(problem: impl Into<Problem>) -> Markup {
+    html! { span.muted title=(text::printable(&problem.into().message)) { "unknown" } }
+}
+
+fn age(next: &NextRecord, now_ms: i64) -> Markup {
+    html! {
+        @match next {
+            NextRecord::None => "0 s",
+            NextRecord::At { time_ms } => {
+                span title={ "The first unread record is from " (text::time(*time_ms)) " UTC." } {
+                    (text::or_unknown(next.age_ms(now_ms).map(text::duration)))
+                }
+            },
+            NextRecord::Refused(problem) => (unknown_because(problem.clone())),
+            NextRecord::Unknown => (text::unknown()),
+        }
+    }
+}
+
+fn owners(owners: &[&GroupMember]) -> Markup {
+    html! {
+        @for member in owners.iter().take(OWNERS_SHOWN_MAX) {
+            div title=(text::printable(&member.member_id)) {
+                (text::name(&member.client_id)) " " span.muted { (host(member)) }
+            }
+        }
+        @if owners.len() > OWNERS_SHOWN_MAX {
+            span.muted { "and " (owners.len() - OWNERS_SHOWN_MAX) " more" }
+        }
+        @if owners.is_empty() { (text::unknown()) }
+    }
+}
+
+pub(super) fn host(member: &GroupMember) -> Markup {
+    text::name(member.host.trim_start_matches('/'))
+}

@@ -1,0 +1,141 @@
+//! The list of transactional ids. Those with an unfinished transaction come first.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use maud::{Markup, html};
+
+use super::{age_ms, hanging, state_badge};
+use crate::cluster_client::Node;
+use crate::cluster_client::admin::transactions::{DescribedTransaction, ListedTransaction, is_unfinished};
+use crate::console::link::Link;
+use crate::console::pages::measuring::{self, LARGE_BATCH};
+use crate::console::pages::topics::measures::impatient;
+use crate::console::reply::{ConsoleResult, Problem};
+use crate::console::view::lists::Listing;
+use crate::console::view::table::keys;
+use crate::console::view::{Page, Tone, text, widgets};
+use crate::console::visit::Visit;
+use crate::stable_sort::StableSort;
+
+struct Row<'a> {
+    coordinator: &'a Node,
+    listed: ListedTransaction,
+}
+
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
+    let listing = Listing::of(&visit.here, &visit.query);
+    let brokers = visit.cluster.nodes().await?;
+    let ask = async |broker: &Node| {
+        visit
+            .cluster
+            .only_at(broker.address.clone())
+            .own_transactions()
+            .await
+    };
+    let (answers, hanging) = tokio::join!(join_all(brokers.iter().map(ask)), hanging::of(visit, &brokers));
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    for (coordinator, answer) in brokers.iter().zip(answers) {
+        match answer {
+            Ok(all) => rows.extend(all.into_iter().map(|listed| Row { coordinator, listed })),
+            Err(error) => failures.push((coordinator.id, Problem::from(error))),
+        }
+    }
+    rows.retain(|row| listing.matches(&row.listed.transactional_id));
+    rows.stable_sort_by(|a, b| a.listed.transactional_id.cmp(&b.listed.transactional_id));
+    rows.stable_sort_by_key(|row| !is_unfinished(&row.listed.state));
+    let list = html! {
+        (hanging.card)
+        @for (id, problem) in &failures {
+            (widgets::notice(Tone::Warn, html! {
+                strong { "The transactions of broker " (id) " are missing." } " " (text::name(&problem.message))
+            }))
+        }
+        .card {
+            @if !rows.is_empty() {
+                (table(visit, &brokers, rows).await)
+            } @else if listing.is_searching() {
+                (widgets::empty("No transactional id matches", html! {
+                    a href=(Link::to("transactions")) { "Show all transactions" }
+                }))
+            } @else {
+                (widgets::empty("No transactions to show", html! {
+                    p {
+                        "A producer with a " code { "transactional.id" }
+                        " appears here when it starts, if your user may describe that id."
+                    }
+                }))
+            }
+        }
+        p.muted { (hanging.remark) }
+    };
+    let body = html! {
+        (listing.search_form("Search transactional ids", &[], html! {}))
+        (widgets::live("transactions", list))
+    };
+    Ok(Page::new("Transactions", body).refreshed_every(15).into())
+}
+
+async fn describe(visit: &Visit, brokers: &[Node], rows: &[Row<'_>]) -> Vec<Option<DescribedTransaction>> {
+    let ask = async |broker: &Node| {
+        let own = rows.iter().filter(|row| row.coordinator.id == broker.id);
+        let ids = Vec::from_iter(own.map(|row| row.listed.transactional_id.as_str()));
+        let coordinator = impatient(visit).only_at(broker.address.clone());
+        coordinator.describe_own_transactions(&ids).await
+    };
+    let answers = join_all(brokers.iter().map(ask)).await;
+    let mut described = BTreeMap::new();
+    for transaction in answers.into_iter().flatten().flatten().flatten() {
+        described.insert(transaction.transactional_id.clone(), transaction);
+    }
+    Vec::from_iter(
+        rows.iter()
+            .map(|row| described.remove(&row.listed.transactional_id)),
+    )
+}
+
+async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Markup {
+    let columns = [
+        "Transactional id",
+        "State",
+        "#Age*",
+        "#Timeout*",
+        "#Partitions*",
+        "#Producer id",
+        "Coordinator",
+    ];
+    measuring::paged(
+        &visit.table(columns),
+        rows,
+        LARGE_BATCH,
+        async |some| describe(visit, brokers, some).await,
+        |Row { coordinator, listed }, described| {
+            let described = described.and_then(Option::as_ref);
+            keys![
+                &listed.transactional_id,
+                &listed.state,
+                described.and_then(|it| age_ms(it, visit.now_ms)),
+                described.map(|it| it.timeout_ms),
+                described.map(|it| it.partitions.len()),
+                listed.producer_id,
+                coordinator.id,
+            ]
+        },
+        |Row { coordinator, listed }, described| {
+            let (id, described) = (&listed.transactional_id, described.as_ref());
+            let age_ms = described.and_then(|it| age_ms(it, visit.now_ms));
+            html! {
+                tr {
+                    td.wide { a href=(Link::to("transaction").with("id", id)) { (text::name(id)) } }
+                    td { (state_badge(described.map_or(&listed.state, |it| &it.state))) }
+                    td.number { (text::or_unknown(age_ms.map(text::duration))) }
+                    td.number { (text::or_unknown(described.map(|it| text::duration(it.timeout_ms.into())))) }
+                    td.number { (text::or_unknown(described.map(|it| text::number(it.partitions.len())))) }
+                    td.number { (listed.producer_id) }
+                    td { (widgets::brokers(&[coordinator.id], |_| false)) }
+                }
+            }
+        },
+    )
+    .await
+}

@@ -1,0 +1,42 @@
+//! Transactions.
+//!
+//! ```text
+//! list      all transactional ids
+//! hanging   the transactions that are open in a partition, but that no coordinator knows
+//! detail    one transactional id, with the partitions of its transaction
+//! ```
+//!
+//! These pages ask each broker and never look for a coordinator, since that would create its internal topic.
+
+mod detail;
+mod hanging;
+mod list;
+
+use maud::Markup;
+
+use super::Route;
+use crate::cluster_client::admin::transactions::{DescribedTransaction, is_unfinished};
+use crate::console::view::Section::Transactions;
+use crate::console::view::{Tone, text, widgets};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("transactions", Transactions, |visit| Box::pin(list::show(visit))),
+    Route::shows("transaction", Transactions, |visit| Box::pin(detail::show(visit))),
+];
+
+fn state_badge(state: &str) -> Markup {
+    let tone = match state {
+        "Ongoing" => Tone::Good,
+        _ if is_unfinished(state) => Tone::Warn,
+        _ => Tone::Plain,
+    };
+    widgets::badge(tone, text::name(state))
+}
+
+/// A transaction that has ended has no age, although its coordinator still knows when it began.
+fn age_ms(transaction: &DescribedTransaction, now_ms: i64) -> Option<i64> {
+    let start_ms = transaction
+        .start_time_ms
+        .filter(|_| is_unfinished(&transaction.state))?;
+    Some(now_ms.saturating_sub(start_ms).max(0))
+}
