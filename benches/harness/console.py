@@ -1,4 +1,4 @@
-"""What the console adds to an idle node, and how long its pages take with 10,000 topics and groups."""
+"""What the console adds to an idle node, its pages with 10,000 topics and groups, and its search."""
 
 import functools
 import statistics
@@ -9,6 +9,7 @@ import servers
 import wire
 from cluster import wait_for
 from harness.benches import Round, bench
+from harness.search import search
 from harness.systems import System
 
 COUNT = 10_000
@@ -26,9 +27,9 @@ PAGES = """
 """.split()
 
 
-def start(system: System, listener: str) -> None:
+def start(system: System, listener: str, *flags: str) -> None:
     system.fresh()
-    system.spawn([*system.command(), "--override", f"kavka.console.listener={listener}"])
+    system.spawn([*system.command(), "--override", f"kavka.console.listener={listener}", *flags])
     system.load("first", topic="warm-up-first", timeout=60)
 
 
@@ -69,15 +70,19 @@ def seconds_of(url: str) -> float:
     return time.monotonic() - began
 
 
-@bench("console", rounds=1, seconds=120, systems=("kavka",), starts=True)
+@bench("console", rounds=1, seconds=270, systems=("kavka",), starts=True)
 def console(round: Round, system: System) -> None:
-    """The memory of an unused console, and the time of each page with 10,000 topics and 10,000 groups."""
+    """The memory of an unused console, the speed of a search, and each page with 10,000 topics and groups."""
     address = f"127.0.0.1:{servers.free_ports(1)[0]}"
     if round.wants("memory"):
         turns = [(idle_mib(system, ""), idle_mib(system, address)) for _ in range(TURNS)]
         without, with_console = (statistics.median(each) for each in zip(*turns, strict=True))
         round.lower("idle memory without a console", "MiB", without)
         round.lower("idle memory with an unused console", "MiB", with_console)
+    if round.wants("search"):
+        registry = f"127.0.0.1:{servers.free_ports(1)[0]}"
+        start(system, address, "--override", f"kavka.schema.registry.listener={registry}")
+        search(round, system, address, registry)
     if round.wants("pages"):
         start(system, address)
         with wire.Connection(system.address, timeout=120) as connection:
