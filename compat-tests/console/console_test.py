@@ -1,4 +1,4 @@
-"""The tests of the console. With `--against apache`, only `kavka console` on an Apache Kafka node runs."""
+"""The tests of the console. With `--against apache`, only `kavka console` and the tools for records run."""
 
 import os
 import shutil
@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import guards
+import records
 import results
 import rights
 import screens
@@ -87,6 +88,7 @@ def main() -> None:
         results.check("console", test.__name__.replace("_", " "), test)
     if AGAINST == "kavka":
         screens.run()
+    records.run(KINDS.get(AGAINST, KINDS["kavka"]))
     results.finish()
 
 
