@@ -18,7 +18,7 @@ pub(super) enum Reply {
     Fragment(Markup),
     /// A change was made. The browser goes to the link, where it is told this sentence.
     Done(Link, String),
-    /// The browser saves the bytes under this name, which holds only letters, digits and `._-`.
+    /// The browser saves the bytes under this name.
     Download(String, Vec<u8>),
     /// Like `Download`, for a body that is still being made.
     Stream(String, axum::body::Body),

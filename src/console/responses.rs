@@ -69,6 +69,10 @@ pub(super) fn redirect(address: &str, cookie: Option<&str>) -> Response {
 }
 
 pub(super) fn download(name: &str, body: Body) -> Response {
+    let name = name.replace(
+        |letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter),
+        "_",
+    );
     let disposition = format!("attachment; filename=\"{name}\"");
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),

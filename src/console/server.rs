@@ -89,7 +89,7 @@ pub(super) struct Console {
     /// The one session of all browsers, if the console has no login.
     pub(super) shared_session: Option<Rc<Session>>,
     pub(super) logins: Semaphore,
-    pub(super) heavy_work: Semaphore,
+    pub(super) heavy_work: Arc<Semaphore>,
     pub(super) exports: Arc<Semaphore>,
     pub(super) pages: Arc<Semaphore>,
     pub(super) large_forms: Arc<Semaphore>,
@@ -220,7 +220,7 @@ impl Console {
             sessions: Sessions::default(),
             shared_session: shared_session.map(Rc::new),
             logins: Semaphore::new(LOGINS_MAX),
-            heavy_work: Semaphore::new(HEAVY_WORK_MAX),
+            heavy_work: Arc::new(Semaphore::new(HEAVY_WORK_MAX)),
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
             large_forms: Arc::new(Semaphore::new(LARGE_FORMS_MAX)),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::fields::Fields;
 use super::gate::{Browser, Session};
@@ -53,8 +53,8 @@ impl Visit {
     }
 
     /// Waits for a turn at work that takes much time or memory, such as a search or a plan.
-    pub(super) async fn turn_at_heavy_work(&self) -> ConsoleResult<SemaphorePermit<'_>> {
-        let turn = self.console.heavy_work.acquire().await;
+    pub(super) async fn turn_at_heavy_work(&self) -> ConsoleResult<OwnedSemaphorePermit> {
+        let turn = self.console.heavy_work.clone().acquire_owned().await;
         turn.map_err(|_| Problem::unavailable("The console is stopping."))
     }
 }

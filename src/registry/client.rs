@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::{Method, Uri};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ use crate::io::threads;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 /// A page or a consumer stands still while it waits for a schema.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
+/// After a look-up has waited in vain, others fail at once for this long. Else each page would wait again.
+const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 /// Some registries quote a whole schema in a message.
 const MESSAGE_CHARS_MAX: usize = 4000;
 const NO_SUCH_SUBJECT: u32 = 40401;
@@ -186,8 +189,8 @@ pub(crate) struct RegistryClient(WayToRegistry);
 
 #[derive(Clone)]
 enum WayToRegistry {
-    /// The instances, each with its URL.
-    Remote(Vec<(String, RemoteRegistry)>),
+    /// The instances, each with its URL, and when a look-up last had to give up on them.
+    Remote(Vec<(String, RemoteRegistry)>, Arc<Mutex<Option<Instant>>>),
     /// The registry's connections belong to its runtime, so a request must run there.
     InProcess(Arc<Registry>, Handle, Caller),
 }
@@ -207,7 +210,7 @@ impl RegistryClient {
             remote.authorization = login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login)));
             instances.push((url, remote));
         }
-        Ok(Self(WayToRegistry::Remote(instances)))
+        Ok(Self(WayToRegistry::Remote(instances, Arc::default())))
     }
 
     pub(super) fn in_process(registry: Arc<Registry>, runtime: Handle, caller: Caller) -> Self {
@@ -392,11 +395,22 @@ impl RegistryClient {
             is_forwarded: false,
         };
         body_of(&match self.0.clone() {
-            WayToRegistry::Remote(mut instances) => {
+            WayToRegistry::Remote(mut instances, gave_up) => {
+                if let Some((url, _)) = instances
+                    .first()
+                    .filter(|_| gave_up.lock().is_some_and(|at| at.elapsed() < LOOK_UP_PAUSE))
+                {
+                    let (url, reason) = (url.clone(), "it was silent a moment ago".to_owned());
+                    return Err(RegistryCallError::Unreachable { url, reason });
+                }
                 instances
                     .iter_mut()
                     .for_each(|(_, remote)| remote.timeout = LOOK_UP_TIMEOUT);
-                first_answer(&instances, &request)?
+                let began = Instant::now();
+                first_answer(&instances, &request).inspect_err(|_| {
+                    // A refused connection costs no time, so it may be tried again at once.
+                    *gave_up.lock() = (began.elapsed() > LOOK_UP_TIMEOUT / 2).then(Instant::now);
+                })?
             }
             WayToRegistry::InProcess(_, runtime, _) => runtime.block_on(self.exchange(request))?,
         })
@@ -404,7 +418,7 @@ impl RegistryClient {
 
     async fn exchange(&self, request: ApiRequest) -> RegistryCallResult<ApiResponse> {
         match self.0.clone() {
-            WayToRegistry::Remote(instances) => {
+            WayToRegistry::Remote(instances, _) => {
                 let exchange = threads::spawn_blocking(move || first_answer(&instances, &request));
                 exchange.await.map_err(|_| RegistryCallError::Stopped)?
             }

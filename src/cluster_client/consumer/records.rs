@@ -290,7 +290,7 @@ impl Fetched {
         }
         let doubt = match (self.is_aborted(&header, &bytes)?, self.marks_with) {
             (true, _) => Some(TransactionDoubt::Aborted),
-            (false, Some(stable)) if header.is_transactional() && header.base_offset >= stable => {
+            (false, Some(stable)) if header.is_transactional() && header.last_offset() >= stable => {
                 Some(TransactionDoubt::Pending)
             }
             (false, _) => None,

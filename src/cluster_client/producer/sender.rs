@@ -149,7 +149,7 @@ impl Producer {
         self.send_to(record, None).await
     }
 
-    /// Like [`Self::send`]. The partitioner chooses only if the topic has no partition `wanted`.
+    /// Like [`Self::send`]. The partitioner chooses only if no partition is `wanted`.
     pub(crate) async fn send_to(
         &mut self,
         record: &NewRecord<'_>,
@@ -162,8 +162,12 @@ impl Producer {
         }
         let queues = &mut self.queues[..self.partition_count];
         let random = |bound| fastrand::usize(..bound);
-        let partition = match wanted.filter(|index| *index < queues.len()) {
-            Some(index) => index,
+        let partition = match wanted {
+            Some(index) if index < queues.len() => index,
+            Some(index) => {
+                let message = format!("The topic has no partition {index}.");
+                return Err(ClusterError::api(ErrorCode::UnknownTopicOrPartition, message));
+            }
             None => self.partitioner.choose(record, queues, &self.settings, random),
         };
         self.buffered_bytes += queues[partition].append(record, &self.settings, || self.clock.monotonic_ms());

@@ -42,7 +42,9 @@ function offerFollowing(button) {
       if (arrived) {
         button.dataset.next = arrived.dataset.next;
         showArrived(button.closest(".card"), [...arrived.rows]);
-        replacePart(document.getElementById("gaps"), answer.page.getElementById("gaps"));
+        // A warning about records that were passed over stays until the next one.
+        const gaps = answer.page.getElementById("gaps-since");
+        if (gaps.hasChildNodes()) replacePart(document.getElementById("gaps-since"), gaps);
       } else if (answer?.status === 401) {
         return switchTo(false, "You are logged out. Load the page again to log in.");
       } else if (answer !== null && answer.status < 500) {

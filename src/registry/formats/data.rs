@@ -137,6 +137,11 @@ impl Work {
         Self(bytes.saturating_mul(32).saturating_add(2_000_000).min(32_000_000))
     }
 
+    /// A batch can hold a million tiny records, so one that is read gets little beyond what its size earns.
+    pub(super) fn for_record(bytes: usize) -> Self {
+        Self(bytes.saturating_mul(64).saturating_add(512).min(32_000_000))
+    }
+
     pub(super) fn spend(&mut self, steps: usize) -> Fallible {
         let left = self.0.checked_sub(steps);
         self.0 = left.ok_or_else(|| DataError::fatal("The value takes too much work with this schema"))?;

@@ -332,7 +332,8 @@ impl Console<'_> {
                 }
                 let read = json_line::read(line, &mut encoder.catalog)
                     .map_err(|error| refusal(error.to_string()))?;
-                // Not all clients choose the same partition for a key, and a correction must follow its original.
+                // Not all clients choose the same partition for a key, and a correction must follow its
+                // original.
                 let source = read.source.filter(|(topic, _)| topic == self.losses.topic);
                 draft = read.draft;
                 (

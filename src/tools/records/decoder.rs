@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use uuid::Uuid;
 
-use super::{Catalog, Format, Part, internal, json_text};
+use super::{Catalog, Format, Part, internal, json_text, readable};
 use crate::cluster_client::consumer::ConsumerRecord;
 use crate::record::RawRecord;
 use crate::registry::SchemaId;
@@ -56,6 +56,10 @@ impl<'a> Decoded<'a> {
             message: None,
             problem: None,
         }
+    }
+
+    pub(super) fn is_binary(&self) -> bool {
+        self.json.is_none() && readable(self.bytes).is_none()
     }
 
     /// The JSON, which may also be the bytes themselves if they are an object or an array.

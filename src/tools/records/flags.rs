@@ -85,17 +85,11 @@ pub(crate) fn decoder(call: &Call, properties: &Properties, defaults: [Format; 2
 /// The inner error says that there is none. The registry of this machine would decode the records of another
 /// cluster with the wrong schemas, so it is the default only together with the default broker.
 pub(crate) fn registry(call: &Call, properties: &Properties) -> ToolResult<Result<RegistryClient, String>> {
-    let (flag, property) = (call.flags.text("schema-registry")?, properties.text(schemas::URL));
     let default = is_for_default_address(properties).then(|| schemas::DEFAULT_URL.to_owned());
-    let Some(url) = schemas::url_of(flag, properties).or(default) else {
-        return Ok(Err(NO_REGISTRY.to_owned()));
-    };
-    // The login of a profile must not go to another registry than its own.
-    let is_elsewhere = flag
-        .zip(property)
-        .is_some_and(|(flag, property)| flag != property);
-    let no_login = Properties::default();
-    schemas::client_of(&url, if is_elsewhere { &no_login } else { properties }).map(Ok)
+    match schemas::url_of(call.flags.text("schema-registry")?, properties).or(default) {
+        Some(url) => schemas::client_of(&url, properties).map(Ok),
+        None => Ok(Err(NO_REGISTRY.to_owned())),
+    }
 }
 
 pub(crate) fn time_of(call: &Call, flag: &str) -> ToolResult<Option<i64>> {

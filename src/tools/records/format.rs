@@ -128,7 +128,7 @@ impl Format {
     pub(super) fn write_number(self, bytes: &[u8], out: &mut String) -> Option<()> {
         let mut write = |number: &dyn Display, is_finite: bool| match is_finite {
             true => write!(out, "{number}").ok(),
-            false => write!(out, "\"{number}\"").ok(),
+            false => write!(out, "\"{}\"", number.to_string().replace("inf", "Infinity")).ok(),
         };
         match self {
             Self::Int16 => write(&i16::from_be_bytes(bytes.try_into().ok()?), true),

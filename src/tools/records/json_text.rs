@@ -46,17 +46,19 @@ impl<'a> Token<'a> {
 
     /// True if people would type this value as `typed`. The number `1.50` is also typed as `1.5`.
     pub(super) fn is_typed_as(self, typed: &str) -> bool {
-        fn shortest(number: &str) -> &str {
-            match number.contains('.') && !number.contains(['e', 'E']) {
-                true => number.trim_end_matches('0').trim_end_matches('.'),
-                false => number,
-            }
-        }
         match self.kind {
             TokenKind::String => self.text == typed || self.content() == typed,
             TokenKind::Word => shortest(self.text) == shortest(typed),
             _ => false,
         }
+    }
+}
+
+/// A number without the zeros at the end of its fraction.
+pub(super) fn shortest(number: &str) -> &str {
+    match number.contains('.') && !number.contains(['e', 'E']) {
+        true => number.trim_end_matches('0').trim_end_matches('.'),
+        false => number,
     }
 }
 

@@ -46,13 +46,15 @@ impl Layout {
             return json_line::write(record, decoder, false, out);
         }
         let text_of = |bytes| readable(bytes).map_or_else(|| hex(bytes), str::to_owned);
-        let headers = Vec::from_iter(record.fields.headers().map(|(name, value)| match value {
-            Some(value) => format!("{}={}", text_of(name), text_of(value)),
-            None => text_of(name),
-        }));
+        let mut headers = String::new();
+        for (index, (name, value)) in record.fields.headers().enumerate() {
+            headers += if index > 0 { ", " } else { "" };
+            headers += &text_of(name);
+            headers.extend(value.map(|value| format!("={}", text_of(value))));
+        }
         let [key, value] =
             Part::BOTH.map(|part| Some(plain_text(&decoder.decode(record, part)?).into_owned()));
-        let headers = (!headers.is_empty()).then(|| headers.join(", "));
+        let headers = (record.fields.header_count > 0).then_some(headers);
         let (separator, end) = if self == Self::Csv {
             (',', "\r\n")
         } else {

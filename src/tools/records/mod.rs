@@ -9,7 +9,7 @@
 //! query         which records are wanted, and where a match lies (pure)
 //! text_filter   finds a text in any case (pure)
 //! json_text     the tokens of JSON, and its fields (pure)
-//! json_line     a record as a line of JSON, and back (pure)
+//! json_line/    a record as a line of JSON, and back (pure)
 //! listing       records as JSON lines, CSV or lines for a terminal (pure)
 //! scan          reads partitions to their ends, and lists the matches
 //! flags         the flags that the tools for records share

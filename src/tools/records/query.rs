@@ -158,8 +158,8 @@ impl Query {
         }
         match decoder.decode(record, Part::Key) {
             Some(key) if key.any_json().is_some_and(|json| wanted.is_json(json)) => Finding::Match,
-            Some(key) if key.schema.is_some() => no_match_unless_undecoded(&key),
-            _ => Finding::NoMatch,
+            Some(key) => no_match_unless_undecoded(&key, Part::Key),
+            None => Finding::NoMatch,
         }
     }
 
@@ -178,7 +178,12 @@ impl Query {
             .all(|(path, typed)| find_field(json, path, typed).is_some())
         {
             true => Finding::Match,
-            false => no_match_unless_undecoded(&value),
+            false if value.problem.is_none() && !json.starts_with(['{', '[']) && value.is_binary() => {
+                Finding::Undecided(
+                    "Its value is neither text nor decoded, so it has no fields to search.".to_owned(),
+                )
+            }
+            false => no_match_unless_undecoded(&value, Part::Value),
         }
     }
 
@@ -197,19 +202,17 @@ impl Query {
         {
             return Finding::Match;
         }
-        if holds(
-            decoder
-                .decode(record, Part::Key)
-                .and_then(|key| key.json)
-                .map(str::as_bytes),
-        ) {
-            return Finding::Match;
+        let mut finding = Finding::NoMatch;
+        for part in Part::BOTH {
+            match decoder.decode(record, part) {
+                Some(decoded) if holds(decoded.json.map(str::as_bytes)) => return Finding::Match,
+                Some(decoded) if finding == Finding::NoMatch => {
+                    finding = no_match_unless_undecoded(&decoded, part)
+                }
+                _ => {}
+            }
         }
-        match decoder.decode(record, Part::Value) {
-            Some(value) if holds(value.json.map(str::as_bytes)) => Finding::Match,
-            Some(value) => no_match_unless_undecoded(&value),
-            None => Finding::NoMatch,
-        }
+        finding
     }
 
     /// What to mark in the text that shows a key, a value, or else the piece of a header. The ranges are in
@@ -286,9 +289,15 @@ fn is_header(
             .is_none_or(|wanted| value == Some(wanted.as_bytes()))
 }
 
-fn no_match_unless_undecoded(decoded: &Decoded<'_>) -> Finding {
+fn no_match_unless_undecoded(decoded: &Decoded<'_>, part: Part) -> Finding {
     match &decoded.problem {
-        Some(problem) if decoded.form != Form::UncheckedJson => Finding::Undecided(problem.to_string()),
-        _ => Finding::NoMatch,
+        Some(_) if decoded.form == Form::UncheckedJson => Finding::NoMatch,
+        // A Long of 2^24 or more looks like the prefix of a schema.
+        Some(problem) if decoded.schema.is_some() && decoded.bytes.len() == 8 => Finding::Undecided(format!(
+            "{problem} If the {}s are numbers, choose their format.",
+            part.name()
+        )),
+        Some(problem) => Finding::Undecided(problem.to_string()),
+        None => Finding::NoMatch,
     }
 }

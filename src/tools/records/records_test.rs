@@ -156,6 +156,53 @@ fn line_that_could_send_the_wrong_record_is_refused() {
 }
 
 #[test]
+fn what_jq_does_to_a_line_changes_no_bytes_or_is_refused() {
+    let original = draft(
+        Some(br#"{"id": 1.0, "a": "\u00fc"}"#),
+        br#"{"id": 9007199254740993, "n": 1}"#,
+    );
+    let line = line_of("t", &original, &mut Decoder::new([Format::Auto; 2], catalog()));
+    let read = |line: &str| json_line::read(line, &mut catalog());
+    let compact = line
+        .replace(": ", ":")
+        .replace("1.0", "1")
+        .replace(r"\u00fc", "ü");
+    assert_eq!(read(&compact).unwrap().draft, original);
+    let rounded = compact.replace(":9007199254740993", ":9007199254740992");
+    assert!(read(&rounded).unwrap_err().to_string().contains("rounded"));
+    let edited = read(&compact.replace(r#""n":1"#, r#""n":2"#)).unwrap();
+    assert_eq!(
+        (&edited.draft.parts[0], edited.source.is_some()),
+        (&original.parts[0], true)
+    );
+    assert_eq!(
+        edited.draft.parts[1].as_deref(),
+        Some(&br#"{"id":9007199254740993, "n":2}"#[..])
+    );
+    assert_eq!(read(&compact.replace("ü", "u")).unwrap().source, None);
+}
+
+#[test]
+fn change_of_what_was_not_decoded_is_refused() {
+    let line = line_of(
+        "t",
+        &draft(None, b"\0\0\0\0\x09{\"a\":1}"),
+        &mut Decoder::new([Format::Auto; 2], catalog()),
+    );
+    for changed in [
+        line.replace(r#""a":1"#, r#""a":2"#),
+        line.replace(r#""view""#, r#""data":{"b":1},"view""#),
+    ] {
+        assert!(
+            json_line::read(&changed, &mut catalog())
+                .unwrap_err()
+                .to_string()
+                .contains("was changed")
+        );
+    }
+}
+
+#[test]
 fn header_may_name_the_schema() {
     let (mut draft, guid) = (Draft::default(), SchemaId::Guid(Uuid::from_u128(5)));
     let encode = |draft: &mut Draft, id| {
@@ -316,6 +363,15 @@ fn record_that_cannot_be_decoded_is_not_denied() {
         [judge(&text("ada"), &cut), judge(&text("bob"), &order)],
         [Finding::Match, Finding::NoMatch]
     );
+    assert!(matches!(
+        judge(&field, &draft(None, b"\x08\x05")),
+        Finding::Undecided(_)
+    ));
+    assert_eq!(judge(&field, &draft(None, b"plain text")), Finding::NoMatch);
+    assert!(matches!(
+        judge(&text("21"), &draft(Some(&ORDER[..12]), b"")),
+        Finding::Undecided(_)
+    ));
     for criteria in [field, text("21")] {
         assert!(matches!(judge(&criteria, &cut), Finding::Undecided(_)));
     }

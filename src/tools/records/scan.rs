@@ -143,7 +143,8 @@ impl Scan {
             ScanStart::Offset(offset) => (EARLIEST, offset),
             ScanStart::Time(time) => (time, 0),
         };
-        // These are read first, so that a record that arrives in between is not taken for one that is held back.
+        // These are read first, so that a record that arrives in between is not taken for one that is held
+        // back.
         let log_ends = match self.isolation_level {
             IsolationLevel::ReadCommitted => at(LATEST, IsolationLevel::ReadUncommitted).await?,
             IsolationLevel::ReadUncommitted => Default::default(),
@@ -256,7 +257,11 @@ impl Sifter {
     ) -> ToolResult<i64> {
         let mut written = Ok(());
         let reading = match fetched {
-            Ok(FetchOutcome::Deleted(start)) => return Ok(start),
+            Ok(FetchOutcome::Deleted(start)) => {
+                let index = partition.partition;
+                self.tally.add_gap(format!("In partition {index}, the records before offset {start} were deleted before they were read."));
+                return Ok(start);
+            }
             Ok(FetchOutcome::Records(slice)) => {
                 slice.read(partition.clone(), wanted.clone(), INFLATED_BATCH_MAX, |record| {
                     if written.is_ok() && self.tally.matches < self.matches_max {

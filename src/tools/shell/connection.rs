@@ -105,6 +105,17 @@ pub(super) fn has_address(properties: &Properties) -> bool {
         .is_some()
 }
 
+/// The keys for a schema registry come either all from the profile or not at all, so that no login goes to
+/// another registry than its own. `url` is that of a flag.
+fn drop_foreign_registry(profile: &mut Properties, given: &Properties, url: Option<&str>) {
+    let is_for_registry =
+        |key: &String| key.starts_with("schema.registry.") || key.starts_with("basic.auth.");
+    let is_other = url.is_some_and(|url| profile.text("schema.registry.url") != Some(url));
+    if is_other || given.0.keys().any(is_for_registry) {
+        profile.0.retain(|key, _| !is_for_registry(key));
+    }
+}
+
 pub(crate) fn is_for_default_address(properties: &Properties) -> bool {
     properties.text(BROKERS) == Some(DEFAULT_ADDRESS)
 }
@@ -191,6 +202,11 @@ impl Call {
                         "{key} is set, but no address. Name the cluster with --bootstrap-server or --profile."
                     );
                 }
+                drop_foreign_registry(
+                    &mut properties,
+                    &given,
+                    self.flags.text_if_declared("schema-registry")?,
+                );
                 properties.0.extend(given.0);
             }
         }
@@ -236,6 +252,33 @@ impl Call {
 #[cfg(test)]
 mod connection_test {
     use super::*;
+
+    #[test]
+    fn login_of_a_profile_goes_only_to_its_own_registry() {
+        let of = |pairs: &[(&str, &str)]| {
+            Properties(
+                pairs
+                    .iter()
+                    .map(|(key, value)| (key.to_string(), value.to_string()))
+                    .collect(),
+            )
+        };
+        let (url, login) = (
+            ("schema.registry.url", "http://own"),
+            ("basic.auth.user.info", "a:b"),
+        );
+        for (given, flag, kept) in [
+            (of(&[("acks", "1")]), None, 2),
+            (of(&[]), Some("http://own"), 2),
+            (of(&[]), Some("http://other"), 0),
+            (of(&[(url.0, "http://other")]), None, 0),
+            (of(&[login]), None, 0),
+        ] {
+            let mut profile = of(&[url, login]);
+            drop_foreign_registry(&mut profile, &given, flag);
+            assert_eq!(profile.0.len(), kept, "{given:?} {flag:?}");
+        }
+    }
 
     #[test]
     fn only_an_address_that_was_not_named_is_called_the_default() {

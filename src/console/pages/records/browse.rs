@@ -126,6 +126,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
             }
             (found.gaps(choice))
         }
+        .live #gaps-since {}
         .live #progress { @if let Some(link) = next_step { (progress(choice, found, count, &link)) } }
         (widgets::card_with(if is_newest_first { "Newest first" } else { "Oldest first" }, aside, content))
     }
@@ -290,7 +291,7 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
         was_stopped,
     };
     Ok(Reply::Fragment(html! {
-        .live #gaps { (found.gaps(&choice)) }
+        .live #gaps-since { (found.gaps(&choice)) }
         table #arrived data-next=(visit.here.clone().with(AFTER, Cursor(next))) {
             tbody {
                 @for row in found.search.rows() { (row.in_table(subject.name, &visit.query)) }

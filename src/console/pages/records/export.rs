@@ -47,25 +47,23 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
                 false => Err(io::Error::other("The session or the download has ended.")),
             }
         };
-        // An error breaks the connection, so the browser does not take the file for complete.
-        let last = match scan
-            .run(Box::new(sink), &mut watch)
-            .await
-            .map(|tally| tally.gaps())
-        {
-            Ok(gaps) if gaps.is_empty() => return,
-            Ok(gaps) => Ok(layout.incomplete(&gaps.join(" ")).into()),
-            Err(error) => Err(io::Error::other(error.to_string())),
-        };
-        let _ = sender.send(last).await;
+        let outcome = scan.run(Box::new(sink), &mut watch).await;
+        let gaps = outcome
+            .as_ref()
+            .map_or_else(ToString::to_string, |tally| tally.gaps().join(" "));
+        if !gaps.is_empty() {
+            let _ = sender.send(Ok(layout.incomplete(&gaps).into())).await;
+        }
+        // An error also breaks the connection. That alone would not show behind a proxy that speaks HTTP/1.0.
+        if outcome.is_err() {
+            let _ = sender.reserve_many(PIECES_AHEAD_MAX).await;
+            tokio::task::yield_now().await;
+            let _ = sender.send(Err(io::Error::other(gaps))).await;
+        }
         drop(turn);
     });
     let body = Body::from_stream(poll_fn(move |context| pieces.poll_recv(context)));
-    let name = subject.name.replace(
-        |letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter),
-        "_",
-    );
-    Ok(Reply::Stream(format!("{name}.{ending}"), body))
+    Ok(Reply::Stream(format!("{}.{ending}", subject.name), body))
 }
 
 async fn scan_of(visit: &Visit, subject: &Subject<'_>, layout: Layout) -> ConsoleResult<Scan> {

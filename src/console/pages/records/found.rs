@@ -173,13 +173,16 @@ impl Found {
         partition_count: usize,
     ) -> Option<Link> {
         let (total, block) = (self.so_far(choice), choice.other_partitions(partition_count));
-        let is_for_all = total.has(SoFar::IS_FOR_ALL) && !choice.query.is_empty();
-        let link = match block.filter(|block| block.start > 0 && is_for_all) {
-            _ if self.search.is_full() => return None,
-            _ if self.was_stopped => self.onward(choice, first_page)?,
-            block => first_page
-                .clone()
-                .with("partition", block.map(|block| block_name(&block))?),
+        // A page that leads back towards the start has the rows of the other blocks on other pages.
+        let goes_onward = (choice.origin == Origin::Newest) == (choice.direction == Direction::Older);
+        let has_next_block = total.has(SoFar::IS_FOR_ALL) && !choice.query.is_empty() && goes_onward;
+        let link = match (self.search.is_full(), self.was_stopped) {
+            (true, _) => return None,
+            (false, true) => self.onward(choice, first_page)?,
+            (false, false) => {
+                let next = block.filter(|block| block.start > 0 && has_next_block)?;
+                first_page.clone().with("partition", block_name(&next))
+            }
         };
         Some(link.with(SO_FAR, total.with(SoFar::IS_UNDER_WAY, self.was_stopped)))
     }

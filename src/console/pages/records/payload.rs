@@ -50,7 +50,11 @@ impl Payload {
         size_max: usize,
         is_for_page: bool,
     ) -> Self {
-        let head = decoded.bytes.get(..size_max).unwrap_or(decoded.bytes);
+        // A byte takes three letters in hex, and up to four if it is spelled out.
+        let head = decoded
+            .bytes
+            .get(..size_max / if is_for_page { 1 } else { 3 })
+            .unwrap_or(decoded.bytes);
         let (own, is_head_cut) = (str::from_utf8(decoded.bytes), head.len() < decoded.bytes.len());
         let (whole, mut style, was_cut) = match (decoded.any_json(), decoded.format) {
             (Some(json), _) => (json.into(), Style::Json, false),

@@ -217,8 +217,8 @@ async fn draft_of(visit: &Visit, typed: &Typed, original: Option<&Original>) -> 
         }
     }
     let mut catalog = catalog(visit).await;
-    let _turn = visit.turn_at_heavy_work().await?;
-    off_thread(move || {
+    let turn = visit.turn_at_heavy_work().await?;
+    off_thread(turn.into(), move || {
         for (part, text, encoding) in texts {
             let refusal = |error| Problem::invalid(format!("The {} cannot be sent. {error}", part.name()));
             draft

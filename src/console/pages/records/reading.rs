@@ -4,9 +4,11 @@
 //! A search looks for the records of one page in the topic `subject`. It reads each partition as a *lane*,
 //! and asks for each fetch by a `Step`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::choice::formats_of;
@@ -85,7 +87,7 @@ pub(super) async fn run(
     if search.offsets_left() == 0 {
         return Ok((search, false));
     }
-    let _turn = visit.turn_at_heavy_work().await?;
+    let turn = Arc::new(visit.turn_at_heavy_work().await?);
     let began = Instant::now();
     loop {
         let steps = search.steps(FETCHES_AT_ONCE);
@@ -120,7 +122,7 @@ pub(super) async fn run(
                 Err(problem) => search.fail(step, problem.message),
             }
         }
-        search = off_thread(move || {
+        search = off_thread(turn.clone(), move || {
             slices
                 .into_iter()
                 .for_each(|(step, slice)| search.absorb(step, slice));
@@ -153,9 +155,11 @@ pub(super) async fn fetch(
     impatient(visit).fetch_slice(&request).await
 }
 
+/// The thread keeps the `turn`, because it goes on after a page has run out of time.
 pub(super) async fn off_thread<T: Send + 'static>(
+    turn: Arc<OwnedSemaphorePermit>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> ConsoleResult<T> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = tokio::task::spawn_blocking(move || (work(), turn).0).await;
     result.map_err(|_| Problem::unavailable("The records could not be read."))
 }

@@ -237,7 +237,8 @@ impl Search {
             .max(lane.left.start);
         let mut sifted = Sifted {
             direction,
-            // One match more than a page holds is sure to be pushed out, which marks where the next page begins.
+            // One match more than a page holds is sure to be pushed out, which marks where the next page
+            // begins.
             room: self.rows_max + 1,
             matches: VecDeque::new(),
             seen_rank: None,

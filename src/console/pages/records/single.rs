@@ -38,7 +38,7 @@ pub(super) async fn read<T: Send + 'static>(
          offset may be that of a transaction's marker.",
         text::number(offset)
     ));
-    let _turn = visit.turn_at_heavy_work().await?;
+    let turn = visit.turn_at_heavy_work().await?;
     // A fetch of one byte brings just the batch that holds the offset.
     let slice = match fetch(visit, subject, index, offset, 1, IsolationLevel::ReadUncommitted).await {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Err(missing),
@@ -49,7 +49,7 @@ pub(super) async fn read<T: Send + 'static>(
         }
         slice => slice.map_err(|error| problem_of(error, "Read", subject.name))?,
     };
-    off_thread(move || {
+    off_thread(turn.into(), move || {
         let mut kept = None;
         let reading = slice.read(partition.clone(), offset..offset + 1, INFLATED_BATCH_MAX, |it| {
             kept = Some(keep(it))
@@ -186,6 +186,5 @@ pub(super) async fn download(visit: &Visit) -> ConsoleResult {
     };
     let missing = || Problem::not_found("This part of the record is null, or does not exist.");
     let (name, bytes) = read(visit, &subject, keep).await?.ok_or_else(missing)?;
-    let name = name.replace(|it: char| !it.is_ascii_alphanumeric() && !"._-".contains(it), "_");
     Ok(Reply::Download(name, bytes))
 }

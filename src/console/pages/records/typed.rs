@@ -49,7 +49,9 @@ impl TypedPart {
             .filter(fits)
             .filter(|_| decoded.format != Format::Hex);
         let (text, format) = match (decoded.form, decoded.json, own) {
-            (Form::Schema(_), Some(json), _) if part == Part::Value => (indented(json), SCHEMA),
+            (Form::Schema(_), Some(json), _) if part == Part::Value && json.len() <= TEXT_BYTES_MAX => {
+                (indented(json), SCHEMA)
+            }
             (Form::Schema(_), Some(json), _) => (json.to_owned(), SCHEMA),
             (Form::Number, Some(number), _) => (number.replace('"', ""), decoded.format.name()),
             (.., Some(text)) if decoded.any_json().is_some() => (text.to_owned(), Format::Json.name()),

@@ -22,7 +22,7 @@ pub(super) const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 impl Protobuf {
     /// Returns the full name of the message.
     pub(in super::super) fn decode(&self, mut bytes: &[u8], out: &mut Output<'_>) -> Fallible<&str> {
-        let (layouts, work) = (self.layouts(), Work::for_input(bytes.len()));
+        let (layouts, work) = (self.layouts(), Work::for_record(bytes.len()));
         let (mut among, mut found) = (layouts.tree.as_slice(), None);
         read_indexes(&mut bytes, |index| {
             found = among.get(index);

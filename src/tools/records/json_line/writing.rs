@@ -1,0 +1,130 @@
+//! Writes a record as a line of JSON. Pure.
+
+use std::io::{self, Write};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use super::{checksum_of, key_checksum_of};
+use crate::cluster_client::consumer::ConsumerRecord;
+use crate::registry::SchemaId;
+use crate::tools::records::json_text::{on_one_line, tokens};
+use crate::tools::records::{Decoded, Decoder, Form, Format, Part, hex};
+
+/// A program that keeps numbers as doubles rounds a whole number beyond this.
+const EXACT_MAX: u128 = 1 << 53;
+const LARGE_NUMBERS_MAX: usize = 1000;
+
+/// `is_deserialized` is true if one of Kafka's deserializers has replaced bytes of the record by its text.
+pub(crate) fn write(
+    record: &ConsumerRecord<'_>,
+    decoder: &mut Decoder,
+    is_deserialized: bool,
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
+    let optional = |number: i64| serde_json::Value::from(Some(number).filter(|number| *number >= 0));
+    write!(out, "{{\"topic\":")?;
+    serde_json::to_writer(&mut *out, &*record.partition.topic)?;
+    write!(
+        out,
+        ",\"partition\":{},\"offset\":{}",
+        record.partition.partition, record.offset
+    )?;
+    write!(out, ",\"timestamp\":{}", optional(record.timestamp))?;
+    write!(out, ",\"timestamp_type\":\"{}\"", record.timestamp_type)?;
+    write!(out, ",\"leader_epoch\":{}", optional(record.leader_epoch.into()))?;
+    if let Some(count) = record.delivery_count {
+        write!(out, ",\"delivery_count\":{count}")?;
+    }
+    if let Some(doubt) = record.doubt {
+        write!(out, ",\"transaction\":\"{}\"", doubt.name())?;
+    }
+    if is_deserialized {
+        write!(out, ",\"deserialized\":true")?;
+    }
+    write!(out, ",\"headers\":[")?;
+    for (index, (key, value)) in record.fields.headers().enumerate() {
+        write!(out, "{}{{\"key\":", if index > 0 { "," } else { "" })?;
+        write_bytes(Some(key), out)?;
+        write!(out, ",\"value\":")?;
+        write_bytes(value, out)?;
+        out.push(b'}');
+    }
+    out.push(b']');
+    for part in Part::BOTH {
+        write!(out, ",\"{}\":", part.name())?;
+        match decoder.decode(record, part) {
+            Some(decoded) => write_decoded(&decoded, out)?,
+            None => write_bytes(None, out)?,
+        }
+    }
+    // The lines of a consumer that does not decode stay as they were released.
+    if decoder.formats != [Format::Text; 2] {
+        write!(out, ",\"key_checksum\":{}", key_checksum_of(record.fields.key))?;
+    }
+    writeln!(out, "}}")
+}
+
+/// Bytes that are not UTF-8 become an object, so that nobody takes their Base64 for their text.
+fn write_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) -> io::Result<()> {
+    match bytes.map(|bytes| str::from_utf8(bytes).map_err(|_| bytes)) {
+        None => write!(out, "null"),
+        Some(Ok(text)) => Ok(serde_json::to_writer(out, text)?),
+        Some(Err(bytes)) => write!(out, "{{\"base64\":\"{}\"}}", BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+fn write_decoded(decoded: &Decoded<'_>, out: &mut Vec<u8>) -> io::Result<()> {
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    let json = decoded.any_json().map(on_one_line);
+    // What has no format cannot be encoded, so its JSON is only a view.
+    let (format, json) = match decoded.form {
+        Form::Bytes if decoded.format == Format::Hex => {
+            (Some("hex".into()), Some(quoted(&hex(decoded.bytes))))
+        }
+        Form::Bytes if json.is_some() => (Some("json".into()), json),
+        Form::Bytes if decoded.problem.is_none() => return write_bytes(Some(decoded.bytes), out),
+        Form::Number => (Some(decoded.format.name().into()), json),
+        Form::Schema(kind) => (Some(kind.name().to_lowercase()), json),
+        Form::Bytes | Form::Internal | Form::RawProtobuf | Form::UncheckedJson => (None, json),
+    };
+    let (format, message) = (format.as_deref().map(quoted), decoded.message.map(quoted));
+    let schema = decoded.schema.map(|id| match id {
+        SchemaId::Number(id) => id.to_string(),
+        SchemaId::Guid(guid) => quoted(&guid.to_string()),
+    });
+    let checksum = checksum_of([&format, &schema, &message, &json].map(Option::as_deref));
+    let large_numbers = json.as_deref().and_then(large_numbers_of);
+    let name_of_json = if format.is_some() { "data" } else { "view" };
+    let members = [
+        ("format", format),
+        ("schema", schema),
+        ("message", message),
+        (name_of_json, json),
+        ("error", decoded.problem.as_deref().map(quoted)),
+        ("base64", Some(quoted(&BASE64_STANDARD.encode(decoded.bytes)))),
+        ("checksum", Some(quoted(&checksum))),
+        ("large_numbers", large_numbers),
+    ];
+    let present = members
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    for (index, (name, value)) in present.enumerate() {
+        write!(out, "{}\"{name}\":{value}", if index == 0 { '{' } else { ',' })?;
+    }
+    write!(out, "}}")
+}
+
+/// These numbers are repeated as strings, so that the reader notices if jq has rounded one.
+fn large_numbers_of(json: &str) -> Option<String> {
+    let is_large = |text: &&str| {
+        text.parse::<i128>()
+            .is_ok_and(|number| number.unsigned_abs() > EXACT_MAX)
+    };
+    let large = Vec::from_iter(
+        tokens(json)
+            .map(|token| token.text)
+            .filter(is_large)
+            .take(LARGE_NUMBERS_MAX),
+    );
+    (!large.is_empty()).then(|| serde_json::Value::from(large).to_string())
+}
