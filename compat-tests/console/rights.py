@@ -294,7 +294,7 @@ def routes() -> set[str]:
 
 
 def check_refusal(answer: Answer, user: str, page: str) -> None:
-    if "lacks a permission" not in answer.text or re.match("record(?!s-delete)|produce", page):
+    if "lacks a permission" not in answer.text:
         return
     named = re.search(r"for this: (\w+) on (?:the|a) (topic|group|cluster|transactional id)", answer.text)
     assert named, f"{page} names no permission for {user}: {answer.text}"

@@ -40,19 +40,7 @@ pub(crate) fn live(id: &str, content: Markup) -> Markup {
     html! { .live id=(id) { (content) } }
 }
 
-/// A table whose rows have one order, unlike a [`Table`](super::table::Table). A column whose name begins
-/// with
-/// `#` holds numbers, and its cells are `td.number`.
-pub(crate) fn table(columns: &[&str], rows: Markup) -> Markup {
-    let head = html! {
-        @for column in columns {
-            th.number[column.starts_with('#')] scope="col" { (column.trim_start_matches('#')) }
-        }
-    };
-    table_below(head, rows)
-}
-
-pub(super) fn table_below(head: Markup, rows: Markup) -> Markup {
+pub(crate) fn table_below(head: Markup, rows: Markup) -> Markup {
     html! { .scroll { table { thead { tr { (head) } } tbody { (rows) } } } }
 }
 

@@ -14,7 +14,7 @@ use super::controls::controls;
 use super::found::{Found, starts};
 use super::progress::{SO_FAR, SoFar};
 use super::reading::{self, Bounds};
-use super::row::COLUMNS;
+use super::row::{COLUMN_COUNT, titles};
 use super::search::{Direction, Search};
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
@@ -88,16 +88,10 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
         first_page_at("records", &visit.here),
         subject.topic.partitions.len(),
     );
-    let export = |kind| first_page_at("records-export", &visit.here).with("as", kind);
-    let aside = html! {
-        span { "Export " a href=(export("json")) { "JSON lines" } " · " a href=(export("csv")) { "CSV" } }
-        @if is_newest_first && choice.cursor.is_none() {
-            @let live = first_page_at("records-live", &visit.here).with(AFTER, found.began());
-            span #follow-state role="status" {}
-            button #follow type="button" data-next=(live) hidden { "Follow live" }
-        } @else if is_newest_first {
-            a href=(first_page) { "Back to the newest" }
-        }
+    let reversed = match choice.origin {
+        Origin::Newest => Some(first_page.clone().with("from", "beginning")),
+        Origin::Beginning => Some(first_page.clone().with("from", "newest")),
+        Origin::Offset(_) | Origin::Time(_) => None,
     };
     let (next_step, total) = (found.next_step(choice, &first_page, count), found.so_far(choice));
     let elsewhere = other_partitions(subject, choice, &first_page);
@@ -107,15 +101,15 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     } else {
         choice.partitions.start
     }..choice.partitions.end;
-    let elsewhere = elsewhere.filter(|_| read.len() < count);
+    let elsewhere = elsewhere.filter(|_| read.len() < count && next_step.is_none());
     let content = html! {
         .records.goes-up[goes_up] hidden[rows.is_empty()] {
-            (widgets::table(&COLUMNS, html! {
+            (widgets::table_below(titles(is_newest_first, reversed), html! {
                 @for row in &rows { (row.in_table(subject.name, &visit.query)) }
             }))
         }
         #nothing {
-            @if total.matches == 0 { (nothing(choice, found, &read, elsewhere.as_ref())) }
+            @if total.matches == 0 { (nothing(choice, found, &read, count, elsewhere.as_ref())) }
         }
         (pager(choice, found, &first_page, goes_up, next_step.is_some()))
     };
@@ -128,7 +122,22 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
         }
         .live #gaps-since {}
         .live #progress { @if let Some(link) = next_step { (progress(choice, found, count, &link)) } }
-        (widgets::card_with(if is_newest_first { "Newest first" } else { "Oldest first" }, aside, content))
+        (widgets::card_with(if is_newest_first { "Newest first" } else { "Oldest first" }, aside(visit, choice, found), content))
+    }
+}
+
+fn aside(visit: &Visit, choice: &Choice, found: &Found) -> Markup {
+    let is_newest_first = choice.origin == Origin::Newest;
+    let export = |kind| first_page_at("records-export", &visit.here).with("as", kind);
+    html! {
+        span { "Export " a href=(export("json")) { "JSON lines" } " · " a href=(export("csv")) { "CSV" } }
+        @if is_newest_first && choice.cursor.is_none() {
+            @let live = first_page_at("records-live", &visit.here).with(AFTER, found.began());
+            span #follow-state role="status" {}
+            button #follow type="button" data-next=(live) hidden { "Follow live" }
+        } @else if is_newest_first {
+            a href=(first_page_at("records", &visit.here)) { "Back to the newest" }
+        }
     }
 }
 
@@ -205,7 +214,13 @@ fn other_partitions(subject: &Subject<'_>, choice: &Choice, first_page: &Link) -
 
 /// What a page without rows says. It denies a record only if the search has read the whole topic.
 /// `read` are the partitions that it has looked at, and `elsewhere` leads to the others.
-fn nothing(choice: &Choice, found: &Found, read: &Range<usize>, elsewhere: Option<&Markup>) -> Markup {
+fn nothing(
+    choice: &Choice,
+    found: &Found,
+    read: &Range<usize>,
+    partition_count: usize,
+    elsewhere: Option<&Markup>,
+) -> Markup {
     let (total, in_these) = (
         found.so_far(choice),
         format!("No record was found in {}", named(read)),
@@ -228,7 +243,9 @@ fn nothing(choice: &Choice, found: &Found, read: &Range<usize>, elsewhere: Optio
             "There are no further records",
             "Go back a page, or choose another start.",
         ),
-        _ if elsewhere.is_some() => (in_these.as_str(), "The topic's other partitions were not read."),
+        _ if read.len() < partition_count => {
+            (in_these.as_str(), "The topic's other partitions were not read.")
+        }
         true => (
             "There are no records to show",
             "They appear here when a producer sends some.",
@@ -296,7 +313,7 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
             tbody {
                 @for row in found.search.rows() { (row.in_table(subject.name, &visit.query)) }
                 @if skipped > 0 {
-                    tr.skipped { td colspan=(COLUMNS.len()) {
+                    tr.skipped { td colspan=(COLUMN_COUNT) {
                         "The topic is too fast to show it all. Skipped here: "
                         (text::counted(skipped, "offset")) "."
                     } }

@@ -84,7 +84,7 @@ async fn scan_of(visit: &Visit, subject: &Subject<'_>, layout: Layout) -> Consol
         .err()
         .filter(|error| error.code() == ErrorCode::TopicAuthorizationFailed)
     {
-        return Err(problem_of(error, "Read", subject.name));
+        return Err(problem_of(&error, subject));
     }
     let chosen = visit
         .query

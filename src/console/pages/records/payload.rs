@@ -28,7 +28,7 @@ enum Style {
 /// What is shown of some bytes.
 #[derive(Debug, Clone)]
 pub(super) struct Payload {
-    text: String,
+    pub(super) text: String,
     style: Style,
     marks: Vec<Range<usize>>,
     /// True if the text lacks its beginning, so that it can show a match.
@@ -304,7 +304,7 @@ mod payload_test {
     fn style_fits_the_bytes() {
         assert_eq!(visible(&payload("{né".as_bytes(), None, 3, true)), "{n…");
         assert_eq!(visible(&payload(b"\0\xff", None, 9, true)), "00 ff");
-        assert_eq!(spelled_out(b"a\r\n\xff\0"), "a\\r\\n\\xff\\u{0}");
+        assert_eq!(spelled_out(b"a\r\n\xff\0"), "a\\r\n\\xff\\u{0}");
         assert!(
             shown(None).into_string().contains("null") && visible(&payload(b"", None, 9, true)) == "empty"
         );

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::reading::{catalog, decoder, off_thread, problem_of};
+use super::reading::{catalog, decoder, off_thread};
 use super::row::tone_of;
 use super::single::{meaning_of, read};
 use super::typed::{NULL, Original, SCHEMA, Typed, TypedPart};
 use crate::cluster_client::producer::Headers;
 use crate::cluster_client::{ClusterError, Partition};
 use crate::console::link::Link;
+use crate::console::pages::refusal::{self, Need};
 use crate::console::pages::schemas::registry_of;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
@@ -18,6 +19,7 @@ use crate::console::view::{Page, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::protocol::murmur2::partition_of_key;
+use crate::security::acl::AclOperation;
 use crate::tools::records::{Draft, Encoding, Format, Part};
 
 /// The form does not wait longer for a registry, because it only makes a suggestion.
@@ -239,7 +241,7 @@ fn failure_of(error: ClusterError, topic: &str) -> Problem {
         true => Problem::unavailable(format!(
             "The record was not acknowledged, but may be stored. Look before you try again. {error}"
         )),
-        false => problem_of(error, "Write", topic),
+        false => refusal::problem(&error, &[Need::Topic(AclOperation::Write, topic)]),
     }
 }
 

@@ -16,12 +16,14 @@ use super::search::{Search, Step};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::consumer::{Slice, SliceRequest};
 use crate::cluster_client::{ClusterError, ClusterResult};
+use crate::console::pages::refusal::{self, Need};
 use crate::console::pages::schemas::registry_of;
 use crate::console::pages::topics::measures::impatient;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
+use crate::security::acl::AclOperation;
 use crate::tools::records::{Catalog, Decoder};
 
 const FETCHES_AT_ONCE: usize = 4;
@@ -66,14 +68,9 @@ pub(super) async fn decoder(visit: &Visit) -> Decoder {
     Decoder::new(formats_of(&visit.query), catalog(visit).await)
 }
 
-/// Names the permission, if one is lacking.
-pub(super) fn problem_of(error: ClusterError, operation: &str, topic: &str) -> Problem {
-    match error.code() {
-        ErrorCode::TopicAuthorizationFailed => Problem::denied(format!(
-            "Your user lacks a permission for this: {operation} on the topic {topic}."
-        )),
-        _ => error.into(),
-    }
+/// Names the permission, if reading was refused for its lack.
+pub(super) fn problem_of(error: &ClusterError, subject: &Subject<'_>) -> Problem {
+    refusal::problem(error, &[Need::Topic(AclOperation::Read, subject.name)])
 }
 
 /// Also returns true if a bound has stopped the search.
@@ -114,7 +111,7 @@ pub(super) async fn run(
         let mut slices = Vec::new();
         let answers = join_all(steps.iter().map(ask)).await;
         for (step, answer) in steps.into_iter().zip(answers) {
-            match answer.map_err(|error| problem_of(error, "Read", subject.name)) {
+            match answer.map_err(|error| problem_of(&error, subject)) {
                 Ok(slice) => slices.push((step, slice)),
                 Err(problem) if matches!(problem.kind, ProblemKind::Denied | ProblemKind::LoggedOut) => {
                     return Err(problem);

@@ -11,8 +11,7 @@ use crate::console::view::{Tone, text, widgets};
 use crate::record::TimestampType;
 use crate::tools::records::{Decoded, Decoder, Format, Part, Query};
 
-/// A `#` marks a column of numbers.
-pub(super) const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "Key", "Value and headers"];
+pub(super) const COLUMN_COUNT: usize = 5;
 
 /// How many bytes of each part are kept, and how many headers.
 #[derive(Debug, Clone, Copy)]
@@ -140,6 +139,20 @@ impl Row {
                 }
             }
         }
+    }
+}
+
+/// A log can be read only in its own order or against it, so only the time sorts. `reversed` leads to the
+/// other order.
+pub(super) fn titles(is_newest_first: bool, reversed: Option<Link>) -> Markup {
+    html! {
+        th.number scope="col" { "Offset" }
+        th.number scope="col" { "Partition" }
+        th scope="col" aria-sort=(if is_newest_first { "descending" } else { "ascending" }) {
+            a href=[reversed] { "Time (UTC)" }
+        }
+        th scope="col" { "Key" }
+        th scope="col" { "Value and headers" }
     }
 }
 

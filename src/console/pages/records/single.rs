@@ -13,6 +13,7 @@ use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
+use crate::console::view::table::{Key, Table, keys};
 use crate::console::view::{text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -47,7 +48,7 @@ pub(super) async fn read<T: Send + 'static>(
                 "The leader has sent nothing. The partition ends here, or a quota holds the record back.",
             ));
         }
-        slice => slice.map_err(|error| problem_of(error, "Read", subject.name))?,
+        slice => slice.map_err(|error| problem_of(&error, subject))?,
     };
     off_thread(turn.into(), move || {
         let mut kept = None;
@@ -84,7 +85,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         @for ((title, part), payload) in ["Key", "Value"].into_iter().zip(Part::BOTH).zip(&row.parts) {
             (card_of(title, payload.as_ref(), download.clone().with("part", part.name())))
         }
-        @if !row.headers.is_empty() { (headers_of(&row, &download)) }
+        @if !row.headers.is_empty() { (headers_of(visit, &row, &download)) }
     };
     let event = if row.timestamp_type == TimestampType::LogAppendTime {
         "Appended"
@@ -140,23 +141,33 @@ fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Markup {
     widgets::card_with(title, aside, content)
 }
 
-fn headers_of(row: &Row, download: &Link) -> Markup {
-    let rows = html! {
-        @for (index, header) in row.headers.iter().enumerate() {
-            tr.wanted[header.is_wanted] {
-                td { (shown(Some(&header.name))) }
-                td { (shown(header.value.as_ref())) (remark(header.value.as_ref())) }
-                @let link = download.clone().with("part", format!("header-{index}"));
-                td.number { (download_link(header.value.as_ref(), link)) }
+fn headers_of(visit: &Visit, row: &Row, download: &Link) -> Markup {
+    let table = Table::of(&visit.here, &visit.query, ["Key", "Value", "#"]).whole(
+        Vec::from_iter(row.headers.iter().enumerate()),
+        |(_, header)| {
+            keys![
+                &header.name.text,
+                header.value.as_ref().map(|it| &it.text),
+                Key::Unknown
+            ]
+        },
+        |(index, header)| {
+            html! {
+                tr.wanted[header.is_wanted] {
+                    td { (shown(Some(&header.name))) }
+                    td { (shown(header.value.as_ref())) (remark(header.value.as_ref())) }
+                    @let link = download.clone().with("part", format!("header-{index}"));
+                    td.number { (download_link(header.value.as_ref(), link)) }
+                }
             }
-        }
-        @if row.headers_left_out > 0 {
-            tr { td.muted colspan="3" { "There are " (text::number(row.headers_left_out)) " more." } }
-        }
-    };
+        },
+    );
     widgets::card(
         "Headers",
-        html! { .record-headers { (widgets::table(&["Key", "Value", "#"], rows)) } },
+        html! {
+            .record-headers { (table) }
+            @if row.headers_left_out > 0 { p.unread { "There are " (text::number(row.headers_left_out)) " more." } }
+        },
     )
 }
 
