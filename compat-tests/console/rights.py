@@ -69,7 +69,7 @@ LOOKS = [
     Look("group?id=shown-group", DESCRIBE_GROUP, "shown(?!-)", r"shown +0"),
     Look("group-members?id=shown-group", f"{DESCRIBE_GROUP} --state", "(?i)no members", "Empty"),
     Look(
-        "group-in-flight?id=shown-jobs", "share-groups --describe --group shown-jobs", "worker", "queued +0"
+        "group-in-flight?id=shown-jobs", "share-groups --describe --group shown-jobs", "acquired", "queued +0"
     ),
     Look("group-configs?id=shown-jobs", "configs --describe --group shown-jobs", "59999"),
     Look("transactions", "transactions list", "shown-payer"),
@@ -413,7 +413,9 @@ def records_in_flight_need_the_group_and_the_topic(stage: Stage) -> None:
     address = f"{stage[1].host}:{stage[1].other_ports['USERS']}"
     for user, is_told in [("describer", True), ("writer", False), ("group-reader", False)]:
         with wire.Connection(address, login=("PLAIN", user, password_of(user))) as connection:
-            expect(b"queued" in asked_for_records_in_flight(connection, "shown-jobs"), is_told, user)
+            answer = asked_for_records_in_flight(connection, "shown-jobs")
+            expect(b"queued" in answer, is_told, user)
+            assert b"worker" not in answer, "the id of a member is the key to its session"
 
 
 def move_is_not_cancelled_if_that_would_lose_records(stage: Stage, admin: Visitor) -> None:

@@ -200,7 +200,7 @@ def transactions_and_records_in_flight_are_shown(stage: Stage, tab: Tab, browser
         member.acquire()
         member.acknowledge(0, 0, RELEASE)
         tab.open("group?id=jobs", "In flight", picture="share-group")
-        tab.follow("In flight", "awaits redelivery", "worker", picture="group-in-flight")
+        tab.follow("In flight", "awaits redelivery", "one that is not listed", picture="group-in-flight")
     tab.follow("Configs", "this group", picture="group-configs")
 
 

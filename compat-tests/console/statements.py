@@ -157,11 +157,15 @@ def share_group_is_configured_and_shows_its_records_in_flight() -> None:
             expect(
                 [[*row[2:6], row[7]] for row in visitor.get("group-in-flight", id="jobs").rows],
                 [
-                    ["0", "2", "acquired", "1", "worker"],
+                    ["0", "2", "acquired", "1", "one that is not listed"],
                     ["5", "1", "awaits redelivery", "1", "\N{EN DASH}"],
-                    ["6", "4", "acquired", "1", "worker"],
+                    ["6", "4", "acquired", "1", "one that is not listed"],
                 ],
             )
+            joining = {"groupId": "jobs", "memberId": "worker", "subscribedTopicNames": ["orders"]}
+            ask_any(cluster.brokers, "ShareGroupHeartbeat", 1, memberEpoch=0, **joining)
+            expect(visitor.get("group-in-flight", id="jobs").rows[0][7], "raw")
+            ask_any(cluster.brokers, "ShareGroupHeartbeat", 1, memberEpoch=-1, **joining)
         wait_for("the end", lambda: "No record is in" in visitor.get("group-in-flight", id="jobs").text)
 
 

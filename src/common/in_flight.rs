@@ -5,6 +5,7 @@
 //! on the group, and leaves out the topics that the user may not describe.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 /// An answer lists at most this many ranges.
 pub(crate) const RANGES_MAX: usize = 5000;
@@ -32,11 +33,19 @@ pub(crate) struct RangeInFlight {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FlightState {
     Acquired {
-        member_id: Option<String>,
+        /// The [`member_digest`] of the member that holds them.
+        member: Option<u64>,
         lock_ms_left: i64,
     },
     /// The records were released, and wait for their next delivery.
     Available,
     /// The group has given them up, and their dead letters are yet to be written.
     Archiving,
+}
+
+/// It stands for a member's id, which must not travel itself. With the id, a user who may not describe the
+/// member could take over its session, and release its records in topics that the ACLs hide.
+pub(crate) fn member_digest(member_id: &str) -> u64 {
+    let digest = Sha256::digest(member_id);
+    digest.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }

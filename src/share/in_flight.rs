@@ -4,20 +4,20 @@ use std::collections::HashMap;
 
 use super::service::SharePartitionService;
 use super::window::{Holder, RecordState};
-use crate::common::in_flight::{FlightState, InFlight, RANGES_MAX, RangeInFlight};
+use crate::common::in_flight::{FlightState, InFlight, RANGES_MAX, RangeInFlight, member_digest};
 use crate::protocol::StrBytes;
-
-/// A client chooses its member id, and each range repeats it. Kafka's clients choose 22 characters.
-const MEMBER_ID_CHARS_MAX: usize = 100;
 
 impl SharePartitionService {
     /// It leaves out the topics that `is_visible` refuses.
     pub(crate) fn in_flight(&self, group_id: &StrBytes, is_visible: impl Fn(&str) -> bool) -> InFlight {
         let table = self.table.lock();
         let partitions = Vec::from_iter(table.partitions_of(group_id).cloned());
-        let members: HashMap<Holder, StrBytes> = table.sessions.members_of(group_id).collect();
+        let members = Vec::from_iter(table.sessions.members_of(group_id));
         drop(table);
-        let member_id = |holder| Some(members.get(&holder)?.chars().take(MEMBER_ID_CHARS_MAX).collect());
+        let digests: HashMap<Holder, u64> = members
+            .iter()
+            .map(|(holder, id)| (*holder, member_digest(id)))
+            .collect();
         let (mut answer, now_ms) = (InFlight::default(), self.parts.clock.monotonic_ms());
         for shared in partitions {
             let id = shared.partition.topic_partition();
@@ -39,7 +39,7 @@ impl SharePartitionService {
                     delivery_count: run.status.delivery_count,
                     state: match run.status.state {
                         RecordState::Acquired(lock) => FlightState::Acquired {
-                            member_id: member_id(lock.holder),
+                            member: digests.get(&lock.holder).copied(),
                             lock_ms_left: lock.deadline_ms.saturating_sub(now_ms).max(0),
                         },
                         RecordState::Archiving(_) => FlightState::Archiving,

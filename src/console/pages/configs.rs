@@ -344,6 +344,12 @@ fn warning(key: &str) -> Option<&'static str> {
             "A lower value acknowledges records that have fewer copies. A higher one refuses producers with \
              acks=all while fewer replicas are in sync.",
         ),
+        "errors.deadletterqueue.topic.name" => {
+            Some("Without a topic, the dead letters that wait to be written are given up.")
+        }
+        "share.delivery.count.limit" => Some(
+            "With a lower limit, records that were delivered that often are given up when they are released.",
+        ),
         _ => None,
     }
 }

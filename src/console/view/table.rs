@@ -44,7 +44,8 @@ macro_rules! keys_from {
 }
 keys_from!(i16, i32, i64, u32, u64 => |number| Key::Number(i128::from(number)));
 keys_from!(usize => |count| Key::Number(count as i128));
-keys_from!(&str, &String, String => |text| Key::Text(String::from(text)));
+keys_from!(&str, &String => |text| Key::Text(String::from(text)));
+keys_from!(String => Key::Text);
 keys_from!(&[i32], &Vec<i32> => |ids: &[i32]| Key::Numbers(ids.to_vec()));
 keys_from!(&TopicPartition => |partition: &TopicPartition| Key::Partition(partition.clone()));
 

@@ -75,7 +75,7 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
         hindrances::held_back(visit, &group, &logs),
         in_flight(visit, &group)
     );
-    let mut flow = pace::figures(pace, lag.records.filter(|_| lag.unknown == 0));
+    let mut flow = pace::figures(pace, &lag, !group.members().is_empty());
     flow.extend(in_flight.map(|count| ("In flight", count, html! { "delivered, and not finished" })));
     let table = match &group.positions {
         // `widgets::unread` stands in for a part of the page that could not be read, and says why.

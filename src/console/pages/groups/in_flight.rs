@@ -1,12 +1,14 @@
 //! The records that a share group has in flight. Only the leaders of their partitions know them.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::group::Group;
 use super::{detail, link, reading, topic_link};
 use crate::cluster_client::Node;
-use crate::common::in_flight::{FlightState, RangeInFlight};
+use crate::common::in_flight::{FlightState, RangeInFlight, member_digest};
 use crate::console::link::Link;
 use crate::console::pages::topics::measures::impatient;
 use crate::console::reply::{ConsoleResult, Problem};
@@ -54,7 +56,9 @@ impl Flights {
 
     /// The number of records, as a link to their list.
     pub(super) fn figure(&self, group: &Group) -> Markup {
-        text::or_unknown(self.has_answers.then(|| {
+        // A leader forgets the records of a group without members, though some may wait for their redelivery.
+        let is_known = self.has_answers && (self.records > 0 || !group.members().is_empty());
+        text::or_unknown(is_known.then(|| {
             html! {
                 a href=(link("group-in-flight", &group.id)) {
                     @if !self.is_whole() { "≥ " } (text::number(self.records))
@@ -116,22 +120,11 @@ fn state_of(range: &RangeInFlight) -> (Tone, &'static str) {
     }
 }
 
-/// The id of the member that holds the records, and the time that its lock has left.
-fn lock_of(range: &RangeInFlight) -> (Option<&str>, Option<i64>) {
-    match &range.state {
-        FlightState::Acquired {
-            member_id,
-            lock_ms_left,
-        } => (member_id.as_deref(), Some(*lock_ms_left)),
-        _ => (None, None),
+fn lock_ms_left(range: &RangeInFlight) -> Option<i64> {
+    match range.state {
+        FlightState::Acquired { lock_ms_left, .. } => Some(lock_ms_left),
+        _ => None,
     }
-}
-
-/// The client id of that member. One that has left the group may still hold records, and goes by its own id.
-fn holder<'a>(group: &'a Group, range: &'a RangeInFlight) -> Option<&'a str> {
-    let id = lock_of(range).0?;
-    let member = group.members().iter().find(|member| member.member_id == id);
-    Some(member.map_or(id, |member| &member.client_id))
 }
 
 fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Markup {
@@ -145,6 +138,17 @@ fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Markup {
         "#Lock ends in",
         "Member",
     ];
+    let members = BTreeMap::from_iter(
+        group
+            .members()
+            .iter()
+            .map(|it| (member_digest(&it.member_id), it)),
+    );
+    // A member that has left the group may still hold records, and the ACLs may hide the members.
+    let holder = |range: &RangeInFlight| match range.state {
+        FlightState::Acquired { member, .. } => Some(members.get(&member?).copied()),
+        _ => None,
+    };
     visit.table(columns).given_by("topic").paged(
         Vec::from_iter(ranges),
         |it| {
@@ -155,12 +159,12 @@ fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Markup {
                 it.records,
                 state_of(it).1,
                 it.delivery_count,
-                lock_of(it).1,
-                holder(group, it),
+                lock_ms_left(it),
+                holder(it).flatten().map(|member| &member.client_id),
             ]
         },
         |it| {
-            let ((tone, state), (member_id, lock_ms_left)) = (state_of(it), lock_of(it));
+            let (tone, state) = state_of(it);
             let records = Link::records_from(&it.topic, it.partition, it.first_offset);
             html! {
                 tr {
@@ -170,9 +174,11 @@ fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Markup {
                     td.number { (text::number(it.records)) }
                     td { (widgets::badge(tone, state)) }
                     td.number { (it.delivery_count) }
-                    td.number { (text::or_unknown(lock_ms_left.map(text::duration))) }
-                    td.wide title=[member_id.map(text::printable)] {
-                        (text::or_unknown(holder(group, it).map(text::name)))
+                    td.number { (text::or_unknown(lock_ms_left(it).map(text::duration))) }
+                    @match holder(it) {
+                        Some(Some(member)) => td.wide title=(text::printable(&member.member_id)) { (text::name(&member.client_id)) },
+                        Some(None) => td.wide.muted { "one that is not listed" },
+                        None => td.wide { (text::unknown()) },
                     }
                 }
             }

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use super::group::Lag;
 use crate::console::history::Point;
 use crate::console::view::text;
 
@@ -9,6 +10,8 @@ use crate::console::view::text;
 const WINDOW_MS: i64 = 60_000;
 /// For the same reason, a group that reads all at once still seems to be a few seconds behind.
 const KEEPING_UP_SECONDS: f64 = 10.0;
+/// Kafka Streams commits every 30 seconds.
+const COMMIT_INTERVAL_MS_MAX: i64 = 45_000;
 
 /// The rates are records in a second.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -41,11 +44,16 @@ impl Pace {
         })
     }
 
-    /// A short answer to when the lag will be gone, and its reason.
-    fn outlook(self, lag: i64) -> (String, String) {
+    /// A short answer to when the lag will be gone, and its reason. It is about the sum of the partitions.
+    fn outlook(self, lag: i64, has_members: bool) -> (String, String) {
         let gain = self.read - self.written;
         let (answer, reason) = if lag as f64 <= self.read * KEEPING_UP_SECONDS {
-            ("Keeps up", "it is at most a few seconds behind".to_owned())
+            ("Keeps up", "its total lag is a few seconds of reading".to_owned())
+        } else if self.read == 0.0 && has_members && self.span_ms < COMMIT_INTERVAL_MS_MAX {
+            (
+                "Not known yet",
+                "its members have not committed in this time".to_owned(),
+            )
         } else if gain > 0.0 {
             let time = text::duration((lag as f64 / gain * 1000.0) as i64);
             return (
@@ -67,8 +75,12 @@ fn per_second(records: f64) -> String {
     format!("{}/s", text::amount(records))
 }
 
-/// `lag` is `None` if it is not known for all partitions that have an offset.
-pub(super) fn figures(pace: Option<Pace>, lag: Option<i64>) -> Vec<(&'static str, Markup, Markup)> {
+pub(super) fn figures(
+    pace: Option<Pace>,
+    whole: &Lag,
+    has_members: bool,
+) -> Vec<(&'static str, Markup, Markup)> {
+    let lag = whole.records.filter(|_| whole.unknown == 0);
     let remark = match (pace, lag) {
         (Some(pace), _) => format!("records, over the last {}", text::duration(pace.span_ms)),
         (None, Some(_)) => "known at the next refresh".to_owned(),
@@ -76,9 +88,16 @@ pub(super) fn figures(pace: Option<Pace>, lag: Option<i64>) -> Vec<(&'static str
     };
     let rate = |name, rate: Option<f64>| (name, text::or_unknown(rate.map(per_second)), html! { (remark) });
     let (answer, reason) = match (pace, lag) {
+        _ if whole.unstarted > 0 => (
+            text::unknown(),
+            format!(
+                "it has no offset in {}",
+                text::counted(whole.unstarted, "partition")
+            ),
+        ),
         (_, Some(0)) => (html! { "Caught up" }, "nothing is left to read".to_owned()),
         (Some(pace), Some(lag)) => {
-            let (answer, reason) = pace.outlook(lag);
+            let (answer, reason) = pace.outlook(lag, has_members);
             (html! { (answer) }, reason)
         }
         _ => (text::unknown(), remark.clone()),

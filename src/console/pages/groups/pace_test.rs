@@ -49,9 +49,26 @@ fn outlook_follows_from_the_difference_of_the_rates() {
                 read,
                 span_ms
             }
-            .outlook(lag)
+            .outlook(lag, false)
             .0,
             answer
         );
     }
+}
+
+#[test]
+fn group_that_commits_rarely_is_not_said_to_fall_behind_at_once() {
+    let outlook = |span_ms| {
+        Pace {
+            written: 100.0,
+            read: 0.0,
+            span_ms,
+        }
+        .outlook(500, true)
+        .0
+    };
+    assert_eq!(
+        [outlook(25_000), outlook(55_000)],
+        ["Not known yet", "Falls behind"]
+    );
 }

@@ -146,13 +146,13 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     };
     let first = visit.query.exact("from").unwrap_or_default();
     let body = match Readers::of(visit, &subject, first, time_max).await {
-        Ok(readers) => list(&table, &subject, &readers),
+        Ok(readers) => list(visit, &table, &subject, &readers),
         Err(problem) => html! { .card { (widgets::unread(problem)) } },
     };
     Ok(subject.tab(visit, "Groups", body).into())
 }
 
-fn list(table: &Table<4>, subject: &Subject<'_>, readers: &Readers) -> Markup {
+fn list(visit: &Visit, table: &Table<4>, subject: &Subject<'_>, readers: &Readers) -> Markup {
     let keys = |it: &&Reader| keys![&it.id, &it.state, it.offsets.len(), it.lag];
     let row = |reader: &&Reader| {
         html! {
@@ -178,7 +178,7 @@ fn list(table: &Table<4>, subject: &Subject<'_>, readers: &Readers) -> Markup {
                 "This page has looked at " (text::number(readers.looked_at)) " of "
                 (text::counted(readers.listed, "group")) ". "
                 @if let Some(next) = &readers.next {
-                    a href=(subject.link("topic-groups").with("from", next)) { "Look at the next ones" }
+                    a href=(visit.here.clone().without("page").with("from", next)) { "Look at the next ones" }
                 }
             }))
         }

@@ -18,10 +18,11 @@ use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::security::acl::AclOperation::{Describe, Read};
 use crate::stable_sort::StableSort;
+use crate::tools::health::diagnosis::PATIENCE_MS;
 use crate::tools::shell::quoting::flag;
 
-/// The id of the coordinator, and what it knows of the transactional id.
-async fn find(visit: &Visit, id: &str) -> ConsoleResult<(i32, DescribedTransaction)> {
+/// The coordinator, and what it knows of the transactional id.
+async fn find(visit: &Visit, id: &str) -> ConsoleResult<(Node, DescribedTransaction)> {
     let brokers = visit.cluster.nodes().await?;
     let ask = async |broker: &Node| {
         let broker = impatient(visit).only_at(broker.address.clone());
@@ -31,7 +32,7 @@ async fn find(visit: &Visit, id: &str) -> ConsoleResult<(i32, DescribedTransacti
     let (mut failure, mut is_denied_by_coordinator) = (None, false);
     for (broker, answer) in brokers.iter().zip(join_all(brokers.iter().map(ask)).await) {
         match answer {
-            Ok(transaction) => return Ok((broker.id, transaction)),
+            Ok(transaction) => return Ok((broker.clone(), transaction)),
             Err(error) => match error.code() {
                 ErrorCode::TransactionalIdNotFound => is_denied_by_coordinator = true,
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {}
@@ -65,18 +66,21 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let content = html! {
         (figures(&transaction, visit.now_ms))
         (widgets::card("Partitions", partitions))
-        @if transaction.state == "Ongoing" {
+        @if transaction.state == "Ongoing" && age_ms(&transaction, visit.now_ms).is_some_and(|age| age >= PATIENCE_MS) {
             .card { .padded {
                 p {
-                    "Consumers with read_committed wait for it in each of its partitions. This command aborts it "
-                    "and fences its producer:"
+                    "Consumers with read_committed wait for it in each of its partitions. This command fences "
+                    "its producer, and aborts the transaction that is open then:"
                 }
-                pre { "kavka transactions forceTerminateTransaction " (flag("transactionalId", id)) }
+                pre {
+                    "kavka transactions " (flag("bootstrap-server", &coordinator.address.to_string()))
+                    " forceTerminateTransaction " (flag("transactionalId", id))
+                }
             } }
         }
     };
     let subtitle = html! {
-        "A transactional id, coordinated by " a href=(Link::broker(coordinator)) { "broker " (coordinator) }
+        "A transactional id, coordinated by " a href=(Link::broker(coordinator.id)) { "broker " (coordinator.id) }
     };
     Ok(Page::new(id, widgets::live("transaction", content))
         .under(Link::to("transactions"), "Transactions")

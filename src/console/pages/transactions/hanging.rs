@@ -50,6 +50,8 @@ pub(super) async fn of(visit: &Visit, brokers: &[Node]) -> Hanging {
         .iter()
         .filter(|(_, report)| !matches!(report, Ok(Some(_))));
     let untelling = Vec::from_iter(untelling.map(|(broker, _)| broker.id));
+    let mut topics = metadata.iter().flat_map(|all| all.known_topics());
+    let leaderless = topics.find(|(_, topic)| topic.partitions.iter().any(|it| it.leader.is_none()));
     let remark = html! {
         @if let Some(first) = untelling.first() {
             "Hanging transactions cannot be seen on broker " (listed(&untelling)) ". That needs Describe on the "
@@ -59,6 +61,8 @@ pub(super) async fn of(visit: &Visit, brokers: &[Node]) -> Hanging {
             "Hanging transactions cannot be seen: " (text::name(&error.to_string()))
         } @else if let Some(reason) = doubt {
             "Whether a transaction hangs cannot be told, because " (text::name(&reason)) "."
+        } @else if let Some((name, _)) = leaderless {
+            "Whether a transaction hangs cannot be told for a partition without a leader, as in " (text::name(name)) "."
         } @else if open.is_empty() {
             "No transaction hangs in the topics that you may see."
         }
@@ -120,6 +124,6 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
             }
         },
     );
-    let effect = html! { "Consumers with read_committed cannot pass them until they are aborted." };
-    widgets::card_with("Transactions without a coordinator", effect, rows)
+    let effect = html! { "Consumers with read_committed cannot pass them until they end." };
+    widgets::card_with("Transactions that hang, or may", effect, rows)
 }
