@@ -19,6 +19,7 @@ use crate::io::clock::{Clock, SystemClock};
 use crate::tools::records::json_line;
 use crate::tools::shell::files::read_properties;
 use crate::tools::shell::flags::{file, optional_value, switch, value};
+use crate::tools::shell::units::counted;
 use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
 
 pub(super) const TOOL: Tool = Tool {
@@ -216,6 +217,7 @@ async fn run(call: &Call) -> ToolResult {
         producer: Producer::new(cluster, &topic, settings),
         reader,
         encoder,
+        acknowledged: 0,
         losses: Losses {
             call,
             topic: &topic,
@@ -236,6 +238,10 @@ async fn run(call: &Call) -> ToolResult {
         }
     };
     console.report_losses();
+    if console.encoder.as_ref().is_some_and(|encoder| encoder.reads_json) {
+        call.out
+            .note(&format!("Sent {}.", counted(console.acknowledged, "record")));
+    }
     result.and(closed)?;
     // This fails if the producer as a whole has failed. Lost records fail only `kavka console-producer`.
     console.producer.check().map_err(|_| ToolError::Exit(1))?;
@@ -255,6 +261,7 @@ struct Console<'a> {
     producer: Producer,
     reader: LineReader,
     encoder: Option<Encoder>,
+    acknowledged: usize,
     losses: Losses<'a>,
     is_sync: bool,
     prompts: bool,
@@ -324,7 +331,12 @@ impl Console<'_> {
         };
         let draft;
         let (record, partition) = match &mut self.encoder {
-            None => (self.reader.read(line, now_ms, headers)?, None),
+            None => {
+                if number == 1 && line.starts_with("{\"topic\":") && line.contains("\"timestamp_type\":") {
+                    self.call.out.warn("The lines look like whole records, but each is sent as a value. --input json reads them.");
+                }
+                (self.reader.read(line, now_ms, headers)?, None)
+            }
             Some(encoder) if encoder.reads_json => {
                 self.reader.pass_line();
                 if line.trim().is_empty() {
@@ -372,8 +384,9 @@ impl Console<'_> {
     fn report_losses(&mut self) {
         self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
-            if let Err(error) = &outcome.result {
-                self.losses.add(outcome.count, error);
+            match &outcome.result {
+                Ok(()) => self.acknowledged += outcome.count,
+                Err(error) => self.losses.add(outcome.count, error),
             }
         }
     }

@@ -48,7 +48,7 @@ pub(crate) fn query_flags() -> [Arg; 6] {
         value(
             "field",
             "PATH=VALUE",
-            "Only values with this field, as in customer.name=Ada. It may be repeated.",
+            "Only values with this field, as in address.city=Praha. It may be repeated.",
         ),
         value(
             "text",

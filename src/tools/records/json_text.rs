@@ -47,7 +47,13 @@ impl<'a> Token<'a> {
     /// True if people would type this value as `typed`. The number `1.50` is also typed as `1.5`.
     pub(super) fn is_typed_as(self, typed: &str) -> bool {
         match self.kind {
-            TokenKind::String => self.text == typed || self.content() == typed,
+            TokenKind::String => {
+                let content = self.content();
+                // A decimal of a schema is a string.
+                let is_same_number =
+                    || shortest(&content) == shortest(typed) && content.parse::<f64>().is_ok();
+                self.text == typed || content == typed || is_same_number()
+            }
             TokenKind::Word => shortest(self.text) == shortest(typed),
             _ => false,
         }
@@ -125,10 +131,19 @@ impl Tokens<'_> {
     }
 
     /// Seeks in the value that begins with `first`. If nothing is found, that value has been passed.
-    fn seek(&mut self, first: Token<'_>, path: &str, typed: &str, depth: usize) -> Option<Range<usize>> {
+    fn seek(
+        &mut self,
+        first: Token<'_>,
+        path: &str,
+        typed: Option<&str>,
+        depth: usize,
+    ) -> Option<Range<usize>> {
+        if path.is_empty() && typed.is_none_or(|typed| first.is_typed_as(typed)) {
+            return Some(first.start..first.end());
+        }
         if first.kind != TokenKind::Opening || depth == DEPTH_MAX {
             self.pass(first);
-            return (path.is_empty() && first.is_typed_as(typed)).then(|| first.start..first.end());
+            return None;
         }
         loop {
             let mut value = self.next().filter(|token| token.kind != TokenKind::Closing)?;
@@ -148,9 +163,9 @@ impl Tokens<'_> {
     }
 }
 
-/// Where the field at `path` has the value `typed`. Arrays are looked through, so `items.sku` is that field
-/// of any item.
-pub(super) fn find_field(json: &str, path: &str, typed: &str) -> Option<Range<usize>> {
+/// Where the field at `path` has the value `typed`, or else any value. Arrays are looked through, so
+/// `items.sku` is that field of any item.
+pub(super) fn find_field(json: &str, path: &str, typed: Option<&str>) -> Option<Range<usize>> {
     let mut tokens = tokens(json);
     let first = tokens.next()?;
     tokens.seek(first, path, typed, 0)

@@ -1,5 +1,6 @@
 //! Which records are wanted, and where a match lies. Pure.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use regex::bytes::Regex;
@@ -10,6 +11,8 @@ use crate::cluster_client::consumer::ConsumerRecord;
 
 const TEXT_BYTES_MAX: usize = 256;
 const CONDITIONS_MAX: usize = 16;
+/// A value has been searched for fields.
+const HAS_LOOKED: u64 = 1 << CONDITIONS_MAX;
 const MARKS_MAX: usize = 100;
 
 /// What a user has typed. A record must meet all of it.
@@ -32,7 +35,7 @@ pub(crate) enum QueryError {
     LongText,
     #[error("A search may name at most {CONDITIONS_MAX} headers and fields.")]
     ManyConditions,
-    #[error("Write a field with its value, as in customer.name=Ada.")]
+    #[error("Write a field with its value, as in customer=Ada or address.city=Praha.")]
     Field,
     #[error("The end of the time must lie after its start.")]
     NoTime,
@@ -64,6 +67,9 @@ pub(crate) struct Query {
     headers: Vec<(String, Option<String>)>,
     fields: Vec<(String, String)>,
     times: (Option<i64>, Option<i64>),
+    /// One bit for each of `fields` that a value has had, and `HAS_LOOKED`. A search that takes several steps
+    /// hands it on.
+    pub(crate) seen_fields: Cell<u64>,
 }
 
 impl Query {
@@ -112,6 +118,7 @@ impl Query {
                 .collect::<Option<_>>()
                 .ok_or(QueryError::Field)?,
             times: (criteria.since_ms, criteria.until_ms),
+            seen_fields: Cell::new(0),
         })
     }
 
@@ -122,6 +129,18 @@ impl Query {
 
     pub(crate) fn is_text_alone(&self) -> bool {
         self.key.is_none() && self.headers.is_empty() && self.fields.is_empty() && self.times == (None, None)
+    }
+
+    /// A sentence about a field that no value has had, since its name is probably mistyped.
+    pub(crate) fn unseen_field(&self) -> Option<String> {
+        let seen = self.seen_fields.get();
+        let (_, (path, _)) = self
+            .fields
+            .iter()
+            .enumerate()
+            .find(|(index, _)| seen & (1 << index) == 0)?;
+        (seen & HAS_LOOKED != 0)
+            .then(|| format!("None of the values that were searched has the field {path}."))
     }
 
     /// It decodes only what the cheaper conditions have left.
@@ -172,10 +191,15 @@ impl Query {
         };
         let json = value.json.or_else(|| str::from_utf8(value.bytes).ok());
         let json = json.unwrap_or_default().trim_start_matches('\u{feff}');
+        let mut seen = self.seen_fields.get() | HAS_LOOKED;
+        for (index, (path, _)) in self.fields.iter().enumerate() {
+            seen |= u64::from(seen & (1 << index) == 0 && find_field(json, path, None).is_some()) << index;
+        }
+        self.seen_fields.set(seen);
         match self
             .fields
             .iter()
-            .all(|(path, typed)| find_field(json, path, typed).is_some())
+            .all(|(path, typed)| find_field(json, path, Some(typed)).is_some())
         {
             true => Finding::Match,
             false if value.problem.is_none() && !json.starts_with(['{', '[']) && value.is_binary() => {
@@ -229,7 +253,7 @@ impl Query {
                 marks.extend(
                     self.fields
                         .iter()
-                        .filter_map(|(path, typed)| find_field(shown, path, typed)),
+                        .filter_map(|(path, typed)| find_field(shown, path, Some(typed))),
                 );
             }
             None => {}

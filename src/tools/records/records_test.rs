@@ -112,7 +112,7 @@ proptest! {
 
     #[test]
     fn any_text_has_tokens_and_fields(text in r#"[{}\[\]",:\\a é1.]{0,30}"#, path in "[a.]{0,4}") {
-        let found = json_text::find_field(&text, &path, "1");
+        let found = json_text::find_field(&text, &path, Some("1"));
         prop_assert!(found.is_none_or(|range| text[range].contains('1')));
         prop_assert!(json_line::read(&text, &mut catalog()).is_err());
     }
@@ -375,4 +375,29 @@ fn record_that_cannot_be_decoded_is_not_denied() {
     for criteria in [field, text("21")] {
         assert!(matches!(judge(&criteria, &cut), Finding::Undecided(_)));
     }
+}
+
+#[test]
+fn mistyped_field_is_named_and_an_amount_needs_no_zeros() {
+    let unseen = |field| {
+        let criteria = Criteria {
+            fields: vec![field],
+            ..Criteria::default()
+        };
+        let (query, mut decoder) = (
+            Query::new(&criteria, Format::Auto).unwrap(),
+            Decoder::new([Format::Auto; 2], catalog()),
+        );
+        assert_eq!(query.unseen_field(), None);
+        let finding = with_record("t", &draft(None, br#"{"total":"3.90"}"#), |record| {
+            query.judge(record, &mut decoder)
+        });
+        (finding, query.unseen_field().is_some())
+    };
+    let expected = [
+        (Finding::Match, false),
+        (Finding::NoMatch, false),
+        (Finding::NoMatch, true),
+    ];
+    assert_eq!(["total=3.9", "total=4", "totl=3.90"].map(unseen), expected);
 }

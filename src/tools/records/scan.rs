@@ -49,6 +49,8 @@ pub(crate) struct Tally {
     pub(crate) offsets: i64,
     pub(crate) offsets_read: i64,
     pub(crate) matches: u64,
+    /// A sentence about a field that no value has had.
+    pub(crate) unseen_field: Option<String>,
     /// A sentence about each of the first gaps.
     named_gaps: Vec<String>,
     gap_count: usize,
@@ -130,6 +132,7 @@ impl Scan {
                 watch(&sifter.tally)?;
             }
         }
+        sifter.tally.unseen_field = sifter.query.unseen_field();
         let finish = move || sifter.flush().map(|()| sifter.tally);
         Ok(tokio::task::spawn_blocking(finish)
             .await

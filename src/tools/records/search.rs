@@ -135,7 +135,9 @@ async fn print_matches(call: &Call, scan: Scan) -> ToolResult {
     draw("");
     let tally = tally?;
     let (found, gaps) = (counted(tally.matches as usize, "record"), tally.gaps());
-    gaps.iter().for_each(|gap| call.out.note(gap));
+    gaps.iter()
+        .chain(&tally.unseen_field)
+        .for_each(|remark| call.out.note(remark));
     if tally.matches == matches_max {
         call.out
             .note(&format!("Found {found}, and stopped at --max-messages."));

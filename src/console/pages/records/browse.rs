@@ -32,6 +32,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         let ranges = starts
             .iter()
             .map(|it| (it.partition.clone(), it.towards(choice.direction)));
+        choice.query.seen_fields.set(choice.so_far.seen_fields);
         let room = ROWS.saturating_sub(choice.so_far.matches as usize).max(1);
         let search = Search::new(
             ranges.collect(),
@@ -237,7 +238,7 @@ fn nothing(
         ),
         false if began_within => (
             "No record was found from here on",
-            "Those on the other side of this page's start were not searched. Go back a page, or choose another start.",
+            "The search began within the log. To search all of it, start at the newest or at the beginning.",
         ),
         true if began_within => (
             "There are no further records",
@@ -261,7 +262,7 @@ fn nothing(
     };
     widgets::empty(
         title,
-        html! { p { (advice) @if let Some(link) = elsewhere { " " (link) } } },
+        html! { p { @if let Some(hint) = found.search.query.unseen_field() { strong { (text::name(&hint)) } " " } (advice) @if let Some(link) = elsewhere { " " (link) } } },
     )
 }
 

@@ -18,8 +18,6 @@ pub(super) const BEFORE: &str = "before";
 pub(super) const AFTER: &str = "after";
 /// The parameters for the formats of the key and of the value.
 pub(super) const FORMATS: [&str; 2] = ["key-format", "value-format"];
-/// The parameters that go on to the page of one record, so that it looks as its row does.
-pub(super) const LOOKS: [&str; 7] = ["q", "key", "header", "field", "format", FORMATS[0], FORMATS[1]];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -131,6 +129,14 @@ impl Choice {
         let first = if end - start > 1 && end < count { end } else { 0 };
         (end - start < count).then(|| first..count.min(first + PARTITIONS_MAX))
     }
+}
+
+/// The parameters that go on to the page of one record, so that it looks as its row does, and back.
+pub(super) fn looks_of(query: &Fields) -> impl Iterator<Item = (String, String)> {
+    let names = ["q", "key", "header", "field", "format", FORMATS[0], FORMATS[1]];
+    let is_kept =
+        move |(name, value): &&(String, String)| names.contains(&name.as_str()) && !value.is_empty();
+    query.pairs().iter().filter(is_kept).cloned()
 }
 
 /// The parameter `format` sets both.

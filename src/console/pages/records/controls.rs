@@ -43,7 +43,7 @@ pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
                 (input("Text", "q", "In key, value or headers"))
                 (input("Key", "key", "The whole key"))
                 (input("Header", "header", "name=value"))
-                (input("Field of the value", "field", "customer.name=Ada"))
+                (input("Field of the value", "field", "path.to.field=value"))
             }
             .controls {
                 (select("Partition", "partition", &Vec::from_iter([("", "All")].into_iter().chain(partitions))))

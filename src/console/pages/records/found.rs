@@ -145,6 +145,7 @@ impl Found {
         let mut total = choice.so_far;
         total.offsets += self.search.offsets_passed().unsigned_abs();
         total.matches += self.search.rows().count() as u64;
+        total.seen_fields = self.search.query.seen_fields.get();
         total.undecided += self.search.undecided.0;
         // The next step in the same partitions tries those again that have failed.
         let failures = if self.was_stopped {

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::reading::{catalog, decoder, off_thread};
+use super::choice::looks_of;
+use super::reading::{catalog, decoder, fetch, off_thread};
 use super::row::tone_of;
 use super::single::{meaning_of, read};
 use super::typed::{NULL, Original, SCHEMA, Typed, TypedPart};
+use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::producer::Headers;
 use crate::cluster_client::{ClusterError, Partition};
 use crate::console::link::Link;
@@ -89,7 +91,8 @@ fn page(visit: &Visit, subject: &Subject<'_>, typed: &Typed, original: Option<&O
             }
             @let hint = original.map(|_| "In the same topic, it is the original's unless you change the key.");
             (forms::field("Partition", hint, html! {
-                input type="number" name="partition" min="0" value=[sent("partition")] placeholder="Chosen by the key";
+                input type="number" name="partition" min="0" value=[sent("partition")]
+                    placeholder=(if original.is_some() { "Automatic" } else { "Chosen by the key" });
             }))
         }
         @if original.is_some() {
@@ -190,14 +193,22 @@ async fn produce(
         text::number(offset),
         subject.name
     );
-    // Its user may lack the permission to read, so the answer is a page that needs none, or only what the
-    // original has needed.
-    let next = match original.filter(|_| other.is_none()) {
-        Some(_) => Link::to("record")
-            .with_all(visit.here.query().iter().cloned())
+    // The user may lack the permission to read this topic, and then gets a page that needs none.
+    let trial = fetch(
+        visit,
+        subject,
+        partition.partition,
+        offset,
+        1,
+        IsolationLevel::ReadUncommitted,
+    );
+    let next = match original.is_some() && trial.await.is_ok() {
+        true => Link::to("record")
+            .with("topic", subject.name)
             .with("partition", partition.partition)
-            .with("offset", offset),
-        None => Link::to("produce").with("topic", subject.name),
+            .with("offset", offset)
+            .with_all(looks_of(&visit.query)),
+        false => Link::to("produce").with("topic", subject.name),
     };
     Ok(Reply::Done(next, done))
 }

@@ -7,7 +7,7 @@ use std::fmt::{self, Display};
 
 pub(super) const SO_FAR: &str = "so-far";
 
-/// An address has it as five numbers with dots between them.
+/// An address has it as six numbers with dots between them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct SoFar {
     pub(super) offsets: u64,
@@ -16,6 +16,8 @@ pub(super) struct SoFar {
     pub(super) gaps: u64,
     /// The records that could not be decoded, and may match.
     pub(super) undecided: u64,
+    /// What the query has noted of the fields that it seeks.
+    pub(super) seen_fields: u64,
     /// One bit for each of the constants below.
     flags: u64,
 }
@@ -38,12 +40,13 @@ impl SoFar {
         // The bound keeps the sums from overflowing.
         let number = |text: &str| text.parse().ok().filter(|number| *number < 1 << 62);
         let numbers: Vec<u64> = text.split('.').map(number).collect::<Option<_>>()?;
-        let [offsets, matches, gaps, undecided, flags] = numbers.try_into().ok()?;
+        let [offsets, matches, gaps, undecided, seen_fields, flags] = numbers.try_into().ok()?;
         Some(Self {
             offsets,
             matches,
             gaps,
             undecided,
+            seen_fields,
             flags,
         })
     }
@@ -69,8 +72,12 @@ impl Display for SoFar {
             matches,
             gaps,
             undecided,
+            seen_fields,
             flags,
         } = self;
-        write!(formatter, "{offsets}.{matches}.{gaps}.{undecided}.{flags}")
+        write!(
+            formatter,
+            "{offsets}.{matches}.{gaps}.{undecided}.{seen_fields}.{flags}"
+        )
     }
 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::choice::LOOKS;
+use super::choice::looks_of;
 use super::payload::{Payload, shown};
 use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
 use crate::console::fields::Fields;
@@ -96,14 +96,11 @@ impl Row {
 
     /// It keeps the formats and the search that the address `query` has.
     pub(super) fn link(&self, path: &'static str, topic: &str, query: &Fields) -> Link {
-        let is_kept = |(name, value): &&(String, String)| {
-            LOOKS.contains(&name.as_str()) && !["", "auto"].contains(&value.as_str())
-        };
         Link::to(path)
             .with("topic", topic)
             .with("partition", self.partition)
             .with("offset", self.offset)
-            .with_all(query.pairs().iter().filter(is_kept).cloned())
+            .with_all(looks_of(query))
     }
 
     pub(super) fn in_table(&self, topic: &str, query: &Fields) -> Markup {

@@ -3,6 +3,10 @@
 //! Each partition is a lane that is read from one end. A page holds all matches between the offset at which
 //! a lane began and the one at which it stands. Timestamps only choose among the lanes, so pages that begin
 //! where others ended neither skip nor repeat a record, whatever the timestamps are.
+//!
+//! A record may have a time that does not fit its place, as when it was sent again with its original one.
+//! It is then sorted by the times of its neighbours. By its own, it would hold up the rest of its lane for
+//! thousands of pages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -15,6 +19,8 @@ use crate::tools::records::{Decoder, Finding, INFLATED_BATCH_MAX, Query, unread_
 
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 16 << 10;
+/// The first windows of all lanes together hold this many offsets, so that an odd time has its neighbours.
+const FIRST_WINDOWS: usize = 250;
 const EMPTY_FETCHES_MAX: usize = 3;
 const NAMED_BATCHES_MAX: usize = 10;
 
@@ -105,7 +111,7 @@ pub(super) struct Step {
 
 pub(super) struct Search {
     direction: Direction,
-    query: Query,
+    pub(super) query: Query,
     decoder: Decoder,
     rows_max: usize,
     pub(super) lanes: Vec<Lane>,
@@ -141,7 +147,7 @@ impl Search {
             is_outrun: false,
             match_rank: i64::MIN,
             seen_rank: i64::MIN,
-            window: (rows_max / count + 2) as i64,
+            window: (FIRST_WINDOWS / count + 2) as i64,
             fetch_bytes: (FETCH_BYTES_MAX / 4 / count).max(FETCH_BYTES_MIN),
             empty_fetches: 0,
         };
@@ -241,6 +247,7 @@ impl Search {
             // begins.
             room: self.rows_max + 1,
             matches: VecDeque::new(),
+            latest_ms: i64::MIN,
             seen_rank: None,
             undecided: (0, None),
         };
@@ -272,17 +279,23 @@ impl Search {
             .take(NAMED_BATCHES_MAX.saturating_sub(self.unread_batches.len()));
         self.unread_batches
             .extend(unread.map(|(offsets, error)| unread_batch(&lane.partition, offsets, error)));
-        for row in sifted.matches {
-            self.offer(step.lane, row);
+        // No match is sorted behind one that the search has found after it.
+        let mut nearest = i64::MAX;
+        for (rank, _) in sifted.matches.iter_mut().rev() {
+            nearest = nearest.min(*rank);
+            *rank = nearest;
+        }
+        for (rank, row) in sifted.matches {
+            self.offer(step.lane, rank, row);
         }
     }
 
     /// Puts a match on the page. If that overfills it, the last row goes, and its lane ends before that row.
-    fn offer(&mut self, index: usize, row: Row) {
+    fn offer(&mut self, index: usize, rank: i64, row: Row) {
         let Some(lane) = self.lanes.get_mut(index).filter(|lane| !lane.is_outrun) else {
             return;
         };
-        lane.match_rank = lane.match_rank.max(self.direction.rank(row.timestamp));
+        lane.match_rank = lane.match_rank.max(rank);
         self.page
             .insert((lane.match_rank, index, self.direction.rank(row.offset)), row);
         if self.page.len() > self.rows_max
@@ -302,8 +315,9 @@ impl Search {
 struct Sifted {
     direction: Direction,
     room: usize,
-    /// The nearest comes first.
-    matches: VecDeque<Row>,
+    /// Each has the rank of its time, and the nearest comes first.
+    matches: VecDeque<(i64, Row)>,
+    latest_ms: i64,
     seen_rank: Option<i64>,
     undecided: (u64, Option<String>),
 }
@@ -316,6 +330,7 @@ impl Sifted {
         if goes_on || self.seen_rank.is_none() {
             self.seen_rank = Some(self.direction.rank(record.timestamp));
         }
+        self.latest_ms = self.latest_ms.max(record.timestamp);
         if goes_on && self.matches.len() == self.room {
             return;
         }
@@ -324,8 +339,12 @@ impl Sifted {
             Finding::Undecided(reason) => self.undecided = (self.undecided.0 + 1, Some(reason)),
             Finding::Match => {
                 let row = Row::of(record, Cut::FOR_A_LIST, query, decoder);
-                self.matches
-                    .insert(if goes_on { self.matches.len() } else { 0 }, row);
+                match goes_on {
+                    true => self.matches.push_back((record.timestamp, row)),
+                    false => self
+                        .matches
+                        .push_front((self.direction.rank(self.latest_ms), row)),
+                }
                 self.matches.truncate(self.room);
             }
         }

@@ -59,6 +59,8 @@ fn pages(
         let query = Query::new(&criteria, Format::Auto).unwrap();
         let decoder = Decoder::new([Format::Auto; 2], Catalog::of(Err(String::new())));
         let mut search = Search::new(ranges, direction, query, decoder, 4);
+        // These logs are short, and must still take several windows.
+        search.lanes.iter_mut().for_each(|lane| lane.window = 4);
         for round in 0.. {
             let steps = search.steps(2);
             if steps.is_empty() || (round >= rounds_max && search.offsets_passed() > 0) {
@@ -136,6 +138,21 @@ fn partitions_are_merged_by_time() {
     let pages = pages(&[log(0), log(1)], Direction::Older, None, 3, usize::MAX);
     let times = Vec::from_iter(pages.iter().flat_map(Search::rows).map(|it| it.timestamp));
     assert_eq!(times, Vec::from_iter((0..18).rev()));
+}
+
+#[test]
+fn record_with_an_odd_time_does_not_hold_up_its_partition() {
+    let log = |odd: Option<(i64, i64)>| {
+        let time = |offset| {
+            odd.filter(|odd| odd.0 == offset)
+                .map_or(100 + offset, |odd| odd.1)
+        };
+        Log::from_iter((0..9).map(|it| batch(&[(it, time(it), b"")], Compression::None)))
+    };
+    for (direction, odd) in [(Direction::Older, (8, 1)), (Direction::Newer, (0, 999))] {
+        let pages = pages(&[log(Some(odd)), log(None)], direction, None, 9, usize::MAX);
+        assert!(pages[0].rows().any(|it| it.partition == 0), "{direction:?}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::choice::{FORMATS, query_of};
+use super::choice::{FORMATS, looks_of, query_of};
 use super::controls::format_fields;
 use super::payload::{Payload, shown};
 use super::reading::{decoder, fetch, off_thread, problem_of};
@@ -107,9 +107,10 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
     };
     let title = format!("Partition {}, offset {}", row.partition, text::number(row.offset));
-    let page = subject
-        .page_below(&title, body)
-        .under(Link::records(subject.name), "Records");
+    let page = subject.page_below(&title, body).under(
+        Link::records(subject.name).with_all(looks_of(&visit.query)),
+        "Records",
+    );
     Ok(page.with_subtitle(subtitle).with_actions(actions).into())
 }
 

@@ -16,13 +16,17 @@ use crate::tools::records::{Catalog, Draft, EncodeError, Encoding, Format, Part}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {
-    #[error("It is not a record as `--output json` prints it: {0}.")]
+    #[error("It is not a record as `--output json` prints it, all on one line as with `jq -c`: {0}.")]
     Shape(#[from] serde_json::Error),
     #[error(
         "Its {0} must be null, a string, or an object with `base64` or with `format` and `data`, such as \
          {{\"format\": \"json\", \"data\": {{\"id\": 7}}}}."
     )]
     Field(&'static str),
+    #[error(
+        "Its {0} does not have the keys that `--output json` prints. The fields belong into `data`: {1}."
+    )]
+    Members(&'static str, serde_json::Error),
     #[error("The Base64 of its {0} is damaged.")]
     Base64(&'static str),
     #[error("Its {0} cannot be encoded. {1}")]
@@ -160,7 +164,7 @@ fn content_of(name: &'static str, field: Option<&RawValue>) -> Result<Content, L
         let text: Option<String> = serde_json::from_str(json).map_err(|_| LineError::Field(name))?;
         return Ok(Content::Bytes(text.map(String::into_bytes)));
     }
-    let field: LineField<'_> = serde_json::from_str(json).map_err(|_| LineError::Field(name))?;
+    let field: LineField<'_> = serde_json::from_str(json).map_err(|error| LineError::Members(name, error))?;
     let members = [
         field.format,
         field.schema,
