@@ -18,7 +18,7 @@ use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
 use crate::stable_sort::CollectByInsert;
 use crate::tools::records::flags::{FORMAT_FLAGS, format_of};
-use crate::tools::records::{self, Decoder, Finding, Format, Part, Query};
+use crate::tools::records::{self, Decoder, Format, Part, Query, Undecided};
 use crate::tools::shell::files::read_properties;
 use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
@@ -118,7 +118,7 @@ pub(super) struct Console<'a> {
     record_count: u64,
     /// The records that the query has left out, and those of them that could not be decoded.
     left_out_count: u64,
-    undecided_count: u64,
+    undecided: Undecided,
 }
 
 impl<'a> Console<'a> {
@@ -150,7 +150,7 @@ impl<'a> Console<'a> {
             rejects_on_error,
             record_count: 0,
             left_out_count: 0,
-            undecided_count: 0,
+            undecided: Undecided::default(),
         })
     }
 
@@ -220,8 +220,8 @@ impl<'a> Console<'a> {
         problem
             .iter()
             .for_each(|problem| call.out.problem_on_stderr(problem));
-        if self.undecided_count > 0 {
-            let count = self.undecided_count;
+        if self.undecided.count > 0 {
+            let count = self.undecided.count;
             call.out.problem_on_stderr(&format!(
                 "Of the records that were left out, {count} could not be decoded."
             ));
@@ -316,19 +316,17 @@ impl<'a> Console<'a> {
     }
 
     fn is_wanted(&mut self, record: &ConsumerRecord<'_>) -> bool {
-        let finding = self
-            .query
-            .as_ref()
-            .map(|query| query.judge(record, &mut self.decoder));
-        if let Some(Finding::Undecided(reason)) = &finding {
-            if self.undecided_count == 0 {
-                self.call
-                    .out
-                    .warn(&format!("Records that cannot be decoded are left out. {reason}"));
-            }
-            self.undecided_count += 1;
+        let Some(query) = &self.query else {
+            return true;
+        };
+        let has_warned = self.undecided.reason.is_some();
+        let is_wanted = self.undecided.note(query.judge(record, &mut self.decoder));
+        if let Some(reason) = self.undecided.reason.as_ref().filter(|_| !has_warned) {
+            self.call
+                .out
+                .warn(&format!("Records that cannot be decoded are left out. {reason}"));
         }
-        finding.is_none_or(|finding| finding == Finding::Match)
+        is_wanted
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) use decoder::{Decoded, Decoder, Form};
 pub(crate) use draft::{Draft, Encoding};
 pub(crate) use format::{EncodeError, Format, Part, hex, readable};
 pub(crate) use listing::{Layout, plain_text};
-pub(crate) use query::{Criteria, Finding, Query};
+pub(crate) use query::{Criteria, Query, Undecided};
 pub(crate) use scan::{INFLATED_BATCH_MAX, Scan, ScanStart, unread_batch};
 
 use super::shell::Tool;

@@ -53,6 +53,28 @@ pub(crate) enum Finding {
     Undecided(String),
 }
 
+/// The records that could not be decoded, and may match.
+#[derive(Debug, Default)]
+pub(crate) struct Undecided {
+    pub(crate) count: u64,
+    /// It is that of the first.
+    pub(crate) reason: Option<String>,
+}
+
+impl Undecided {
+    /// Counts the record if it is undecided, and returns true if it matches.
+    pub(crate) fn note(&mut self, finding: Finding) -> bool {
+        match finding {
+            Finding::Undecided(reason) => {
+                self.count += 1;
+                self.reason.get_or_insert(reason);
+                false
+            }
+            decided => decided == Finding::Match,
+        }
+    }
+}
+
 #[derive(Debug, Clone)]
 struct WantedKey {
     typed: String,

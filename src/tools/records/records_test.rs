@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::query::Finding;
 use super::*;
 use crate::cluster_client::consumer::ConsumerRecord;
 use crate::cluster_client::producer::Headers;

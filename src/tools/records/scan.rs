@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 
-use super::{Decoder, Finding, Layout, Query};
+use super::{Decoder, Layout, Query, Undecided};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::consumer::{ConsumerRecord, Slice, SliceRequest};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic};
@@ -54,8 +54,7 @@ pub(crate) struct Tally {
     /// A sentence about each of the first gaps.
     named_gaps: Vec<String>,
     gap_count: usize,
-    undecided: usize,
-    undecided_reason: Option<String>,
+    undecided: Undecided,
 }
 
 impl Tally {
@@ -70,10 +69,10 @@ impl Tally {
     pub(crate) fn gaps(&self) -> Vec<String> {
         let more = self.gap_count - self.named_gaps.len();
         let more = (more > 0).then(|| format!("There are {more} more such gaps."));
-        let undecided = self.undecided_reason.as_ref().map(|reason| {
+        let undecided = self.undecided.reason.as_ref().map(|reason| {
             format!(
                 "{} could not be decoded, and may match. {reason}",
-                counted(self.undecided, "record")
+                counted(self.undecided.count as usize, "record")
             )
         });
         self.named_gaps
@@ -294,17 +293,14 @@ impl Sifter {
     }
 
     fn offer(&mut self, record: &ConsumerRecord<'_>) -> io::Result<()> {
-        match self.query.judge(record, &mut self.decoder) {
-            Finding::NoMatch => {}
-            Finding::Undecided(reason) => {
-                self.tally.undecided += 1;
-                self.tally.undecided_reason.get_or_insert(reason);
-            }
-            Finding::Match => {
-                self.tally.matches += 1;
-                self.layout
-                    .write(record, &mut self.decoder, &self.query, &mut self.piece)?;
-            }
+        if self
+            .tally
+            .undecided
+            .note(self.query.judge(record, &mut self.decoder))
+        {
+            self.tally.matches += 1;
+            self.layout
+                .write(record, &mut self.decoder, &self.query, &mut self.piece)?;
         }
         if self.piece.len() >= PIECE_BYTES {
             self.flush()

@@ -97,11 +97,10 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     let (next_step, total) = (found.next_step(choice, &first_page, count), found.so_far(choice));
     let elsewhere = other_partitions(subject, choice, &first_page);
     // A search of all partitions has been through the earlier blocks too.
-    let read = if total.has(SoFar::IS_FOR_ALL) {
-        0
-    } else {
-        choice.partitions.start
-    }..choice.partitions.end;
+    let mut read = choice.partitions.clone();
+    if total.has(SoFar::IS_FOR_ALL) {
+        read.start = 0;
+    }
     let elsewhere = elsewhere.filter(|_| read.len() < count && next_step.is_none());
     let content = html! {
         .records.goes-up[goes_up] hidden[rows.is_empty()] {

@@ -146,7 +146,7 @@ impl Found {
         total.offsets += self.search.offsets_passed().unsigned_abs();
         total.matches += self.search.rows().count() as u64;
         total.seen_fields = self.search.query.seen_fields.get();
-        total.undecided += self.search.undecided.0;
+        total.undecided += self.search.undecided.count;
         // The next step in the same partitions tries those again that have failed.
         let failures = if self.was_stopped {
             0
@@ -236,7 +236,7 @@ impl Found {
             @if undecided > 0 {
                 (widgets::notice(Tone::Warn, html! {
                     strong { (text::counted(undecided, "record")) " could not be decoded, and may match." }
-                    @if let Some(reason) = &self.search.undecided.1 { " " (text::name(reason)) }
+                    @if let Some(reason) = &self.search.undecided.reason { " " (text::name(reason)) }
                 }))
             }
             @if !failures.is_empty() || !batches.is_empty() || earlier > 0 {

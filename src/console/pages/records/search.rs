@@ -15,7 +15,7 @@ use super::row::{Cut, Row};
 use crate::cluster_client::consumer::{ConsumerRecord, Slice, SliceReading};
 use crate::common::TopicPartition;
 use crate::stable_sort::StableSort;
-use crate::tools::records::{Decoder, Finding, INFLATED_BATCH_MAX, Query, unread_batch};
+use crate::tools::records::{Decoder, INFLATED_BATCH_MAX, Query, Undecided, unread_batch};
 
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 16 << 10;
@@ -123,8 +123,7 @@ pub(super) struct Search {
     /// A sentence about each of the first batches that could not be read.
     pub(super) unread_batches: Vec<String>,
     pub(super) unread_batch_count: usize,
-    /// The number of records that could not be decoded and may match, and the reason for one of them.
-    pub(super) undecided: (u64, Option<String>),
+    pub(super) undecided: Undecided,
 }
 
 impl Search {
@@ -163,7 +162,7 @@ impl Search {
             inflated_bytes: 0,
             unread_batches: Vec::new(),
             unread_batch_count: 0,
-            undecided: (0, None),
+            undecided: Undecided::default(),
         };
         search.offsets_at_first = search.offsets_left();
         search
@@ -249,7 +248,7 @@ impl Search {
             matches: VecDeque::new(),
             latest_ms: i64::MIN,
             seen_rank: None,
-            undecided: (0, None),
+            undecided: Undecided::default(),
         };
         let reading = slice.read(
             lane.partition.clone(),
@@ -268,10 +267,8 @@ impl Search {
             return;
         }
         lane.seen_rank = sifted.seen_rank.unwrap_or(lane.seen_rank);
-        self.undecided = (
-            self.undecided.0 + sifted.undecided.0,
-            self.undecided.1.take().or(sifted.undecided.1),
-        );
+        self.undecided.count += sifted.undecided.count;
+        self.undecided.reason = self.undecided.reason.take().or(sifted.undecided.reason);
         self.unread_batch_count += reading.unread.len();
         let unread = reading
             .unread
@@ -319,7 +316,7 @@ struct Sifted {
     matches: VecDeque<(i64, Row)>,
     latest_ms: i64,
     seen_rank: Option<i64>,
-    undecided: (u64, Option<String>),
+    undecided: Undecided,
 }
 
 impl Sifted {
@@ -334,19 +331,15 @@ impl Sifted {
         if goes_on && self.matches.len() == self.room {
             return;
         }
-        match query.judge(record, decoder) {
-            Finding::NoMatch => {}
-            Finding::Undecided(reason) => self.undecided = (self.undecided.0 + 1, Some(reason)),
-            Finding::Match => {
-                let row = Row::of(record, Cut::FOR_A_LIST, query, decoder);
-                match goes_on {
-                    true => self.matches.push_back((record.timestamp, row)),
-                    false => self
-                        .matches
-                        .push_front((self.direction.rank(self.latest_ms), row)),
-                }
-                self.matches.truncate(self.room);
+        if self.undecided.note(query.judge(record, decoder)) {
+            let row = Row::of(record, Cut::FOR_A_LIST, query, decoder);
+            match goes_on {
+                true => self.matches.push_back((record.timestamp, row)),
+                false => self
+                    .matches
+                    .push_front((self.direction.rank(self.latest_ms), row)),
             }
+            self.matches.truncate(self.room);
         }
     }
 }
