@@ -143,13 +143,14 @@ impl NodeEnvironment {
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    run_observed(config, Vec::new(), Arc::default())
+    run_observed(config, Vec::new(), false, Arc::default())
 }
 
-/// Like [`run`]. With `observers`, the node measures its requests.
+/// Like [`run`]. Measuring requests costs time, so `measures_requests` is only for a console's graphs.
 pub(crate) fn run_observed(
     config: KafkaConfig,
     observers: Vec<Observer>,
+    measures_requests: bool,
     progress: Arc<NodeProgress>,
 ) -> Result<(), ServerError> {
     let _trimming = crate::io::platform::start_trimming();
@@ -164,7 +165,8 @@ pub(crate) fn run_observed(
             CONTROLLED_SHUTDOWN_MAX
         };
         let node = Node::build(environment)?;
-        let view = (!observers.is_empty()).then(|| Arc::new(node.observation()) as Arc<dyn NodeView>);
+        let view = (!observers.is_empty())
+            .then(|| Arc::new(node.observation(measures_requests)) as Arc<dyn NodeView>);
         let started = |_| {
             if let Some(view) = view {
                 observers.into_iter().for_each(|observer| observer(view.clone()));

@@ -64,6 +64,7 @@ pub(super) fn run_node(
     let registry = NodeRegistry::open(&config)?;
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
+    let has_console = console.is_some();
     let own_registry = registry.as_ref().map(NodeRegistry::for_console);
     let console = console.map(|console| console.start(own_registry));
     let mut observers = Vec::from_iter(console.transpose()?);
@@ -75,7 +76,7 @@ pub(super) fn run_node(
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
-    crate::server::run_observed(config, observers, progress).map_err(CliError::new)
+    crate::server::run_observed(config, observers, has_console, progress).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

@@ -108,10 +108,10 @@ impl Node {
     }
 
     /// Only connections that are accepted after this call are measured.
-    pub(super) fn observation(&self) -> Observation {
+    pub(super) fn observation(&self, measures_requests: bool) -> Observation {
         Observation {
             broker: self.broker.clone(),
-            requests: self.sockets.request_metrics(),
+            requests: measures_requests.then(|| self.sockets.request_metrics()),
             limits: self.sockets.connection_limits(),
             advertised: self.listeners.advertised_broker.clone(),
         }

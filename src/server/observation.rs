@@ -13,7 +13,7 @@ use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientId
 
 pub(super) struct Observation {
     pub(super) broker: Arc<Broker>,
-    pub(super) requests: Arc<RequestMetrics>,
+    pub(super) requests: Option<Arc<RequestMetrics>>,
     pub(super) limits: ConnectionLimits,
     pub(super) advertised: Vec<Endpoint>,
 }
@@ -59,7 +59,11 @@ impl NodeView for Observation {
         ClientTotals {
             bytes_in,
             bytes_out,
-            produce_times: self.requests.total_times(ApiKey::Produce),
+            produce_times: self
+                .requests
+                .as_ref()
+                .map(|it| it.total_times(ApiKey::Produce))
+                .unwrap_or_default(),
         }
     }
 }
