@@ -27,6 +27,9 @@ use crate::security::acl::AclOperation;
 use crate::tools::records::{Catalog, Decoder};
 
 const FETCHES_AT_ONCE: usize = 4;
+/// A produce waits while a worker of its node sends a response. With four fetches of a megabyte at once, the
+/// producers' p99 rises sixfold. Only a console outside of a node may be so far away that it needs those.
+const ROUND_BYTES_IN_A_NODE: usize = 256 << 10;
 /// A search that has not advanced by a single offset goes beyond its bounds for this long. Otherwise its link
 /// to the next page would lead to the same place.
 const TIME_WITHOUT_PROGRESS_MAX: Duration = Duration::from_secs(5);
@@ -85,6 +88,9 @@ pub(super) async fn run(
         return Ok((search, false));
     }
     let turn = Arc::new(visit.turn_at_heavy_work().await?);
+    if visit.console.node.is_some() {
+        search.round_bytes_max = ROUND_BYTES_IN_A_NODE;
+    }
     let began = Instant::now();
     loop {
         let steps = search.steps(FETCHES_AT_ONCE);

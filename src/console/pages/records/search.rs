@@ -69,7 +69,6 @@ impl Lane {
         size: usize,
         reading: &SliceReading,
     ) -> bool {
-        self.fetch_bytes = (self.fetch_bytes * 4).min(FETCH_BYTES_MAX);
         if reading.reached <= step.offset {
             self.empty_fetches += 1;
             if self.empty_fetches >= EMPTY_FETCHES_MAX {
@@ -114,6 +113,8 @@ pub(super) struct Search {
     pub(super) query: Query,
     decoder: Decoder,
     rows_max: usize,
+    /// The most that the fetches of one round may ask for together.
+    pub(super) round_bytes_max: usize,
     pub(super) lanes: Vec<Lane>,
     /// The matches by the rank of their time, their lane, and the rank of their offset.
     page: BTreeMap<(i64, usize, i64), Row>,
@@ -155,6 +156,7 @@ impl Search {
             query,
             decoder,
             rows_max,
+            round_bytes_max: usize::MAX,
             lanes: ranges.into_iter().map(lane).collect(),
             page: BTreeMap::new(),
             offsets_at_first: 0,
@@ -218,7 +220,16 @@ impl Search {
             },
             bytes_max: lane.fetch_bytes,
         };
-        open.into_iter().take(count_max).map(step).collect()
+        let mut round_bytes = 0;
+        let fits = |step: &Step| {
+            round_bytes += step.bytes_max;
+            round_bytes == step.bytes_max || round_bytes <= self.round_bytes_max
+        };
+        open.into_iter()
+            .take(count_max)
+            .map(step)
+            .take_while(fits)
+            .collect()
     }
 
     pub(super) fn fail(&mut self, step: Step, reason: String) {
@@ -263,6 +274,9 @@ impl Search {
             Err(error) => return self.fail(step, error.to_string()),
         };
         self.inflated_bytes = self.inflated_bytes.saturating_add(reading.inflated_bytes);
+        lane.fetch_bytes = (lane.fetch_bytes * 4)
+            .min(FETCH_BYTES_MAX)
+            .min(self.round_bytes_max);
         if !lane.advance(direction, step, start, size, &reading) {
             return;
         }

@@ -61,6 +61,7 @@ fn pages(
         let mut search = Search::new(ranges, direction, query, decoder, 4);
         // These logs are short, and must still take several windows.
         search.lanes.iter_mut().for_each(|lane| lane.window = 4);
+        search.round_bytes_max = batches_max << 17;
         for round in 0.. {
             let steps = search.steps(2);
             if steps.is_empty() || (round >= rounds_max && search.offsets_passed() > 0) {
