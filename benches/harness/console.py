@@ -70,7 +70,7 @@ def seconds_of(url: str) -> float:
     return time.monotonic() - began
 
 
-@bench("console", rounds=1, seconds=270, systems=("kavka",), starts=True)
+@bench("console", rounds=1, seconds=300, systems=("kavka",), starts=True)
 def console(round: Round, system: System) -> None:
     """The memory of an unused console, the speed of a search, and each page with 10,000 topics and groups."""
     address = f"127.0.0.1:{servers.free_ports(1)[0]}"

@@ -26,6 +26,8 @@ ORDERS = 1_000_000
 ORDERS_OF_A_BATCH = 200
 PARTITIONS = 6
 TURNS = 3
+# One stall of a shared machine decides the p99 of its turn, so these need more.
+LATENCY_TURNS = 9
 ABSENT = "customer-4711"
 ORDER_FIELDS = {
     "id": "long",
@@ -142,7 +144,7 @@ def producers(round: Round, system: System, console: str, searched_topic: str) -
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             searching = pool.submit(keep_searching, stop) if has_search else None
             try:
-                done = system.load("run", seconds=round.seconds(6), skip_ms=500, **options)
+                done = system.load("run", seconds=round.seconds(4), skip_ms=500, **options)
             finally:
                 stop.set()
         if searching:
@@ -154,7 +156,7 @@ def producers(round: Round, system: System, console: str, searched_topic: str) -
 
     system.load("run", seconds=2, **options)
     # The cases take turns, so that a change of the machine's mood hits both.
-    turns = [(p99(False), p99(True)) for _ in range(TURNS)]
+    turns = [(p99(False), p99(True)) for _ in range(LATENCY_TURNS)]
     alone, beside = (statistics.median(each) for each in zip(*turns, strict=True))
     round.lower("search: produce p99 beside it / alone", "ratio", beside / alone)
 
