@@ -148,11 +148,18 @@ fn record_with_an_odd_time_does_not_hold_up_its_partition() {
             odd.filter(|odd| odd.0 == offset)
                 .map_or(100 + offset, |odd| odd.1)
         };
-        Log::from_iter((0..9).map(|it| batch(&[(it, time(it), b"")], Compression::None)))
+        // With the filter, the last record is the only match of its fetch.
+        let value = |offset| if (5..8).contains(&offset) { b"-" } else { b"x" };
+        Log::from_iter((0..9).map(|it| batch(&[(it, time(it), value(it))], Compression::None)))
     };
     for (direction, odd) in [(Direction::Older, (8, 1)), (Direction::Newer, (0, 999))] {
-        let pages = pages(&[log(Some(odd)), log(None)], direction, None, 9, usize::MAX);
-        assert!(pages[0].rows().any(|it| it.partition == 0), "{direction:?}");
+        for filter in [None, Some("x")] {
+            let pages = pages(&[log(Some(odd)), log(None)], direction, filter, 9, usize::MAX);
+            assert!(
+                pages[0].rows().any(|it| it.partition == 0),
+                "{direction:?} {filter:?}"
+            );
+        }
     }
 }
 
