@@ -110,6 +110,14 @@ pub(super) fn choices<'a>(names: impl Iterator<Item = &'a str>) -> String {
     Vec::from_iter(names.map(|(index, name)| excerpt(if index < 8 { name } else { "…" }))).join(", ")
 }
 
+pub(super) fn cut_off() -> DataError {
+    DataError::new("is cut off or malformed")
+}
+
+pub(super) fn undefined() -> DataError {
+    DataError::fatal("A type of the schema is not defined")
+}
+
 pub(super) fn too_deep() -> DataError {
     DataError::fatal(format!("The value is nested more than {LEVELS_MAX} levels deep"))
 }

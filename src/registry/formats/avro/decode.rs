@@ -5,7 +5,7 @@
 use std::fmt::Write;
 
 use super::super::clock::{Clock, write_fraction};
-use super::super::data::{DataError, Fallible, Output, deeper, key_of, unzigzag, varint};
+use super::super::data::{DataError, Fallible, Output, cut_off, deeper, key_of, unzigzag, varint};
 use super::super::value::quote;
 use super::Avro;
 use super::form::{Form, Look, Meaning, Union, form_at};
@@ -36,10 +36,6 @@ struct Decoder<'a, 'b> {
     forms: &'a [Form],
     rest: &'a [u8],
     out: &'a mut Output<'b>,
-}
-
-fn cut_off() -> DataError {
-    DataError::new("is cut off or malformed")
 }
 
 impl<'a> Decoder<'a, '_> {

@@ -7,11 +7,12 @@ use indexmap::IndexMap;
 
 use super::super::clock::{Clock, read_seconds};
 use super::super::data::{
-    DataError, Fallible, Work, check_length, choices, deeper, put_varint, read_base64, read_float, zigzag,
+    DataError, Fallible, Work, check_length, choices, deeper, put_varint, read_base64, read_float, undefined,
+    zigzag,
 };
 use super::super::decimal::read_integer;
 use super::super::value::{Members, Value};
-use super::form::{Form, Look, Meaning, Union, form_at, undefined};
+use super::form::{Form, Look, Meaning, Union, form_at};
 use super::{Avro, Field, Shape};
 
 impl Avro {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::super::clock::Clock;
-use super::super::data::{DataError, Fallible, key_of};
+use super::super::data::{Fallible, key_of, undefined};
 use super::super::decimal::{DECIMAL_BYTES_MAX, Decimal};
 use super::super::simple_name;
 use super::super::value::Value;
@@ -76,10 +76,6 @@ impl Look {
             Value::Object(_) => Self::Object,
         }
     }
-}
-
-pub(super) fn undefined() -> DataError {
-    DataError::fatal("A type of the schema is not defined")
 }
 
 pub(super) fn form_at(forms: &[Form], index: usize) -> Fallible<&Form> {

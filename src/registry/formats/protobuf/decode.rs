@@ -8,12 +8,12 @@ use std::collections::HashMap;
 use std::fmt::Write;
 
 use super::super::clock::{Clock, seconds_of, write_fraction};
-use super::super::data::{DataError, Fallible, Output, Work, deeper, unzigzag, write_digits};
+use super::super::data::{DataError, Fallible, Output, Work, cut_off, deeper, unzigzag, write_digits};
 use super::super::decimal::Decimal;
 use super::super::value::quote;
 use super::Protobuf;
 use super::layout::{
-    Coding, Field, FieldType, Layout, Layouts, Presence, Special, UNKNOWN, cut_off, next_field, read_indexes,
+    Coding, Field, FieldType, Layout, Layouts, Presence, Special, UNKNOWN, next_field, read_indexes,
 };
 use super::wire::{self, Payload};
 

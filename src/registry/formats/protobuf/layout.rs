@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::super::data::{DataError, Fallible, key_of, unzigzag, varint};
+use super::super::data::{DataError, Fallible, key_of, undefined, unzigzag, varint};
 use super::link::qualify;
 use super::wire::{self, Payload};
 use super::{Definition, FIELD_NUMBER_MAX, Item, Kind, Member, Protobuf, camel_case};
@@ -139,9 +139,7 @@ impl Layout {
 
 impl Layouts {
     pub(super) fn get(&self, index: usize) -> Fallible<&Layout> {
-        self.all
-            .get(index)
-            .ok_or_else(|| DataError::fatal("A type of the schema is not defined"))
+        self.all.get(index).ok_or_else(undefined)
     }
 
     /// The key and the value, if the field is a map.
@@ -316,10 +314,6 @@ fn special(name: &str, definition: &Definition) -> Special {
     } else {
         Special::Plain
     }
-}
-
-pub(super) fn cut_off() -> DataError {
-    DataError::new("is cut off or malformed")
 }
 
 pub(super) fn next_field<'a>(bytes: &mut &'a [u8]) -> Option<(i32, Payload<'a>)> {
