@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 
+use crate::tools::records::with_escapes;
 pub(crate) use crate::tools::shell::units::bytes;
 
 /// Stands for a value that is not known.
@@ -83,14 +84,7 @@ pub(crate) fn is_hidden(letter: char) -> bool {
 
 /// Spells out the hidden characters, so that two names that differ look different.
 pub(crate) fn printable(name: &str) -> String {
-    let mut text = String::with_capacity(name.len());
-    for letter in name.chars() {
-        match is_hidden(letter) {
-            true => text.extend(letter.escape_default()),
-            false => text.push(letter),
-        }
-    }
-    text
+    with_escapes(name, is_hidden)
 }
 
 /// Text that somebody else has chosen, such as the id of a group or of a client.

@@ -153,6 +153,18 @@ pub(crate) fn readable(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| !text.contains(is_odd))
 }
 
+/// Writes each letter for which `is_hidden` holds as an escape, such as `\n` or `\u{202e}`.
+pub(crate) fn with_escapes(text: &str, is_hidden: impl Fn(char) -> bool) -> String {
+    let mut written = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match is_hidden(letter) {
+            true => written.extend(letter.escape_default()),
+            false => written.push(letter),
+        }
+    }
+    written
+}
+
 /// Pairs of hex digits, with a blank between them.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let digit = |half: u8| char::from_digit(half.into(), 16).unwrap_or('0');

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable};
+use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable, with_escapes};
 use crate::cluster_client::consumer::ConsumerRecord;
 use crate::tools::shell::time;
 
@@ -101,14 +101,7 @@ pub(crate) fn plain_text<'a>(decoded: &Decoded<'a>) -> Cow<'a, str> {
 
 /// A record stays on its line, and cannot steer a terminal.
 fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter.is_control() {
-            true => escaped.extend(letter.escape_default()),
-            false => escaped.push(letter),
-        }
-    }
-    escaped
+    with_escapes(text, char::is_control)
 }
 
 fn highlighted(text: &str, query: &Query, part: Option<Part>) -> String {

@@ -35,7 +35,7 @@ mod text_filter;
 pub(crate) use catalog::Catalog;
 pub(crate) use decoder::{Decoded, Decoder, Form};
 pub(crate) use draft::{Draft, Encoding};
-pub(crate) use format::{EncodeError, Format, Part, hex, readable};
+pub(crate) use format::{EncodeError, Format, Part, hex, readable, with_escapes};
 pub(crate) use listing::{Layout, plain_text};
 pub(crate) use query::{Criteria, Query, Undecided};
 pub(crate) use scan::{INFLATED_BATCH_MAX, Scan, ScanStart, unread_batch};

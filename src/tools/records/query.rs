@@ -57,7 +57,7 @@ pub(crate) enum Finding {
 #[derive(Debug, Default)]
 pub(crate) struct Undecided {
     pub(crate) count: u64,
-    /// It is that of the first.
+    /// Why the first of them could not be decoded.
     pub(crate) reason: Option<String>,
 }
 

@@ -56,6 +56,7 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
         }
         // An error also breaks the connection. That alone would not show behind a proxy that speaks HTTP/1.0.
         if outcome.is_err() {
+            // The server must first take and write the last line, or the error would discard it.
             let _ = sender.reserve_many(PIECES_AHEAD_MAX).await;
             tokio::task::yield_now().await;
             let _ = sender.send(Err(io::Error::other(gaps))).await;

@@ -132,12 +132,20 @@ impl Found {
 
     /// The page that goes the other way from where the search began, if there are offsets.
     pub(super) fn backward(&self, choice: &Choice, first_page: &Link) -> Option<Link> {
-        let (field, direction) = match choice.direction {
-            Direction::Older => (AFTER, Direction::Newer),
-            Direction::Newer => (BEFORE, Direction::Older),
+        let field = match choice.direction {
+            Direction::Older => AFTER,
+            Direction::Newer => BEFORE,
         };
-        let has_offsets = self.starts.iter().any(|it| !it.towards(direction).is_empty());
-        has_offsets.then(|| first_page.clone().with(field, self.began()))
+        self.has_offsets_behind(choice)
+            .then(|| first_page.clone().with(field, self.began()))
+    }
+
+    fn has_offsets_behind(&self, choice: &Choice) -> bool {
+        let other_way = match choice.direction {
+            Direction::Older => Direction::Newer,
+            Direction::Newer => Direction::Older,
+        };
+        self.starts.iter().any(|it| !it.towards(other_way).is_empty())
     }
 
     /// The totals of the search, with this step.
@@ -154,7 +162,7 @@ impl Found {
             self.failures().len()
         };
         total.gaps += (self.search.unread_batch_count + failures) as u64;
-        let began_within = !total.has(SoFar::IS_UNDER_WAY) && self.backward(choice, &Link::to("")).is_some();
+        let began_within = !total.has(SoFar::IS_UNDER_WAY) && self.has_offsets_behind(choice);
         total
             .with(
                 SoFar::BEGAN_WITHIN,

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use crate::console::view::text;
 use crate::registry::formats::SchemaType;
 use crate::tools::records::json_text::{self, TokenKind, Tokens};
-use crate::tools::records::{Decoded, Form, Format, Part, Query, hex, readable};
+use crate::tools::records::{Decoded, Form, Format, Part, Query, hex, readable, with_escapes};
 
 /// Deeper levels are neither indented nor folded, or a few brackets could fill the memory with blanks.
 const INDENT_LEVELS_MAX: usize = 12;
@@ -55,10 +55,10 @@ impl Payload {
             .bytes
             .get(..size_max / if is_for_page { 1 } else { 3 })
             .unwrap_or(decoded.bytes);
-        let (own, is_head_cut) = (str::from_utf8(decoded.bytes), head.len() < decoded.bytes.len());
+        let is_head_cut = head.len() < decoded.bytes.len();
         let (whole, mut style, was_cut) = match (decoded.any_json(), decoded.format) {
             (Some(json), _) => (json.into(), Style::Json, false),
-            (None, Format::Text) => match own {
+            (None, Format::Text) => match str::from_utf8(decoded.bytes) {
                 Ok(text) => (text.into(), Style::Text, false),
                 Err(_) => (spelled_out(head).into(), Style::Text, is_head_cut),
             },
@@ -215,12 +215,9 @@ pub(super) fn shown(payload: Option<&Payload>) -> Markup {
 pub(crate) fn spelled_out(bytes: &[u8]) -> String {
     let mut written = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match text::is_hidden(letter) && !matches!(letter, '\n' | '\t') {
-                true => written.extend(letter.escape_default()),
-                false => written.push(letter),
-            }
-        }
+        written += &with_escapes(chunk.valid(), |letter| {
+            text::is_hidden(letter) && !matches!(letter, '\n' | '\t')
+        });
         written.extend(chunk.invalid().escape_ascii().map(char::from));
     }
     written

@@ -19,7 +19,8 @@ use crate::tools::records::{Decoder, INFLATED_BATCH_MAX, Query, Undecided, unrea
 
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 16 << 10;
-/// The first windows of all lanes together hold this many offsets, so that an odd time has its neighbours.
+/// The first windows of all lanes together hold this many offsets. That is more than a page needs, because
+/// a record with an unfitting time can be sorted by its neighbours only if they are in the same window.
 const FIRST_WINDOWS: usize = 250;
 const EMPTY_FETCHES_MAX: usize = 3;
 const NAMED_BATCHES_MAX: usize = 10;

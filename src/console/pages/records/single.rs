@@ -13,7 +13,7 @@ use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{Key, Table, keys};
+use crate::console::view::table::{Key, keys};
 use crate::console::view::{text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -96,10 +96,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         @if row.timestamp < 0 { "It has no timestamp." }
         @else { (event) " at " (text::time(row.timestamp)) " UTC (" (row.timestamp) ")" }
     };
-    let onward = Link::records(subject.name)
-        .with("partition", row.partition)
-        .with("from", "offset")
-        .with("at", row.offset);
+    let onward = Link::records_from(subject.name, row.partition, row.offset);
     let actions = html! {
         a.button href=(onward) { "Read on from here" }
         @if visit.may_change() && !subject.topic.is_internal {
@@ -143,7 +140,7 @@ fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Markup {
 }
 
 fn headers_of(visit: &Visit, row: &Row, download: &Link) -> Markup {
-    let table = Table::of(&visit.here, &visit.query, ["Key", "Value", "#"]).whole(
+    let table = visit.table(["Key", "Value", "#"]).whole(
         Vec::from_iter(row.headers.iter().enumerate()),
         |(_, header)| {
             keys![
