@@ -31,6 +31,7 @@ use self::batch_scanner::{PlacedBatch, ScanError};
 use self::damage::DamagedRange;
 use self::indexes::IndexState;
 use self::offset_index::OffsetIndex;
+use self::read::LastAppend;
 use self::time_index::{TimeIndex, TimestampOffset};
 use self::transaction_index::TransactionIndex;
 use super::dirs::open_file_cache::FileHandle;
@@ -90,6 +91,8 @@ pub(crate) struct LogSegment {
     pub time_index: TimeIndex,
     pub txn_index: TransactionIndex,
     size: AtomicU64,
+    /// Where the last append began, since that is what most fetches ask for. See `read`.
+    last_append: LastAppend,
     index_interval_bytes: usize,
     roll_jitter_ms: i64,
     state: Mutex<SegmentState>,
@@ -109,6 +112,7 @@ impl LogSegment {
             time_index: TimeIndex::open(handle(FileKind::TimeIndex), base_offset, max_index_size),
             txn_index: TransactionIndex::new(handle(FileKind::TransactionIndex), base_offset, has_txn_index),
             size: AtomicU64::new(0),
+            last_append: LastAppend::default(),
             index_interval_bytes: config.index_interval_bytes.max(0) as usize,
             roll_jitter_ms: config.random_segment_jitter(files.context.random()),
             state: Mutex::new(SegmentState {
@@ -202,6 +206,10 @@ impl LogSegment {
             let _ = self.cut_torn_tail();
             return Err(error);
         }
+        if let Some((first, _)) = batches.first() {
+            self.last_append
+                .set(first.base_offset - self.base_offset, position);
+        }
         for (header, _) in batches {
             let batch = PlacedBatch {
                 header: *header,
@@ -225,6 +233,7 @@ impl LogSegment {
 
     /// Cuts the `.log` file to `size`, which also releases its preallocated space.
     pub fn set_size(&self, size: u64) -> io::Result<()> {
+        self.last_append.forget();
         self.size.store(size, Ordering::Release);
         self.file()?.set_len(size)?;
         self.state.lock().tail = FileTail::Nothing;

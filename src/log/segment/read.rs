@@ -1,15 +1,49 @@
 //! Finds a segment's batches by offset, and the range of the file that a fetch sends.
 //!
-//! An entry of the offset index is used only if a matching batch begins at its position.
+//! An entry of the offset index is used only if a matching batch begins at its position. The same holds
+//! for the start of the last append, which spares a fetch at the end of the log the index and the walk.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::LogSegment;
 use super::batch_scanner::{BatchScanner, HEADER_READ_BYTES, PlacedBatch, ScanError, unless_damaged};
 use super::offset_index::OffsetPosition;
 use crate::io::disk::{FileSlice, TruncationGuard};
 use crate::log::FetchDataInfo;
-use crate::record::RECORD_BATCH_OVERHEAD;
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD};
+
+/// The first batch of an append. The upper half of the number is its base offset less that of the segment,
+/// and the lower half its position. With all bits set, it names no offset that a segment can hold.
+#[derive(Debug)]
+pub(super) struct LastAppend(AtomicU64);
+
+impl Default for LastAppend {
+    fn default() -> Self {
+        Self(AtomicU64::new(u64::MAX))
+    }
+}
+
+impl LastAppend {
+    pub(super) fn set(&self, relative_offset: i64, position: u64) {
+        match (i32::try_from(relative_offset), u32::try_from(position)) {
+            (Ok(0..), Ok(_)) => self
+                .0
+                .store((relative_offset as u64) << 32 | position, Ordering::Release),
+            _ => self.forget(),
+        }
+    }
+
+    pub(super) fn forget(&self) {
+        self.0.store(u64::MAX, Ordering::Release);
+    }
+
+    fn position_of(&self, relative_offset: i64) -> Option<u64> {
+        let both = self.0.load(Ordering::Acquire);
+        (i32::try_from(relative_offset).ok().map(i64::from) == Some((both >> 32) as i64))
+            .then_some(both & u64::from(u32::MAX))
+    }
+}
 
 impl LogSegment {
     pub fn scan_from(&self, position: u64, read_bytes: usize) -> io::Result<BatchScanner> {
@@ -37,18 +71,33 @@ impl LogSegment {
         self.scan_from(min_position, HEADER_READ_BYTES)
     }
 
+    /// Returns the batch at `position` if it is whole and holds `offset`. Otherwise the caller walks to the
+    /// offset, and so finds out what is wrong.
+    fn batch_holding(&self, offset: i64, position: u64) -> Option<PlacedBatch> {
+        let mut bytes = [0; RECORD_BATCH_OVERHEAD];
+        let read = self.file().ok()?.read_at(&mut bytes, position).ok()?;
+        let header = BatchHeader::parse(&bytes[..read]).ok()?;
+        let batch = PlacedBatch { header, position };
+        ((header.base_offset..=header.last_offset()).contains(&offset) && batch.end() <= self.size())
+            .then_some(batch)
+    }
+
     /// Finds the first batch whose last offset is at or above `offset`.
     pub fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
         let min_position = self.undamaged_bytes_around(offset)?.start;
+        if let Some(position) = self
+            .last_append
+            .position_of(offset.saturating_sub(self.base_offset))
+            && let Some(batch) = self.batch_holding(offset, position)
+        {
+            return Ok(Some(batch));
+        }
         let entries = self.with_indexes(|| self.offset_index.lookup_around(offset))?;
         // If batches are large, each has an entry, and the entry after the offset saves a read. It is tried
         // if it lies more than one read behind the start of the walk, and used if its batch holds the offset.
         if let Some((before, Some(after))) = entries
             && u64::from(after.position) > min_position.max(before.position.into()) + HEADER_READ_BYTES as u64
-            && let Ok(Some(batch)) = self
-                .scan_from(after.position.into(), RECORD_BATCH_OVERHEAD)?
-                .peek()
-            && (batch.header.base_offset..=batch.header.last_offset()).contains(&offset)
+            && let Some(batch) = self.batch_holding(offset, after.position.into())
         {
             return Ok(Some(batch));
         }

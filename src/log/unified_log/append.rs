@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::WriterState;
 use super::roll::RollSnapshot;
@@ -263,9 +264,9 @@ impl UnifiedLog {
         &self,
         records: &Bytes,
         epoch_limit: Option<i32>,
-    ) -> Result<(Vec<AppendedBatch>, LogAppendInfo), LogError> {
+    ) -> Result<(SmallVec<[AppendedBatch; 1]>, LogAppendInfo), LogError> {
         let mut info = self.nothing_appended();
-        let mut batches: Vec<AppendedBatch> = Vec::new();
+        let mut batches = SmallVec::<[AppendedBatch; 1]>::new();
         for batch in Batches::of_bytes(records) {
             let (header, bytes) = match batch {
                 Ok(batch) => batch,

@@ -33,7 +33,7 @@ impl UnifiedLog {
         let _reading = self.reading.read();
         let limit = self.read_limit(isolation)?;
         // The segments are loaded after the limit, so that they include the one in which it lies.
-        let segments = self.segments();
+        let segments = self.segments.load();
         let first = floor_segment(&segments, start_offset)
             .filter(|_| (self.log_start_offset()..=self.log_end_offset()).contains(&start_offset))
             .ok_or_else(|| self.out_of_range(start_offset))?;
