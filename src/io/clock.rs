@@ -1,6 +1,8 @@
 //! The clock, as a trait, so that tests can control time.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::platform;
 
 /// Wall-clock time is for values that are stored or sent. Monotonic time is for deadlines.
 pub trait Clock: Send + Sync + 'static {
@@ -13,13 +15,13 @@ pub trait Clock: Send + Sync + 'static {
 /// The machine's clock.
 #[derive(Debug)]
 pub struct SystemClock {
-    start: Instant,
+    start_ms: i64,
 }
 
 impl SystemClock {
     pub fn new() -> Self {
         Self {
-            start: Instant::now(),
+            start_ms: platform::monotonic_ms(),
         }
     }
 }
@@ -32,12 +34,16 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now_ms(&self) -> i64 {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |since| since.as_millis() as i64)
+        read_ms(ClockId::Realtime).max(0)
     }
 
     fn monotonic_ms(&self) -> i64 {
-        self.start.elapsed().as_millis() as i64
+        platform::monotonic_ms() - self.start_ms
     }
+}
+
+/// A request reads the clock a dozen times, and the arithmetic of `std::time` costs more than the reading.
+pub(super) fn read_ms(clock: ClockId) -> i64 {
+    let time = clock_gettime(clock);
+    time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
 }

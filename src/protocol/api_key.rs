@@ -19,6 +19,16 @@ pub struct ApiKeyInfo {
 
 include!(concat!(env!("OUT_DIR"), "/api_keys.rs"));
 
+/// The index in `TABLE` of each code. That of an unused code lies beyond the table.
+static ROW_OF_CODE: [u8; 128] = {
+    let (mut rows, mut row) = ([u8::MAX; 128], 0);
+    while row < TABLE.len() {
+        rows[TABLE[row].key as usize] = row as u8;
+        row += 1;
+    }
+    rows
+};
+
 impl ApiKey {
     /// All keys in ascending order.
     pub fn all() -> impl Iterator<Item = ApiKey> {
@@ -26,10 +36,8 @@ impl ApiKey {
     }
 
     pub fn from_code(code: i16) -> Option<ApiKey> {
-        TABLE
-            .binary_search_by_key(&code, |info| info.key as i16)
-            .ok()
-            .map(|index| TABLE[index].key)
+        let row = ROW_OF_CODE.get(usize::try_from(code).ok()?)?;
+        TABLE.get(usize::from(*row)).map(|info| info.key)
     }
 
     pub fn code(self) -> i16 {
@@ -37,11 +45,8 @@ impl ApiKey {
     }
 
     pub fn info(self) -> &'static ApiKeyInfo {
-        match TABLE.binary_search_by_key(&(self as i16), |info| info.key as i16) {
-            Ok(index) => &TABLE[index],
-            // The variants and the rows are generated from the same list.
-            Err(_) => unreachable!("no row for {self:?}"),
-        }
+        // The variants and the rows are generated from the same list.
+        &TABLE[usize::from(ROW_OF_CODE[self as usize])]
     }
 
     pub fn name(self) -> &'static str {

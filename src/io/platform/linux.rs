@@ -132,6 +132,10 @@ pub(super) fn lower_thread_priority(niceness: i32) {
     let _ = rustix::process::nice(niceness);
 }
 
+pub(super) fn monotonic_ms() -> i64 {
+    crate::io::clock::read_ms(rustix::time::ClockId::Monotonic)
+}
+
 pub(super) fn boot_id() -> Option<String> {
     read_proc("sys/kernel/random/boot_id")
 }

@@ -88,6 +88,8 @@ either_form! {
     fn fill_with_random(bytes: &mut [u8]) -> io::Result<()>;
     /// Raises the nice value of the calling thread alone. A failure is ignored.
     fn lower_thread_priority(niceness: i32);
+    /// Milliseconds since a fixed moment. As for timers, the time in which the machine sleeps does not count.
+    fn monotonic_ms() -> i64;
     /// A text that changes with each start of the machine.
     fn boot_id() -> Option<String>;
     /// Reads a file such as `self/stat` below `/proc`.

@@ -101,6 +101,11 @@ pub(super) fn fill_with_random(bytes: &mut [u8]) -> io::Result<()> {
 /// Outside of Linux, `nice` would slow the whole process.
 pub(super) fn lower_thread_priority(_niceness: i32) {}
 
+pub(super) fn monotonic_ms() -> i64 {
+    static START: std::sync::LazyLock<std::time::Instant> = std::sync::LazyLock::new(std::time::Instant::now);
+    START.elapsed().as_millis() as i64
+}
+
 /// The first name is that of macOS.
 pub(super) fn boot_id() -> Option<String> {
     ["kern.bootsessionuuid", "kernel.random.boot_id"]
