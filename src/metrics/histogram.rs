@@ -97,6 +97,11 @@ impl Histogram {
         self.counts[(shift * STEPS + (micros >> shift)) as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Moves all that `other` has counted here.
+    pub(crate) fn take_over(&self, other: &Self) {
+        move_counts(&other.counts, &self.counts);
+    }
+
     pub fn count(&self) -> u64 {
         self.counts
             .iter()
@@ -150,6 +155,15 @@ impl Histogram {
             *count -= before;
         }
         counts
+    }
+}
+
+/// Adds each count to its twin and resets it. What is counted meanwhile is not lost.
+pub(crate) fn move_counts(from: &[AtomicU64], to: &[AtomicU64]) {
+    for (from, to) in from.iter().zip(to) {
+        if from.load(Ordering::Relaxed) > 0 {
+            to.fetch_add(from.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+        }
     }
 }
 

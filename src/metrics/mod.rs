@@ -23,8 +23,8 @@ pub(crate) mod text;
 use std::time::Instant;
 
 pub(crate) use beans::{Attribute, AttributeValue, Beans, MeterHistory};
-pub(crate) use histogram::Distribution;
 pub use histogram::Histogram;
+pub(crate) use histogram::{Distribution, move_counts};
 pub(crate) use meter::Meter;
 pub use page::Page;
 pub(crate) use rates::RecentRate;

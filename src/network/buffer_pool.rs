@@ -60,7 +60,9 @@ impl BufferPool {
     }
 
     /// Freezes a request. If it is large, its buffer returns to the pool when the last slice is dropped.
-    pub fn lend(&self, request: BytesMut) -> Bytes {
+    ///
+    /// Each connection has an `Arc` of its own, so that this does not count a reference that all share.
+    pub fn lend(self: &Arc<Self>, request: BytesMut) -> Bytes {
         if request.capacity() < POOLED_FROM {
             return request.freeze();
         }
@@ -118,7 +120,7 @@ impl BufferPool {
 
 struct LentBuffer {
     request: BytesMut,
-    pool: BufferPool,
+    pool: Arc<BufferPool>,
 }
 
 impl AsRef<[u8]> for LentBuffer {

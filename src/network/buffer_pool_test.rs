@@ -1,13 +1,13 @@
 use super::*;
 
-fn pool_of_one() -> BufferPool {
-    let pool = BufferPool::default();
+fn pool_of_one() -> Arc<BufferPool> {
+    let pool = Arc::<BufferPool>::default();
     pool.join();
     pool
 }
 
 /// A request as a connection reads it: behind its size, in one buffer.
-fn request(pool: &BufferPool, size: usize) -> Bytes {
+fn request(pool: &Arc<BufferPool>, size: usize) -> Bytes {
     let mut ahead = pool.take(size + 4);
     ahead.resize(size + 4, 7);
     let _ = ahead.split_to(4);

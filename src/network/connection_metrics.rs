@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::api::ConnectionContext;
+use crate::io::striped::Striped;
 use crate::metrics::{Page, RecentRate};
 
 /// Clients choose the name and version of their software. So a listener tells only this many apart, up to
@@ -34,8 +35,9 @@ pub(super) struct ListenerMetrics {
     creation_rate: RecentRate,
     close_rate: RecentRate,
     blocked_nanoseconds: AtomicU64,
-    /// The responses that are not yet sent in full, summed over the connections.
-    responses_in_writing: AtomicU64,
+    /// The responses that are not yet sent in full, summed over the connections. One thread may count a
+    /// response and another its end, so only the sum of all stripes has a meaning.
+    responses_in_writing: Striped<AtomicI64>,
     open_by_software: Mutex<BTreeMap<Software, u64>>,
 }
 
@@ -70,7 +72,7 @@ pub(super) struct CountedConnection {
     listener: Arc<ListenerMetrics>,
     is_software_noted: bool,
     software: Option<Software>,
-    responses_in_writing: u64,
+    responses_in_writing: i64,
 }
 
 impl CountedConnection {
@@ -98,10 +100,9 @@ impl CountedConnection {
     }
 
     pub(super) fn set_responses_in_writing(&mut self, count: usize) {
-        let before = std::mem::replace(&mut self.responses_in_writing, count as u64);
-        // A decrease wraps around here, and back in the addition.
-        let change = self.responses_in_writing.wrapping_sub(before);
-        self.listener.responses_in_writing.fetch_add(change, Relaxed);
+        let before = std::mem::replace(&mut self.responses_in_writing, count as i64);
+        let all = self.listener.responses_in_writing.own();
+        all.fetch_add(self.responses_in_writing - before, Relaxed);
     }
 }
 
@@ -138,7 +139,8 @@ impl ConnectionMetrics {
                 listener.readings(),
             );
             rows.push((keys, readings, listener.blocked_nanoseconds.load(Relaxed) as f64));
-            unsent += listener.responses_in_writing.load(Relaxed);
+            let stripes = listener.responses_in_writing.iter();
+            unsent += stripes.map(|count| count.load(Relaxed)).sum::<i64>().max(0);
             let mut open = listener.open_by_software.lock().clone();
             let [open_connections, ..] = readings;
             let unknown = (open_connections as u64).saturating_sub(open.values().sum());

@@ -6,21 +6,32 @@
 //!
 //! The local time is that in which the handler runs, and the remote time that in which it waits. A request
 //! costs a few readings of the clock and atomic additions. Nothing is measured on a node that serves no page.
+//!
+//! Each thread counts produces and fetches by itself. Its counts join the others when they are read.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection_metrics::ConnectionMetrics;
 use crate::api::{ResponseFrame, ResponsePart};
-use crate::metrics::{Distribution, Histogram, Page};
+use crate::io::striped::Striped;
+use crate::metrics::{Distribution, Histogram, Page, move_counts};
 use crate::protocol::{ApiKey, ErrorCode, layout};
 
 /// Two slots count the fetches once more, by their sender. Those below belong to the API key of their number.
 const FETCH_CONSUMER: usize = 128;
 const FETCH_FOLLOWER: usize = 129;
+/// The slots that each thread has for itself.
+const BUSY_SLOTS: [usize; 4] = [
+    ApiKey::Produce as usize,
+    ApiKey::Fetch as usize,
+    FETCH_CONSUMER,
+    FETCH_FOLLOWER,
+];
 /// The codes begin at -1, so each is counted at the index `code + 1`.
 const ERROR_CODES: usize = 256;
 const INDEX_OF_SUCCESS: i16 = 1;
@@ -96,10 +107,23 @@ struct ApiMetrics {
     times: [Histogram; TIMES.len()],
 }
 
+impl ApiMetrics {
+    fn new() -> Box<Self> {
+        Box::new(Self {
+            count_by_version: Default::default(),
+            count_by_error: std::array::from_fn(|_| AtomicU64::new(0)),
+            times: Default::default(),
+        })
+    }
+}
+
 /// An API takes memory, and appears on the page, from its first request on.
 #[derive(Debug)]
 pub struct RequestMetrics {
     slots: [OnceLock<Box<ApiMetrics>>; FETCH_FOLLOWER + 1],
+    of_threads: Striped<[OnceLock<Box<ApiMetrics>>; BUSY_SLOTS.len()]>,
+    /// It is held while the counts of the threads move, so that no reader misses some on their way.
+    gathering: Mutex<()>,
     pub(super) connections: ConnectionMetrics,
 }
 
@@ -107,19 +131,37 @@ impl RequestMetrics {
     pub(super) fn new() -> Self {
         Self {
             slots: std::array::from_fn(|_| OnceLock::new()),
+            of_threads: Striped::default(),
+            gathering: Mutex::default(),
             connections: ConnectionMetrics::default(),
         }
     }
 
+    /// Where this thread counts.
     fn slot(&self, slot: usize) -> Option<&ApiMetrics> {
-        let api = self.slots.get(slot)?.get_or_init(|| {
-            Box::new(ApiMetrics {
-                count_by_version: Default::default(),
-                count_by_error: std::array::from_fn(|_| AtomicU64::new(0)),
-                times: Default::default(),
-            })
-        });
-        Some(api)
+        let api = match BUSY_SLOTS.iter().position(|busy| *busy == slot) {
+            Some(index) => &self.of_threads.own()[index],
+            None => self.slots.get(slot)?,
+        };
+        Some(api.get_or_init(ApiMetrics::new))
+    }
+
+    /// Moves the counts of all threads to `slots`.
+    fn gather(&self) {
+        let _gathering = self.gathering.lock();
+        for (slot, own) in self
+            .of_threads
+            .iter()
+            .flat_map(|own| BUSY_SLOTS.into_iter().zip(own))
+        {
+            let Some(own) = own.get() else { continue };
+            let all = self.slots[slot].get_or_init(ApiMetrics::new);
+            move_counts(&own.count_by_version, &all.count_by_version);
+            move_counts(&own.count_by_error, &all.count_by_error);
+            for (all, own) in all.times.iter().zip(&own.times) {
+                all.take_over(own);
+            }
+        }
     }
 
     /// The answer was written between the two times.
@@ -169,6 +211,7 @@ impl RequestMetrics {
 
     /// How long the requests of this API have taken from their arrival until their answer was written.
     pub(crate) fn total_times(&self, key: ApiKey) -> Distribution {
+        self.gather();
         let slot = usize::try_from(key.code())
             .ok()
             .and_then(|slot| self.slots.get(slot)?.get());
@@ -177,6 +220,7 @@ impl RequestMetrics {
     }
 
     pub fn collect_metrics(&self, page: &mut Page) {
+        self.gather();
         let versions: [String; API_VERSIONS] = std::array::from_fn(|version| version.to_string());
         let (mut apis, mut rates, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for (slot, api) in self.slots.iter().enumerate() {
