@@ -141,6 +141,13 @@ impl<K: Ord + Hash + Clone, V: Clone> FromIterator<(K, V)> for SharedMap<K, V> {
     }
 }
 
+impl<K, V> SharedMap<K, V> {
+    /// True if one is an unchanged clone of the other. This takes no time, unlike `==`.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        self.tree.ptr_eq(&other.tree)
+    }
+}
+
 /// An unchanged clone and a map of another length are told at once. Others are compared entry by entry.
 impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {

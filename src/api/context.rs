@@ -144,6 +144,59 @@ pub(super) struct Charges {
     pub error: OnceLock<ErrorCode>,
 }
 
+/// The metadata as the clients of one listener see it. A response that waits keeps this.
+pub(super) struct ListenerView {
+    pub metadata: MetadataCache,
+    pub listener_name: Arc<str>,
+}
+
+/// The context of a connection's last request, from which the next one is made. So a request need not count
+/// references to what all connections share, nor copy its client id.
+///
+/// It holds a copy of the connection's principal, and a reference to its context that keeps a login from
+/// changing that. So it must be emptied before a client authenticates again.
+#[derive(Default)]
+pub(crate) struct LastContext(Option<Box<RequestContext>>);
+
+impl LastContext {
+    /// An idle connection does not keep a longer client id.
+    const CLIENT_ID_BYTES_MAX: usize = 256;
+
+    pub(super) fn client_id(&self) -> Option<&StrBytes> {
+        self.0.as_ref()?.client_id.as_ref()
+    }
+
+    /// Returns what `RequestContext::new` would.
+    pub(super) fn take_for(
+        &mut self,
+        broker: &Arc<Broker>,
+        connection: &Arc<ConnectionContext>,
+        head: RequestHead,
+        api_version: i16,
+    ) -> Box<RequestContext> {
+        let Some(mut context) = self
+            .0
+            .take()
+            .filter(|last| Arc::ptr_eq(&last.connection, connection))
+        else {
+            return Box::new(RequestContext::new(broker, connection, head, api_version));
+        };
+        (context.api_key, context.api_version) = (head.api_key, api_version);
+        (context.requested_version, context.correlation_id) = (head.api_version, head.correlation_id);
+        (context.client_id, context.now_ms) = (head.client_id, broker.clock.now_ms());
+        context
+    }
+
+    /// Drops what belongs to the request that has ended, and keeps the rest.
+    pub(super) fn keep(&mut self, mut context: Box<RequestContext>) {
+        (context.charges, context.unsent) = (Charges::default(), None);
+        context
+            .client_id
+            .take_if(|id| id.len() > Self::CLIENT_ID_BYTES_MAX);
+        self.0 = Some(context);
+    }
+}
+
 pub struct RequestContext {
     pub broker: Arc<Broker>,
     pub connection: Arc<ConnectionContext>,
@@ -166,6 +219,7 @@ pub struct RequestContext {
     /// Holds the records of a share fetch until its response is written, so that they can be taken back if it
     /// never is. With `None`, they count as delivered when the handler returns.
     pub(super) unsent: Option<UnsentDeliveries>,
+    pub(super) listener_view: OnceLock<Arc<ListenerView>>,
 }
 
 impl RequestContext {
@@ -189,7 +243,17 @@ impl RequestContext {
             now_ms: broker.clock.now_ms(),
             charges: Charges::default(),
             unsent: None,
+            listener_view: OnceLock::new(),
         }
+    }
+
+    pub(super) fn listener_view(&self) -> &Arc<ListenerView> {
+        self.listener_view.get_or_init(|| {
+            Arc::new(ListenerView {
+                metadata: self.broker.metadata.clone(),
+                listener_name: self.connection.listener_name.clone(),
+            })
+        })
     }
 
     pub fn listener_name(&self) -> &str {

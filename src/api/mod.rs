@@ -91,6 +91,7 @@ pub use transactions::{
 
 pub use crate::protocol::ApiError;
 pub use crate::security::Principal;
+pub(crate) use context::LastContext;
 pub use context::{Broker, ConnectionContext, ListenerScope, RequestContext};
 pub use in_process::InProcessController;
 pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};

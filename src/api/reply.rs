@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::context::RequestContext;
 pub use super::request_error::EncodeError;
 use crate::io::disk::FileSlice;
+use crate::protocol::by_hand::FieldWriter;
 use crate::protocol::{ApiError, Encodable};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -128,7 +129,7 @@ impl ResponseHead {
         }
     }
 
-    fn put_header(&self, buffer: &mut BytesMut) {
+    fn put_header(&self, buffer: &mut impl BufMut) {
         buffer.put_i32(self.correlation_id);
         if self.header_version >= 1 {
             buffer.put_u8(0);
@@ -152,9 +153,22 @@ impl ResponseHead {
         response
             .encode(&mut buffer, self.api_version)
             .map_err(|error| self.failed(error))?;
-        let size = i32::try_from(buffer.len() - Self::SIZE_PREFIX).map_err(|error| self.failed(error))?;
-        buffer[..Self::SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());
+        self.set_size(&mut buffer, 0)?;
         Ok(ResponseFrame::from_bytes(buffer.freeze()))
+    }
+
+    /// Begins a response that is encoded by hand. The body follows, and then [`Self::set_size`].
+    pub(super) fn begin(&self, writer: &mut FieldWriter) {
+        writer.bytes.put_i32(0);
+        self.put_header(&mut writer.bytes);
+    }
+
+    /// Fills in the size prefix that `bytes` begin with. `file_bytes` are sent from files in between.
+    pub(super) fn set_size(&self, bytes: &mut [u8], file_bytes: usize) -> Result<(), EncodeError> {
+        let size = bytes.len() - Self::SIZE_PREFIX + file_bytes;
+        let size = i32::try_from(size).map_err(|error| self.failed(error))?;
+        bytes[..Self::SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());
+        Ok(())
     }
 
     /// Puts size prefix and header in front of an encoded body.

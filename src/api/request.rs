@@ -23,6 +23,14 @@ pub struct RequestHead {
 impl RequestHead {
     /// Takes the header off the front of `frame`.
     pub fn decode(frame: &mut Bytes) -> Result<Self, RequestError> {
+        Self::decode_after(frame, None)
+    }
+
+    /// Like `decode`. If the client id is that of the last request, the two share it.
+    pub(super) fn decode_after(
+        frame: &mut Bytes,
+        last_client_id: Option<&StrBytes>,
+    ) -> Result<Self, RequestError> {
         if frame.len() < 8 {
             return Err(RequestError::Header("shorter than 8 bytes"));
         }
@@ -30,7 +38,7 @@ impl RequestHead {
         let api_version = frame.get_i16();
         let correlation_id = frame.get_i32();
         let api_key = ApiKey::from_code(key).ok_or(RequestError::UnknownApiKey(key))?;
-        let client_id = Self::client_id(frame)?;
+        let client_id = Self::client_id(frame, last_client_id)?;
         if api_key.request_header_version(api_version) >= 2 {
             Self::skip_tagged_fields(frame)?;
         }
@@ -42,7 +50,7 @@ impl RequestHead {
         })
     }
 
-    fn client_id(frame: &mut Bytes) -> Result<Option<StrBytes>, RequestError> {
+    fn client_id(frame: &mut Bytes, last: Option<&StrBytes>) -> Result<Option<StrBytes>, RequestError> {
         if frame.len() < 2 {
             return Err(RequestError::Header("no client id"));
         }
@@ -55,9 +63,12 @@ impl RequestHead {
             return Err(RequestError::Header("the client id is longer than the frame"));
         }
         // The id is copied, because a group member keeps it and must not keep the whole frame in memory.
-        let text = java_text::decode(&frame[..length]);
+        let id = match last {
+            Some(last) if last.as_bytes() == &frame[..length] => last.clone(),
+            _ => StrBytes::from_string(java_text::decode(&frame[..length])),
+        };
         frame.advance(length);
-        Ok(Some(StrBytes::from_string(text)))
+        Ok(Some(id))
     }
 
     fn skip_tagged_fields(frame: &mut Bytes) -> Result<(), RequestError> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 
-use super::context::{Broker, ConnectionContext, ListenerScope, RequestContext};
+use super::context::{Broker, ConnectionContext, LastContext, ListenerScope};
 use super::pipeline::bulk::{self, BulkRuntime};
 use super::pipeline::throttling;
 use super::reply::Answer;
@@ -70,7 +70,8 @@ impl Router {
         connection: &Arc<ConnectionContext>,
         frame: Bytes,
     ) -> Result<Answer, RequestError> {
-        self.handle_with(connection, frame, None).await
+        self.handle_with(connection, &mut LastContext::default(), frame, None)
+            .await
     }
 
     /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`, so that its connection
@@ -78,18 +79,21 @@ impl Router {
     pub(crate) async fn handle_with(
         &self,
         connection: &Arc<ConnectionContext>,
+        last: &mut LastContext,
         mut frame: Bytes,
         unsent: Option<UnsentDeliveries>,
     ) -> Result<Answer, RequestError> {
         let size = frame.len();
-        let head = RequestHead::decode(&mut frame)?;
+        let head = RequestHead::decode_after(&mut frame, last.client_id())?;
         let (row, api_version) = route(&head, connection.scope)?;
-        let mut context = RequestContext::new(&self.broker, connection, head, api_version);
+        let mut context = last.take_for(&self.broker, connection, head, api_version);
         context.unsent = unsent;
-        match bulk::is_bulky(&context, &frame) {
-            true => Box::pin(self.bulk.handle(row, context, frame, size)).await,
-            false => throttling::handle(row, &context, frame, size).await,
+        if bulk::is_bulky(&context, &frame) {
+            return Box::pin(self.bulk.handle(row, *context, frame, size)).await;
         }
+        let answer = throttling::handle(row, &context, frame, size).await;
+        last.keep(context);
+        answer
     }
 }
 

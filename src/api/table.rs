@@ -13,7 +13,9 @@ use crate::protocol::ApiKey;
 /// handler runs only on controllers, and a broker passes the request to the active controller unchanged.
 ///
 /// From the types of that file's `handle`, a row also gets `check`, which only decodes a request, and
-/// `refuse`, which answers it with an error.
+/// `refuse`, which answers it with an error. A row may end with `or first checking read`.
+/// Then the file's function `first` gets each body, and gives back those that it leaves to `handle`. `read`
+/// only runs the reader of `first`, so that `check` covers that too.
 macro_rules! table {
     // A scope gives three flags: on brokers, on controllers, and forwarded by brokers.
     (@scope broker) => { (true, false, false) };
@@ -22,7 +24,7 @@ macro_rules! table {
     (@scope forwarded) => { (true, true, true) };
     (@advertised $min:literal) => { $min };
     (@advertised $min:literal $advertised:literal) => { $advertised };
-    ($($key:ident $min:literal to $max:literal $(advertised from $advertised:literal)? on $scope:ident => $folder:ident::$module:ident,)*) => {
+    ($($key:ident $min:literal to $max:literal $(advertised from $advertised:literal)? on $scope:ident => $folder:ident::$module:ident $(or $first:ident checking $read:ident)?,)*) => {
         &[$(ApiRow {
             key: ApiKey::$key,
             min_version: $min,
@@ -30,8 +32,17 @@ macro_rules! table {
             advertised_min_version: table!(@advertised $min $($advertised)?),
             on_broker: table!(@scope $scope).0,
             on_controller: table!(@scope $scope).1,
-            handler: |context, body| answer(context, body, table!(@scope $scope).2, super::$folder::$module::handle),
-            check: |key, version, body| decode_for(key, version, body, super::$folder::$module::handle),
+            handler: |context, body| {
+                $(let body = match super::$folder::$module::$first(context, body) {
+                    Ok(handling) => return handling,
+                    Err(body) => body,
+                };)?
+                answer(context, body, table!(@scope $scope).2, super::$folder::$module::handle)
+            },
+            check: |key, version, body| {
+                $(super::$folder::$module::$read(version, &body);)?
+                decode_for(key, version, body, super::$folder::$module::handle)
+            },
             refuse: |context, body, error| refuse_for(context, body, error, super::$folder::$module::handle),
         },)*]
     };
@@ -39,8 +50,8 @@ macro_rules! table {
 
 /// The rows are sorted by key.
 pub static TABLE: &[ApiRow] = table! {
-    Produce 3 to 13 advertised from 0 on broker => records::produce,
-    Fetch 4 to 18 on both => records::fetch,
+    Produce 3 to 13 advertised from 0 on broker => records::produce or answer_by_hand checking read_by_hand,
+    Fetch 4 to 18 on both => records::fetch or answer_by_hand checking read_by_hand,
     ListOffsets 1 to 11 on broker => records::list_offsets,
     Metadata 0 to 13 on broker => topics::metadata,
     OffsetCommit 2 to 10 on broker => groups::offset_commit,

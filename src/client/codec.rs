@@ -10,7 +10,7 @@ use crate::protocol::messages::{ApiVersionsRequest, RequestHeader, ResponseHeade
 use crate::protocol::{ApiKey, Decodable, Encodable, HeaderVersion, Request, StrBytes, layout};
 
 /// Room for the header and the body of a small request.
-const FRAME_START_BYTES: usize = 256;
+pub(super) const FRAME_START_BYTES: usize = 256;
 
 /// A node refuses an ApiVersions request that does not name the client's software.
 pub(crate) fn api_versions_request() -> ApiVersionsRequest {
@@ -32,15 +32,25 @@ pub fn encode_request<R: Request>(
         false => 0,
     };
     let mut frame = BytesMut::with_capacity(FRAME_START_BYTES + records_bytes);
+    encode_into(&mut frame, request, version, correlation_id, client_id)?;
+    Ok(frame.freeze())
+}
+
+pub(super) fn encode_into<R: Request>(
+    frame: &mut BytesMut,
+    request: &R,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<StrBytes>,
+) -> Result<(), ClientError> {
     RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)
         .with_correlation_id(correlation_id)
         .with_client_id(client_id)
-        .encode(&mut frame, R::header_version(version))
-        .and_then(|()| request.encode(&mut frame, version))
-        .map_err(ClientError::invalid_request)?;
-    Ok(frame.freeze())
+        .encode(frame, R::header_version(version))
+        .and_then(|()| request.encode(frame, version))
+        .map_err(ClientError::invalid_request)
 }
 
 /// Records in the response are slices of `frame`, not copies.

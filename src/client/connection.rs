@@ -163,14 +163,38 @@ impl Connection {
         max_version: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<EncodedRequest, ClientError> {
-        let version = codec::choose_version(R::KEY, max_version, &self.api_versions.api_keys)?;
-        self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
+        let version = self.begin_request(R::KEY, max_version)?;
         let client_id = Some(self.client_id.clone());
         Ok(EncodedRequest {
             frame: codec::encode_request(&build(version), version, self.correlation_id, client_id)?,
             version,
             correlation_id: self.correlation_id,
         })
+    }
+
+    /// Like `encode`, in the memory of `buffer` if the last request that used it is gone.
+    pub(super) fn encode_in<'a, R: Request + 'a>(
+        &mut self,
+        buffer: &mut BytesMut,
+        max_version: i16,
+        prepare: impl FnOnce(i16) -> &'a R,
+    ) -> Result<EncodedRequest, ClientError> {
+        let version = self.begin_request(R::KEY, max_version)?;
+        buffer.clear();
+        buffer.reserve(codec::FRAME_START_BYTES);
+        let client_id = Some(self.client_id.clone());
+        codec::encode_into(buffer, prepare(version), version, self.correlation_id, client_id)?;
+        Ok(EncodedRequest {
+            frame: buffer.split().freeze(),
+            version,
+            correlation_id: self.correlation_id,
+        })
+    }
+
+    /// Takes the next correlation id, and returns the version.
+    fn begin_request(&mut self, key: i16, max_version: i16) -> Result<i16, ClientError> {
+        self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
+        codec::choose_version(key, max_version, &self.api_versions.api_keys)
     }
 
     pub(super) async fn round_trip(&mut self, request: Bytes) -> Result<Bytes, ClientError> {

@@ -1,15 +1,17 @@
 //! Another node as its callers see it: they send a request, and a connection is made when there is none.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::{Address, ClientError, PeerError, Pipeline, Traffic, codec, sasl};
+use crate::io::alarm;
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
 use crate::security::sasl::SaslClient;
@@ -126,7 +128,8 @@ impl Connector {
 pub struct Peer {
     connector: Connector,
     address: Address,
-    connection: Option<Connection>,
+    /// Each call moves it out and back, which the box makes cheap.
+    connection: Option<Box<Connection>>,
     /// The time that the next attempt to connect may take.
     connect_timeout: Duration,
 }
@@ -134,10 +137,10 @@ pub struct Peer {
 /// A call that has its connection. Its steps return boxed futures, because a plain future would be compiled
 /// anew into each of the hundreds of places that send a request.
 struct OpenCall {
-    connection: Connection,
+    connection: Box<Connection>,
     /// The old connection stays open until the new one has carried a request, because a controller suspects a
     /// broker whose last heartbeat came on a connection that has closed.
-    _expiring: Option<Connection>,
+    _expiring: Option<Box<Connection>>,
     began: Instant,
     timeout: Duration,
 }
@@ -193,6 +196,33 @@ impl Peer {
         Ok(response)
     }
 
+    /// Like [`Self::send_up_to`], for a caller that sends much the same request again and again. That stays
+    /// the caller's, as does the `buffer` for its bytes. `decode` gets the response's frame, and the version
+    /// and the correlation id that it must have. On an open connection this allocates nothing.
+    pub(crate) async fn send_again<'a, R: Request + 'a, T>(
+        &mut self,
+        (max_version, timeout): (i16, Duration),
+        buffer: &mut BytesMut,
+        prepare: impl FnOnce(i16) -> &'a R,
+        decode: impl FnOnce(Bytes, i16, i32) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let deadline = Instant::now() + timeout;
+        let open = self.connection.take_if(|it| !it.needs_renewal());
+        let (mut connection, _expiring) = match open.filter(|it| it.is_usable()) {
+            Some(connection) => (connection, None),
+            None => {
+                let call = self.begin_call(timeout).await.map_err(|failure| failure.error)?;
+                (call.connection, call._expiring)
+            }
+        };
+        let request = connection.encode_in(buffer, max_version, prepare)?;
+        let frame = alarm::until(deadline, pin!(connection.round_trip(request.frame))).await;
+        let frame = frame.ok_or(ClientError::TimedOut)??;
+        let response = decode(frame, request.version, request.correlation_id)?;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+
     fn begin_call(&mut self, timeout: Duration) -> BoxFuture<'_, Result<OpenCall, PeerError>> {
         Box::pin(async move {
             let began = Instant::now();
@@ -232,7 +262,7 @@ impl Peer {
 
     /// Makes the next connection try another address of the host first, if it has several.
     pub(crate) fn distrust_address(&self) {
-        self.connection.iter().for_each(Connection::distrust_address);
+        self.connection.iter().for_each(|it| it.distrust_address());
     }
 
     /// Waits until the other node closes the idle connection. Without a connection it waits for ever.
@@ -244,11 +274,11 @@ impl Peer {
         self.connection = None;
     }
 
-    async fn take_connection(&mut self) -> Result<Connection, PeerError> {
-        if let Some(connection) = self.connection.take().filter(Connection::is_usable) {
+    async fn take_connection(&mut self) -> Result<Box<Connection>, PeerError> {
+        if let Some(connection) = self.connection.take().filter(|it| it.is_usable()) {
             return Ok(connection);
         }
-        Box::pin(self.connect()).await
+        Box::pin(self.connect()).await.map(Box::new)
     }
 
     async fn connect(&mut self) -> Result<Connection, PeerError> {

@@ -1,6 +1,7 @@
 //! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
 //! `platform/` has the calls that differ between operating systems.
 
+pub(crate) mod alarm;
 pub(crate) mod calm_queue;
 pub mod clock;
 pub mod disk;
@@ -8,6 +9,7 @@ pub(crate) mod http;
 pub(crate) mod lookout;
 pub(crate) mod memory;
 pub(crate) mod platform;
+pub(crate) mod seldom;
 pub(crate) mod signals;
 pub mod sim_disk;
 #[cfg(test)]

@@ -132,23 +132,25 @@ impl Copier {
 }
 
 fn copy(parts: &[ResponsePart]) -> io::Result<Vec<u8>> {
-    join_parts(parts, |slice, place| {
+    let mut all = vec![0; parts.iter().map(ResponsePart::len).sum()];
+    join_parts(parts, &mut all, |slice, place| {
         let count = slice.file.read_at(place, slice.position)?;
         slice.guard.check()?;
         match count == place.len() {
             true => Ok(()),
             false => Err(file_too_short(slice)),
         }
-    })
+    })?;
+    Ok(all)
 }
 
-/// Puts the parts into one buffer. `read` fills the place of each file range.
+/// Puts the parts into a buffer of their length. `read` fills the place of each file range.
 pub(super) fn join_parts<E>(
     parts: &[ResponsePart],
+    buffer: &mut [u8],
     read: impl Fn(&FileSlice, &mut [u8]) -> Result<(), E>,
-) -> Result<Vec<u8>, E> {
-    let mut all = vec![0; parts.iter().map(ResponsePart::len).sum()];
-    let mut left = &mut all[..];
+) -> Result<(), E> {
+    let mut left = buffer;
     for part in parts {
         let (place, behind) = left.split_at_mut(part.len());
         left = behind;
@@ -157,5 +159,5 @@ pub(super) fn join_parts<E>(
             ResponsePart::File(slice) => read(slice, place)?,
         }
     }
-    Ok(all)
+    Ok(())
 }

@@ -11,15 +11,17 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::RequestHandler;
 use super::connection_metrics::CountedConnection;
 use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
@@ -28,9 +30,9 @@ use super::peer_watch::PeerWatch;
 use super::pending::{InFlightLimits, PendingAnswers};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
-use super::{Handling, RequestHandler};
 use crate::api::reply::EncodeError;
-use crate::api::{Answer, ConnectionContext, RequestError, ResponseFrame};
+use crate::api::{Answer, ConnectionContext, LastContext, RequestError, ResponseFrame};
+use crate::io::seldom::Seldom;
 use crate::quota::Mute;
 use crate::security::Socket;
 use crate::security::tls::{HandshakeError, ListenerTls};
@@ -127,6 +129,12 @@ pub struct ServedConnection {
     pub(super) has_lost_answer: bool,
 }
 
+/// What a running request borrows. It is no part of the connection, which writes answers meanwhile.
+struct Dispatcher<'a> {
+    handler: &'a dyn RequestHandler,
+    last: LastContext,
+}
+
 impl ServedConnection {
     /// Serves until the connection ends. Pending answers are still sent, so that the client does not repeat
     /// requests that have taken effect.
@@ -142,11 +150,17 @@ impl ServedConnection {
         let max_idle = self.max_idle;
         let activity = Activity::new(self.bytes_moved.clone(), usage.clone());
         let mut pending = PendingAnswers::new(self.in_flight);
+        let interrupted = pin!(async {
+            tokio::select! {
+                biased;
+                () = evicted => ConnectionEnd::Evicted,
+                () = activity.idle_for(max_idle) => ConnectionEnd::Idle,
+            }
+        });
         let end = tokio::select! {
             biased;
             end = self.serve_and_finish(&activity, &mut pending) => end,
-            () = evicted => ConnectionEnd::Evicted,
-            () = activity.idle_for(max_idle) => ConnectionEnd::Idle,
+            end = Seldom::new(interrupted) => end,
         };
         if let Some(router) = self.handler.router() {
             router.on_connection_closed(&self.context);
@@ -183,9 +197,16 @@ impl ServedConnection {
         }
         // One future serves all requests, so that a request does not touch the shared channel.
         let mut shutdown = self.shutdown.clone();
-        let mut stopped = pin!(super::wait_for_signal(&mut shutdown));
+        let stopped = pin!(super::wait_for_signal(&mut shutdown));
+        let mut stopped = Seldom::new(stopped);
+        let handler = self.handler.clone();
+        let mut dispatcher = Dispatcher {
+            handler: &*handler,
+            last: LastContext::default(),
+        };
         loop {
-            self.handle_arrived_requests(pending, activity.last()).await?;
+            self.handle_arrived_requests(&mut dispatcher, pending, activity.last())
+                .await?;
             self.write_ready(pending).await?;
             // No further request begins while the queue is full, or once its oldest has waited unusually
             // long.
@@ -203,7 +224,7 @@ impl ServedConnection {
                         return Ok(());
                     };
                     activity.touch();
-                    self.handle(frame, pending, activity.last()).await?;
+                    self.handle(&mut dispatcher, frame, pending, activity.last()).await?;
                     activity.touch();
                 }
             }
@@ -213,6 +234,7 @@ impl ServedConnection {
     /// Runs the first stage of a request. Earlier answers are written meanwhile as they become ready.
     async fn handle(
         &mut self,
+        Dispatcher { handler, last }: &mut Dispatcher<'_>,
         frame: Frame,
         pending: &mut PendingAnswers,
         arrived: Instant,
@@ -224,19 +246,17 @@ impl ServedConnection {
         {
             drop(memory);
             self.finish(pending).await?;
+            *last = LastContext::default();
             return self.log_in(Some(bytes)).await;
         }
         self.request_bytes.set_complete(bytes.len());
         let mut timed = self.metrics.as_ref().map(|_| TimedRequest::new(&bytes, arrived));
-        let handler = self.handler.clone();
         let context = self.context.clone();
         // The watch ends a waiting fetch, join or sync without an answer if the peer closes the connection.
         let watch = PeerWatch::of(&context, &bytes);
         let mut answer = {
-            let mut handling = pin!(run_handler(
-                watch.start(&*handler, &context, bytes),
-                timed.as_mut()
-            ));
+            let handling = pin!(watch.handle(*handler, (&context, last), bytes));
+            let mut handling = pin!(run_handler(handling, timed.as_mut()));
             loop {
                 tokio::select! {
                     biased;
@@ -313,6 +333,7 @@ impl ServedConnection {
     /// ready.
     async fn handle_arrived_requests(
         &mut self,
+        dispatcher: &mut Dispatcher<'_>,
         pending: &mut PendingAnswers,
         now: Instant,
     ) -> Result<(), ConnectionEnd> {
@@ -322,7 +343,7 @@ impl ServedConnection {
                 break;
             };
             bytes += frame.bytes.len();
-            self.handle(frame, pending, now).await?;
+            self.handle(dispatcher, frame, pending, now).await?;
         }
         Ok(())
     }
@@ -375,9 +396,7 @@ impl ServedConnection {
 /// Tracks the last traffic for `connections.max.idle.ms`. As in Kafka, a connection is idle even while a
 /// request waits or the peer does not read its answer.
 struct Activity {
-    began: Instant,
-    /// Nanoseconds after `began`.
-    last: AtomicU64,
+    last: Mutex<Instant>,
     bytes_moved: Arc<AtomicU64>,
     usage: Option<Arc<Usage>>,
 }
@@ -390,8 +409,7 @@ impl Activity {
 
     fn new(bytes_moved: Arc<AtomicU64>, usage: Option<Arc<Usage>>) -> Self {
         Self {
-            began: Instant::now(),
-            last: AtomicU64::new(0),
+            last: Mutex::new(Instant::now()),
             bytes_moved,
             usage,
         }
@@ -399,15 +417,14 @@ impl Activity {
 
     fn touch(&self) {
         let now = Instant::now();
-        let nanoseconds = u64::try_from((now - self.began).as_nanos()).unwrap_or(u64::MAX);
-        self.last.store(nanoseconds, Ordering::Relaxed);
+        *self.last.lock() = now;
         if let Some(usage) = &self.usage {
             usage.touch(now);
         }
     }
 
     fn last(&self) -> Instant {
-        self.began + Duration::from_nanos(self.last.load(Ordering::Relaxed))
+        *self.last.lock()
     }
 
     fn elapsed(&self) -> Duration {
@@ -438,11 +455,11 @@ impl Activity {
 }
 
 /// Turns a handler's panic into an error, so that earlier answers are still sent.
-async fn run_handler(
-    mut handling: Handling<'_>,
+fn run_handler(
+    mut handling: Pin<&mut impl Future<Output = Result<Answer, RequestError>>>,
     mut timed: Option<&mut TimedRequest>,
-) -> Result<Answer, ConnectionEnd> {
-    poll_fn(|context| {
+) -> impl Future<Output = Result<Answer, ConnectionEnd>> {
+    poll_fn(move |context| {
         let mut turn = || catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));
         let polled = match &mut timed {
             Some(timed) => timed.run(turn),
@@ -453,5 +470,4 @@ async fn run_handler(
             Err(_) => Poll::Ready(Err(ConnectionEnd::Panicked)),
         }
     })
-    .await
 }

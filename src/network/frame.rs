@@ -99,7 +99,7 @@ pub struct FrameBuffer {
     ahead: BytesMut,
     partial: Option<PartialFrame>,
     last_size: usize,
-    buffers: BufferPool,
+    buffers: Arc<BufferPool>,
     /// True once this connection has sent a large frame. The pool keeps buffers only while such a connection
     /// is open, so it counts them with `join` and `leave`.
     has_joined_pool: bool,
@@ -116,7 +116,7 @@ impl FrameBuffer {
             ahead: BytesMut::new(),
             partial: None,
             last_size: 0,
-            buffers,
+            buffers: Arc::new(buffers),
             has_joined_pool: false,
         }
     }
@@ -277,7 +277,7 @@ impl FrameReader {
             }
             // The wait may be long, so the memory is counted first.
             self.count_partial(held);
-            stream.readable().await?;
+            stream.readable_for_one_task().await?;
             if self.read(stream)? == Some(0) {
                 return Ok(None);
             }

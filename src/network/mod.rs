@@ -72,14 +72,24 @@ pub trait RequestHandler: Send + Sync + 'static {
     fn router(&self) -> Option<&Router> {
         None
     }
+
+    /// The router, if `handle` does nothing but call it. A connection then calls it directly.
+    #[doc(hidden)]
+    fn as_router(&self) -> Option<&Router> {
+        None
+    }
 }
 
 impl RequestHandler for Router {
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a> {
-        Box::pin(self.handle_with(connection, frame, None))
+        Box::pin(Router::handle(self, connection, frame))
     }
 
     fn router(&self) -> Option<&Router> {
+        Some(self)
+    }
+
+    fn as_router(&self) -> Option<&Router> {
         Some(self)
     }
 }

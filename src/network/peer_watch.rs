@@ -10,8 +10,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 
-use super::{Handling, RequestHandler};
-use crate::api::{ConnectionContext, ListenerScope, UnsentDeliveries};
+use super::RequestHandler;
+use crate::api::{Answer, ConnectionContext, LastContext, ListenerScope, RequestError, UnsentDeliveries};
 use crate::io::switches::{Rule, is_off};
 use crate::protocol::ApiKey;
 
@@ -44,15 +44,26 @@ impl PeerWatch {
         }
     }
 
-    pub(super) fn start<'a>(
+    /// Runs the first stage of the request.
+    pub(super) async fn handle(
         &self,
-        handler: &'a dyn RequestHandler,
-        connection: &'a Arc<ConnectionContext>,
+        handler: &dyn RequestHandler,
+        (connection, last): (&Arc<ConnectionContext>, &mut LastContext),
         frame: Bytes,
-    ) -> Handling<'a> {
-        match (handler.router(), self.unsent.clone()) {
-            (Some(router), unsent @ Some(_)) => Box::pin(router.handle_with(connection, frame, unsent)),
-            _ => handler.handle(connection, frame),
+    ) -> Result<Answer, RequestError> {
+        // `RequestHandler::handle` has no way to report the deliveries of a share fetch.
+        let router = if self.unsent.is_some() {
+            handler.router()
+        } else {
+            handler.as_router()
+        };
+        match router {
+            Some(router) => {
+                router
+                    .handle_with(connection, last, frame, self.unsent.clone())
+                    .await
+            }
+            None => handler.handle(connection, frame).await,
         }
     }
 
@@ -82,7 +93,7 @@ impl PeerWatch {
     }
 
     /// Counts the acquired records as delivered. The connection calls this once it has written the answer.
-    pub(super) fn confirm(self) {
+    pub(super) fn confirm(&self) {
         self.unsent.iter().for_each(UnsentDeliveries::confirm);
     }
 }

@@ -7,9 +7,11 @@
 //!
 //! A range's `guard` fails once its log has been truncated, because the file may then hold other records.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use smallvec::SmallVec;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
@@ -28,6 +30,12 @@ const GATHERED_MAX: usize = 8 * 1024;
 /// The kernel is asked to encrypt once a connection sends a file range of this size. Other connections would
 /// gain nothing, and a producer's must not end because an older kernel cannot replace its key.
 const KERNEL_TLS_FROM: usize = 64 * 1024;
+
+thread_local! {
+    /// It still holds the last small answer, which may be another client's. So only the part that `gathered`
+    /// has overwritten may be sent.
+    static GATHERING: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A socket that counts the bytes sent, so that a slow reader is not taken for idle.
 #[derive(Clone, Copy)]
@@ -129,8 +137,10 @@ async fn write_plaintext(
     if must_be_copied(&frame.parts) {
         return send_copy(socket, &frame.parts, false).await;
     }
-    if let Some(bytes) = gathered(&frame.parts) {
-        return send_all(socket, &bytes, false).await;
+    if let Some((buffer, length)) = gathered(&frame.parts) {
+        let sent = send_all(socket, &buffer[..length], false).await;
+        GATHERING.set(buffer);
+        return sent;
     }
     let mut rest = &frame.parts[..];
     while let Some((first, behind)) = rest.split_first() {
@@ -139,7 +149,7 @@ async fn write_plaintext(
             send_slice(socket, slice, !rest.is_empty()).await?;
             continue;
         }
-        let pieces: Vec<&[u8]> = rest.iter().map_while(bytes_of).take(PIECES_MAX).collect();
+        let pieces: SmallVec<[&[u8]; 4]> = rest.iter().map_while(bytes_of).take(PIECES_MAX).collect();
         rest = &rest[pieces.len()..];
         match pieces[..] {
             [bytes] => send_all(socket, bytes, !rest.is_empty()).await?,
@@ -149,8 +159,9 @@ async fn write_plaintext(
     Ok(())
 }
 
-/// Copies a small answer into one buffer, if it has file ranges and they are all in the page cache.
-fn gathered(parts: &[ResponsePart]) -> Option<Vec<u8>> {
+/// Copies a small answer to the front of a buffer, if it has file ranges and they are all in the page cache.
+/// Returns the buffer and the length of the answer.
+fn gathered(parts: &[ResponsePart]) -> Option<(Vec<u8>, usize)> {
     let length: usize = parts.iter().map(ResponsePart::len).sum();
     let has_file = |part: &ResponsePart| matches!(part, ResponsePart::File(_));
     if length > GATHERED_MAX || !parts.iter().any(has_file) {
@@ -160,7 +171,10 @@ fn gathered(parts: &[ResponsePart]) -> Option<Vec<u8>> {
         let is_read = slice.file.read_cached(place, slice.position) && slice.guard.check().is_ok();
         is_read.then_some(()).ok_or(())
     };
-    join_parts(parts, read).ok()
+    let mut buffer = GATHERING.take();
+    buffer.resize(length.max(buffer.len()), 0);
+    join_parts(parts, &mut buffer[..length], read).ok()?;
+    Some((buffer, length))
 }
 
 fn bytes_of(part: &ResponsePart) -> Option<&[u8]> {
@@ -171,7 +185,7 @@ fn bytes_of(part: &ResponsePart) -> Option<&[u8]> {
 }
 
 async fn send_pieces(socket: CountingSocket<'_>, pieces: &[&[u8]], has_more: bool) -> io::Result<()> {
-    let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+    let mut slices: SmallVec<[IoSlice<'_>; 4]> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
     let mut left = &mut slices[..];
     // This skips empty pieces at the front.
     IoSlice::advance_slices(&mut left, 0);

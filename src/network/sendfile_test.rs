@@ -26,8 +26,11 @@ fn small_answer_is_gathered_if_all_of_its_records_are_at_hand() {
     // Some file systems cannot say it.
     if file.read_cached(&mut [0], 0) {
         let answer = [bytes(b"head"), records(1, 3), bytes(b"-"), records(0, 2)];
-        assert_eq!(gathered(&answer).unwrap(), b"headrrr-rr");
-        assert_eq!(gathered(&[records(0, GATHERED_MAX)]).unwrap().len(), GATHERED_MAX);
+        // The thread's buffer still holds a longer answer.
+        GATHERING.set(vec![b'x'; 100]);
+        let (buffer, length) = gathered(&answer).unwrap();
+        assert_eq!(&buffer[..length], b"headrrr-rr");
+        assert_eq!(gathered(&[records(0, GATHERED_MAX)]).unwrap().1, GATHERED_MAX);
     }
     assert!(gathered(&[records(0, GATHERED_MAX), bytes(b"-")]).is_none());
     assert!(gathered(&[bytes(b"head"), records(2 * GATHERED_MAX - 1, 2)]).is_none());

@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 use super::peer_watch::PeerWatch;
 use super::pending::PendingAnswers;
 use super::{InFlightLimits, RequestHandler, wait_for_signal};
-use crate::api::{ConnectionContext, ListenerScope, Principal, RequestError, ResponsePart};
+use crate::api::{ConnectionContext, LastContext, ListenerScope, Principal, RequestError, ResponsePart};
+use crate::io::alarm::with_alarm;
 use crate::io::sim_network::{SimListener, SimStream};
 
 const SIZE_PREFIX_BYTES: usize = 4;
@@ -54,14 +55,14 @@ impl SimAcceptor {
             });
             let (handler, shutdown) = (self.handler.clone(), self.shutdown.clone());
             let pending = PendingAnswers::new(self.in_flight);
-            connections.spawn(async move {
+            connections.spawn(with_alarm(async move {
                 SimConnection { stream, pending }
                     .serve(&context, &*handler, shutdown)
                     .await;
                 if let Some(router) = handler.router() {
                     router.on_connection_closed(&context);
                 }
-            });
+            }));
         }
         // This closes the listener.
         drop(self);
@@ -82,6 +83,7 @@ impl SimConnection {
         handler: &dyn RequestHandler,
         mut shutdown: watch::Receiver<bool>,
     ) -> Option<()> {
+        let mut last = LastContext::default();
         loop {
             // No further request is read while too many responses wait, or while the oldest is overdue.
             let (may_read, is_timely) = (self.pending.has_room(), self.pending.timeliness());
@@ -104,7 +106,7 @@ impl SimConnection {
             };
             match request {
                 Some(request) => {
-                    self.handle(context, handler, request.slice(SIZE_PREFIX_BYTES..))
+                    self.handle((context, &mut last), handler, request.slice(SIZE_PREFIX_BYTES..))
                         .await?
                 }
                 None => return self.write_all_pending().await,
@@ -114,12 +116,12 @@ impl SimConnection {
 
     async fn handle(
         &mut self,
-        context: &Arc<ConnectionContext>,
+        (context, last): (&Arc<ConnectionContext>, &mut LastContext),
         handler: &dyn RequestHandler,
         request: Bytes,
     ) -> Option<()> {
         let watch = PeerWatch::of(context, &request);
-        let mut handling = pin!(watch.start(handler, context, request));
+        let mut handling = pin!(watch.handle(handler, (context, last), request));
         let answer = loop {
             tokio::select! {
                 biased;

@@ -28,6 +28,7 @@ use super::request_metrics::RequestMetrics;
 use super::{ConnectionLimits, InFlightLimits, NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
+use crate::io::alarm::with_alarm;
 use crate::io::calm_queue;
 use crate::io::clock::Clock;
 use crate::security::tls::ListenerTls;
@@ -641,11 +642,11 @@ impl Acceptor {
             in_flight: shared.in_flight,
             has_lost_answer: false,
         };
-        connections.spawn(calm_queue::queued(async move {
+        connections.spawn(calm_queue::queued(with_alarm(async move {
             let end = connection.run().await;
             drop(slot);
             report(&shared, peer, &end);
-        }));
+        })));
     }
 
     /// An error means that the peer has gone already.

@@ -1,5 +1,6 @@
 //! Checks untrusted bytes against a message's layout without allocating: lengths and counts must fit the
-//! body, and nulls must be allowed. The router calls [`check_request`] before any decoder sees a body.
+//! body, and nulls must be allowed. The router calls [`check_request`] before a generated decoder sees a
+//! body.
 //!
 //! Kafka repairs strings that are not UTF-8, and [`Layout::replace_invalid_text`] does the same.
 

@@ -4,10 +4,11 @@
 //! from `schemas/`, with the same `Encodable` and `Decodable` traits.
 //!
 //! Bytes from outside must pass [`layout::Layout::check`] first. The crate's decoders reserve whatever an
-//! array length says, so five bytes could ask for gigabytes.
+//! array length says, so five bytes could ask for gigabytes. The readers of `by_hand` check as they read.
 
 pub mod api_error;
 pub mod api_key;
+pub(crate) mod by_hand;
 pub mod error_code;
 pub mod internal_topics;
 pub mod java_text;
@@ -42,3 +43,5 @@ mod prelude {
 
 #[cfg(test)]
 mod protocol_test;
+#[cfg(test)]
+pub(crate) mod test_messages;

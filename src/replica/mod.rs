@@ -68,11 +68,12 @@ pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
 pub use replication::ClusterLinks;
+pub(crate) use sessions::fetch_session::SessionRequest;
 #[doc(no_inline)]
 pub use sessions::fetch_session_cache::FetchSessionCache;
 pub use sessions::idle_partitions::IdlePartitions;
-pub(crate) use sessions::idle_partitions::{SessionFetch, SessionRequest};
-pub(crate) use sessions::open_fetch::{FinishedFetch, OpenFetch};
+pub(crate) use sessions::idle_partitions::{FetchSender, SessionFetch};
+pub(crate) use sessions::open_fetch::OpenFetch;
 #[doc(no_inline)]
 pub use waiting::delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
 #[doc(no_inline)]

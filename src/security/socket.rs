@@ -51,6 +51,14 @@ impl Socket {
         }
     }
 
+    /// Like [`Self::readable`], and cheaper. But only the task that called this last is woken.
+    pub(crate) async fn readable_for_one_task(&self) -> io::Result<()> {
+        match self.is_tls() {
+            true => self.readable().await,
+            false => std::future::poll_fn(|context| self.tcp.poll_read_ready(context)).await,
+        }
+    }
+
     /// Waits until the peer has closed its side, even if some of its bytes are unread. Cancel-safe.
     pub(crate) async fn closed(&self) {
         platform::peer_closed(&self.tcp).await;

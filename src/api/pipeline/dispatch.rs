@@ -73,6 +73,15 @@ fn forward(context: &RequestContext, body: Bytes, check: Check, refuse: Refuse) 
     })
 }
 
+/// Answers an error of the whole request, for a handler that has read the body by hand.
+pub(in crate::api) fn fail<Request: Decodable, Response: Encodable + ErrorResponse<Request>>(
+    context: &RequestContext,
+    body: Bytes,
+    error: ApiError,
+) -> Result<Answer, RequestError> {
+    answer_failure(context, body, error, refuse::<Request, Response>)
+}
+
 /// Errors of a whole request are rare: decoding once more is cheaper than a copy of every request.
 fn answer_failure(
     context: &RequestContext,

@@ -22,16 +22,16 @@ pub(in crate::api) async fn handle(
     body: Bytes,
     request_bytes: usize,
 ) -> Result<Answer, RequestError> {
-    let handling = match request_log::is_on() {
+    let begin = || match request_log::is_on() {
         true => request_log::logged(context, &body, (row.handler)(context, body.clone())),
         false => (row.handler)(context, body),
     };
     if context.broker.quotas.is_empty() {
-        return handling.await;
+        return begin().await;
     }
     let (answer, time) = match context.broker.quotas.has(QuotaType::Request) {
-        true => timed(handling).await,
-        false => (handling.await, Duration::ZERO),
+        true => timed(begin).await,
+        false => (begin().await, Duration::ZERO),
     };
     let throttle = charge(context, answer.as_ref().ok(), time, request_bytes);
     answer.map(|answer| throttled(context, answer, throttle))
@@ -39,8 +39,10 @@ pub(in crate::api) async fn handle(
 
 /// Adds up the time in which the handler runs, and leaves out the time in which it waits. Work on large
 /// batches that it has handed to the blocking pool ("long work") counts as running.
-async fn timed(mut handling: Handling<'_>) -> (Result<Answer, RequestError>, Duration) {
-    let mut time = Duration::ZERO;
+async fn timed<'a>(begin: impl FnOnce() -> Handling<'a>) -> (Result<Answer, RequestError>, Duration) {
+    // Some handlers read the body before they return their future.
+    let began = Instant::now();
+    let (mut handling, mut time) = (begin(), began.elapsed());
     poll_fn(|task| {
         // This thread's sum of long work is reset, so that only that of this poll is added.
         take_long_work_time();

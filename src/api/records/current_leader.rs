@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::api::RequestContext;
-use crate::metadata::{MetadataCache, NO_LEADER};
+use crate::api::context::ListenerView;
+use crate::metadata::NO_LEADER;
 use crate::protocol::StrBytes;
 use crate::replica::TopicIdPartition;
 
@@ -19,16 +20,14 @@ pub struct LeaderEndpoint {
 
 /// Looks up the leaders for one response in the newest metadata, and collects their endpoints.
 pub struct CurrentLeaders {
-    metadata: MetadataCache,
-    listener_name: Arc<str>,
+    view: Arc<ListenerView>,
     endpoints: BTreeMap<i32, LeaderEndpoint>,
 }
 
 impl CurrentLeaders {
     pub fn new(context: &RequestContext) -> Self {
         Self {
-            metadata: context.broker.metadata.clone(),
-            listener_name: context.connection.listener_name.clone(),
+            view: context.listener_view().clone(),
             endpoints: BTreeMap::new(),
         }
     }
@@ -39,7 +38,7 @@ impl CurrentLeaders {
             &partition.topic_partition.topic,
             partition.topic_partition.partition,
         );
-        let image = self.metadata.load();
+        let image = self.view.metadata.load();
         let Some(registration) = image
             .topics
             .by_name(topic)
@@ -49,7 +48,7 @@ impl CurrentLeaders {
         };
         let (leader, leader_epoch) = (registration.leader, registration.leader_epoch);
         if let Some(broker) = image.cluster.alive_broker(leader)
-            && let Some(endpoint) = broker.listener(&self.listener_name)
+            && let Some(endpoint) = broker.listener(&self.view.listener_name)
         {
             self.endpoints.insert(
                 leader,
@@ -69,5 +68,19 @@ impl CurrentLeaders {
 
     pub fn into_endpoints(self) -> Vec<LeaderEndpoint> {
         self.endpoints.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+impl CurrentLeaders {
+    pub(super) fn of_no_cluster() -> Self {
+        let view = ListenerView {
+            metadata: Default::default(),
+            listener_name: "".into(),
+        };
+        Self {
+            view: Arc::new(view),
+            endpoints: BTreeMap::new(),
+        }
     }
 }

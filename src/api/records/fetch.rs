@@ -19,232 +19,223 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use indexmap::IndexMap;
-use uuid::Uuid;
+use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::current_leader::CurrentLeaders;
+use super::fetch_request::{FIRST_VERSION_WITH_SESSIONS, FIRST_VERSION_WITH_TOPIC_IDS, FetchFields};
 use super::fetch_response::{FetchAnswerBody, PartitionAnswer};
 use crate::api::error_map::{replica_error, session_error};
+use crate::api::pipeline::dispatch;
 use crate::api::quorum::metadata_fetch;
-use crate::api::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
+use crate::api::reply::ResponseHead;
+use crate::api::row::Handling;
+use crate::api::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
 use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch_request::{self, FetchRequest};
+use crate::protocol::messages::fetch_request::FetchRequest;
 use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use crate::replica::sessions::fetch_session::{
-    FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
+    INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
 };
 use crate::replica::{
-    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, FinishedFetch, OpenFetch, ReplicaError,
-    SessionRequest, TopicIdPartition,
+    FetchIsolation, FetchParams, FetchPartitionData, FetchSender, OpenFetch, ReplicaError, SessionRequest,
+    TopicIdPartition,
 };
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
-const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
-const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const READ_COMMITTED: i8 = 1;
 
 pub async fn handle(
     context: &RequestContext,
     request: FetchRequest,
 ) -> Result<Reply<FetchResponse>, ApiError> {
-    // The request metrics and the quotas look at this mark of the connection.
-    let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+    let version = context.api_version;
+    if context.scope() == ListenerScope::Controller {
+        mark_sender(
+            context,
+            request.replica_id.0.max(request.replica_state.replica_id.0),
+        );
+        return metadata_fetch::handle(context, request).await;
+    }
+    let fields = FetchFields::of(version, &request, &context.broker.metadata.load().topics);
+    drop(request);
+    let params = params(context, &fields);
+    let mut fetch = open(context, fields, &params)?;
+    if let Ok(fetch) = &mut fetch {
+        fetch.read().await;
+    }
+    Ok(Reply::Encoded(respond(context, &params, &mut fetch, |body| {
+        body.encode(version)
+    })))
+}
+
+/// Like `handle`, for the usual request, which needs no generated type. It gives any other body back.
+pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
+    let topics = &context.broker.metadata.load().topics;
+    let read_fields = || FetchFields::read(context.api_version, &body, topics);
+    let Some(fields) = (context.scope() == ListenerScope::Broker)
+        .then(read_fields)
+        .flatten()
+    else {
+        return Err(body);
+    };
+    Ok(Box::pin(async move {
+        let params = params(context, &fields);
+        let opened = context
+            .check_authorizer_is_ready()
+            .and_then(|()| open(context, fields, &params));
+        let mut fetch = match opened {
+            Ok(fetch) => fetch,
+            Err(error) => return dispatch::fail::<FetchRequest, FetchResponse>(context, body, error),
+        };
+        drop(body);
+        if let Ok(fetch) = &mut fetch {
+            fetch.read().await;
+        }
+        let head = ResponseHead::of(context);
+        Ok(Answer::Ready(respond(context, &params, &mut fetch, |body| {
+            body.encode_frame(&head)
+        })?))
+    }))
+}
+
+/// For fuzzers.
+pub(in crate::api) fn read_by_hand(version: i16, body: &Bytes) {
+    FetchFields::read(version, body, &Default::default());
+}
+
+/// The request metrics and the quotas look at this mark of the connection.
+fn mark_sender(context: &RequestContext, replica_id: i32) {
     context
         .connection
         .is_follower
-        .store(is_follower, Ordering::Relaxed);
-    if context.scope() == ListenerScope::Controller {
-        return metadata_fetch::handle(context, request).await;
-    }
-    let broker = &context.broker;
-    let image = broker.metadata.image();
-    let params = params(context, &request);
-    let isolation_level = request.isolation_level;
-    let uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS;
-    let session_request = SessionRequest {
-        metadata: session_metadata(context.api_version, &request),
-        uses_topic_ids,
-        requested: requested_partitions(&request, uses_topic_ids, &image),
-        forgotten: forgotten_partitions(&request, uses_topic_ids),
-        principal: context.principal.clone(),
-        address: context.client_address,
+        .store(replica_id >= 0, Ordering::Relaxed);
+}
+
+/// An error of the session is no `ApiError`, because its response lists no partitions and may be throttled.
+type Opened<'a> = Result<OpenFetch<'a>, SessionError>;
+
+/// Finds the fetch session, and sets the partitions aside that the sender may not or cannot read.
+fn open<'a>(
+    context: &'a RequestContext,
+    fields: FetchFields,
+    params: &'a FetchParams,
+) -> Result<Opened<'a>, ApiError> {
+    mark_sender(context, params.replica_id);
+    let image = &*context.broker.metadata.load();
+    let request = SessionRequest {
+        metadata: fields.session,
+        uses_topic_ids: context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS,
+        requested: &fields.requested,
+        forgotten: &fields.forgotten,
         now_ms: context.now_ms,
     };
-    // This finds or creates the fetch session, and returns the partitions that have to be read.
-    let opened = OpenFetch::open(&broker.replica_manager, session_request, &params, &image);
-    drop(request);
-    let (fetch, partitions) = match opened {
-        Ok(opened) => opened,
-        Err(error) => return Ok(session_refused(context, error)),
+    let sender = FetchSender {
+        principal: &context.principal,
+        address: context.client_address,
+        image,
     };
-    let access = FetchAccess::of(context, &image, &params);
-    let ResolvedPartitions { known, unknown } = ResolvedPartitions::of(partitions, &image, access);
-    // Parked partitions are those of the session that had no news, and so are not among `known`.
-    // Kafka checks the level only when there is something to read. The session has advanced by then.
-    if (fetch.has_parked() || !known.is_empty()) && !is_isolation_level(isolation_level) {
-        return Err(ErrorCode::UnknownServerError.into());
+    let mut opened = OpenFetch::open(&context.broker.replica_manager, request, params, sender);
+    if let Ok(fetch) = &mut opened {
+        let access = FetchAccess::of(context, image, params);
+        // The partitions of a topic mostly follow each other, and then they share one decision.
+        let mut decided: Option<(Option<Arc<str>>, bool)> = None;
+        fetch.refuse(|partition| {
+            decided.take_if(|(topic, _)| *topic != partition.topic);
+            let decide = || (partition.topic.clone(), access.allows(partition.topic.as_deref()));
+            match decided.get_or_insert_with(decide).1 {
+                true => check_exists(partition, image),
+                false => Err(ReplicaError::TopicAuthorizationFailed),
+            }
+        });
+        // Kafka checks the level only when there is something to read. The session has advanced by then.
+        if fetch.has_partitions() && !is_isolation_level(fields.isolation_level) {
+            return Err(ErrorCode::UnknownServerError.into());
+        }
     }
-    let mut answers = fetch.read(known).await;
-    // Unknown partitions come last in the response, as in Kafka.
-    answers.extend(unknown);
-    // The closure encodes the response as it would be, only so that its size can be charged to the quota.
-    let is_throttled =
-        context.throttle_fetch(|| encode(context, fetch.session_id(), false, &fetch.preview(&answers)));
-    // Only now is the session updated, because a throttled response is empty and must not count as sent.
-    let FinishedFetch { session_id, answers } = fetch.finish(answers, is_throttled, broker.clock.now_ms());
-    Ok(match answers {
-        Ok(answers) => Reply::Encoded(encode(context, session_id, params.is_from_follower(), &answers)),
-        Err(error) => session_failed(context, error, session_id),
-    })
+    Ok(opened)
 }
 
-/// Kafka reports the error of the session only once the client is within its quotas.
-fn session_refused(context: &RequestContext, error: SessionError) -> Reply<FetchResponse> {
-    let empty = || encode(context, INVALID_SESSION_ID, false, &[]);
-    match context.throttle_fetch(empty) {
-        true => Reply::Encoded(empty()),
-        false => session_failed(context, error, INVALID_SESSION_ID),
-    }
-}
-
-fn session_failed(context: &RequestContext, error: SessionError, session_id: i32) -> Reply<FetchResponse> {
-    let body = FetchAnswerBody {
-        error: session_error(error),
+/// Finishes the fetch, and returns what `encode` makes of its response.
+fn respond<T>(
+    context: &RequestContext,
+    params: &FetchParams,
+    opened: &mut Opened<'_>,
+    encode: impl FnOnce(&FetchAnswerBody<'_>) -> T,
+) -> T {
+    // The response is encoded as it would be, only so that its size can be charged to the quota.
+    let is_throttled = context.throttle_fetch(|| {
+        let (session_id, answers) = match opened {
+            Ok(fetch) => (fetch.session_id(), fetch.preview()),
+            Err(_) => (INVALID_SESSION_ID, Vec::new()),
+        };
+        with_body(context, session_id, false, answers.iter(), |it| {
+            it.encode(context.api_version)
+        })
+    });
+    let (error, session_id) = match opened {
+        // Kafka reports the error of the session only once the client is within its quotas.
+        Err(_) if is_throttled => (ErrorCode::None, INVALID_SESSION_ID),
+        Err(error) => (session_error(*error), INVALID_SESSION_ID),
+        // Only now is the session updated, because a throttled response is empty and must not count as sent.
+        Ok(fetch) => match fetch.finish(is_throttled, context.broker.clock.now_ms()) {
+            Err(error) => (session_error(error), fetch.session_id()),
+            Ok(()) => {
+                let is_from_follower = params.is_from_follower();
+                return with_body(
+                    context,
+                    fetch.session_id(),
+                    is_from_follower,
+                    fetch.answers(),
+                    encode,
+                );
+            }
+        },
+    };
+    encode(&FetchAnswerBody {
+        error,
         session_id,
         partitions: &[],
         node_endpoints: &[],
-    };
-    Reply::Encoded(body.encode(context.api_version))
+    })
 }
 
-fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
-    let version = context.api_version;
-    let replica_id = if version >= 15 {
-        request.replica_state.replica_id.0
-    } else {
-        request.replica_id.0
-    };
-    let replica_epoch = if version >= 15 {
-        request.replica_state.replica_epoch
-    } else {
-        -1
-    };
+fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
+    let replica_id = fields.replica_id;
     // A negative id is a consumer's. A response larger than its quota allows would be throttled for ever.
     let quota_bytes = match replica_id {
         ..0 => context.broker.quotas.fetch_bytes_max(context.quota_client()),
         _ => None,
     };
-    let max_bytes = request
+    let max_bytes = fields
         .max_bytes
         .min(context.broker.config.fetch_max_bytes)
         .min(quota_bytes.unwrap_or(i32::MAX))
         .max(0);
-    let isolation = match (replica_id, request.isolation_level) {
+    let isolation = match (replica_id, fields.isolation_level) {
         (FetchParams::ORDINARY_CONSUMER_ID, READ_COMMITTED) => FetchIsolation::TxnCommitted,
         (FetchParams::ORDINARY_CONSUMER_ID, _) => FetchIsolation::HighWatermark,
         _ => FetchIsolation::LogEnd,
     };
     FetchParams {
         replica_id,
-        replica_epoch,
-        max_wait_ms: request.max_wait_ms.max(0) as u64,
-        min_bytes: request.min_bytes.clamp(0, max_bytes) as usize,
+        replica_epoch: fields.replica_epoch,
+        max_wait_ms: fields.max_wait_ms.max(0) as u64,
+        min_bytes: fields.min_bytes.clamp(0, max_bytes) as usize,
         max_bytes: max_bytes as usize,
         isolation,
         // From version 11 on a consumer can read from a follower. The debugging consumer always can.
-        allow_follower: version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
+        allow_follower: context.api_version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
         // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
         may_be_withheld: replica_id < 0 && !context.broker.quotas.is_empty(),
-        rack: (!request.rack_id.is_empty()).then(|| Arc::from(&*request.rack_id)),
+        rack: fields.rack.clone(),
     }
 }
 
 /// Only read_uncommitted and read_committed exist. Kafka answers other levels with UNKNOWN_SERVER_ERROR.
 pub(super) fn is_isolation_level(level: i8) -> bool {
     matches!(level, 0 | 1)
-}
-
-fn session_metadata(version: i16, request: &FetchRequest) -> FetchMetadata {
-    if version < FIRST_VERSION_WITH_SESSIONS {
-        return FetchMetadata::LEGACY;
-    }
-    FetchMetadata {
-        session_id: request.session_id,
-        epoch: request.session_epoch,
-    }
-}
-
-/// From version 13 on topics are named by id. An unknown id gets no name.
-fn topic_of(
-    topic: &str,
-    topic_id: Uuid,
-    uses_topic_ids: bool,
-    image: &MetadataImage,
-) -> (Uuid, Option<Arc<str>>) {
-    if uses_topic_ids {
-        return (topic_id, image.topics.name_of(topic_id));
-    }
-    // Sharing the image's string saves an allocation.
-    let known = image.topics.by_name(topic).map(|topic| topic.name.clone());
-    (Uuid::nil(), Some(known.unwrap_or_else(|| Arc::from(topic))))
-}
-
-/// If a partition is named twice, the last entry counts.
-fn requested_partitions(
-    request: &FetchRequest,
-    uses_topic_ids: bool,
-    image: &MetadataImage,
-) -> Vec<(SessionPartition, FetchPartition)> {
-    let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let mut all = Vec::with_capacity(count);
-    for fetch_topic in &request.topics {
-        let (topic_id, topic) = topic_of(&fetch_topic.topic, fetch_topic.topic_id, uses_topic_ids, image);
-        for requested in &fetch_topic.partitions {
-            let partition = SessionPartition {
-                topic_id,
-                topic: topic.clone(),
-                partition: requested.partition,
-            };
-            all.push((partition, fetch_partition(requested)));
-        }
-    }
-    // Within a session, most requests name one partition or two. Those need no map to remove duplicates.
-    match &all[..] {
-        [] | [_] => all,
-        [(first, _), (second, _)] if first != second => all,
-        _ => IndexMap::<_, _>::from_iter(all).into_iter().collect(),
-    }
-}
-
-fn fetch_partition(requested: &fetch_request::FetchPartition) -> FetchPartition {
-    let optional = |epoch: i32| (epoch >= 0).then_some(epoch);
-    FetchPartition {
-        fetch_offset: requested.fetch_offset,
-        log_start_offset: requested.log_start_offset,
-        max_bytes: requested.partition_max_bytes,
-        current_leader_epoch: optional(requested.current_leader_epoch),
-        last_fetched_epoch: optional(requested.last_fetched_epoch),
-    }
-}
-
-fn forgotten_partitions(request: &FetchRequest, uses_topic_ids: bool) -> Vec<SessionPartition> {
-    let mut all = Vec::new();
-    for forgotten in &request.forgotten_topics_data {
-        let topic: Option<Arc<str>> = (!uses_topic_ids).then(|| Arc::from(&**forgotten.topic));
-        let topic_id = if uses_topic_ids {
-            forgotten.topic_id
-        } else {
-            Uuid::nil()
-        };
-        let partition = |partition: &i32| SessionPartition {
-            topic_id,
-            topic: topic.clone(),
-            partition: *partition,
-        };
-        all.extend(forgotten.partitions.iter().map(partition));
-    }
-    all
 }
 
 /// What the sender may read. A session authorizes all its partitions anew if the sender or the ACLs change.
@@ -286,48 +277,7 @@ impl<'a> FetchAccess<'a> {
     }
 }
 
-/// The partitions of a fetch. Those that the sender may not read count as unknown.
-struct ResolvedPartitions {
-    known: Vec<(TopicIdPartition, FetchPartition)>,
-    unknown: Vec<SessionResponse>,
-}
-
-impl ResolvedPartitions {
-    fn of(
-        partitions: Vec<(SessionPartition, FetchPartition)>,
-        image: &MetadataImage,
-        access: FetchAccess<'_>,
-    ) -> Self {
-        let (mut known, mut unknown) = (Vec::with_capacity(partitions.len()), Vec::new());
-        let mut is_allowed = None;
-        let mut partitions = partitions.into_iter().peekable();
-        while let Some((partition, request)) = partitions.next() {
-            let resolved = match *is_allowed.get_or_insert_with(|| access.allows(partition.topic.as_deref()))
-            {
-                true => resolve(&partition, image),
-                false => Err(ReplicaError::TopicAuthorizationFailed),
-            };
-            // The partitions of a topic mostly follow each other, and then they share one decision.
-            if partitions
-                .peek()
-                .is_some_and(|(next, _)| next.topic != partition.topic)
-            {
-                is_allowed = None;
-            }
-            match resolved {
-                Ok(id) => known.push((id, request)),
-                Err(error) => unknown.push(SessionResponse {
-                    partition,
-                    request,
-                    data: refused(error),
-                }),
-            }
-        }
-        Self { known, unknown }
-    }
-}
-
-fn resolve(partition: &SessionPartition, image: &MetadataImage) -> Result<TopicIdPartition, ReplicaError> {
+fn check_exists(partition: &SessionPartition, image: &MetadataImage) -> Result<(), ReplicaError> {
     let Some(topic) = &partition.topic else {
         return Err(ReplicaError::UnknownTopicId);
     };
@@ -336,19 +286,7 @@ fn resolve(partition: &SessionPartition, image: &MetadataImage) -> Result<TopicI
         let partition = format!("{topic}-{}", partition.partition);
         return Err(ReplicaError::UnknownTopicOrPartition { partition });
     }
-    Ok(TopicIdPartition::new(
-        partition.topic_id,
-        topic.clone(),
-        partition.partition,
-    ))
-}
-
-/// For an unknown partition Kafka sends an empty list of aborted transactions, and null after a failed read.
-fn refused(error: ReplicaError) -> FetchPartitionData {
-    FetchPartitionData {
-        aborted_transactions: Some(Vec::new()),
-        ..FetchPartitionData::failed(error)
-    }
+    Ok(())
 }
 
 fn error_code(data: &FetchPartitionData, version: i16, is_from_follower: bool) -> ErrorCode {
@@ -362,15 +300,17 @@ fn error_code(data: &FetchPartitionData, version: i16, is_from_follower: bool) -
     }
 }
 
-fn encode(
+/// Shows `encode` the response that holds these answers.
+fn with_body<'a, T>(
     context: &RequestContext,
     session_id: i32,
     is_from_follower: bool,
-    answers: &[SessionResponse],
-) -> Vec<ResponsePart> {
+    answers: impl Iterator<Item = &'a SessionResponse>,
+    encode: impl FnOnce(&FetchAnswerBody<'_>) -> T,
+) -> T {
     let version = context.api_version;
     let mut leaders: Option<CurrentLeaders> = None;
-    let mut partitions = Vec::with_capacity(answers.len());
+    let mut partitions = SmallVec::<[_; 4]>::with_capacity(answers.size_hint().0);
     for answer in answers {
         let SessionPartition {
             topic_id,
@@ -405,13 +345,12 @@ fn encode(
     // A follower gets the endpoints from the metadata.
     let leaders = leaders.filter(|_| !is_from_follower);
     let node_endpoints = leaders.map(CurrentLeaders::into_endpoints).unwrap_or_default();
-    FetchAnswerBody {
+    encode(&FetchAnswerBody {
         error: ErrorCode::None,
         session_id,
         partitions: &partitions,
         node_endpoints: &node_endpoints,
-    }
-    .encode(version)
+    })
 }
 
 impl ErrorResponse<FetchRequest> for FetchResponse {
@@ -435,7 +374,7 @@ impl ErrorResponse<FetchRequest> for FetchResponse {
                 partition.error_code = code;
                 partition.high_watermark = -1;
                 partition.aborted_transactions = Some(Vec::new());
-                partition.records = Some(bytes::Bytes::new());
+                partition.records = Some(Bytes::new());
                 topic.partitions.push(partition);
             }
             response.responses.push(topic);

@@ -5,12 +5,16 @@
 //! number of allocations does not grow with the partitions. A test compares every version with the generated
 //! encoder, and `fetch.rs` lists what the versions changed.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::current_leader::LeaderEndpoint;
-use crate::api::ResponsePart;
+use crate::api::reply::{EncodeError, ResponseHead};
+use crate::api::{ResponseFrame, ResponsePart};
+use crate::io::disk::FileSlice;
 use crate::protocol::ErrorCode;
+use crate::protocol::by_hand::FieldWriter;
 use crate::replica::FetchPartitionData;
 
 const DIVERGING_EPOCH_TAG: usize = 0;
@@ -51,66 +55,79 @@ pub struct FetchAnswerBody<'a> {
 
 impl FetchAnswerBody<'_> {
     pub fn encode(&self, version: i16) -> Vec<ResponsePart> {
-        let mut writer = FetchEncoder::new(version, self.partitions.len());
-        writer.buffer.put_i32(0); // throttle time
-        if version >= 7 {
-            writer.buffer.put_i16(self.error.code());
-            writer.buffer.put_i32(self.session_id);
-        }
-        let topics = || self.partitions.chunk_by(|one, other| one.is_of_same_topic(other));
-        writer.array_length(topics().count());
-        for partitions in topics() {
-            writer.topic(partitions);
-        }
-        writer.top_level_tags(self.node_endpoints);
-        writer.finish()
+        let mut encoder = FetchEncoder::new(version, self.partitions.len());
+        encoder.body(self);
+        encoder.into_parts()
+    }
+
+    /// Like `encode`, with the size prefix and the header in the same buffer.
+    pub(super) fn encode_frame(&self, head: &ResponseHead) -> Result<ResponseFrame, EncodeError> {
+        let mut encoder = FetchEncoder::new(head.api_version, self.partitions.len());
+        head.begin(&mut encoder.out);
+        encoder.body(self);
+        let file_bytes = self.partitions.iter().map(|it| it.data.records_size()).sum();
+        head.set_size(&mut encoder.out.bytes, file_bytes)?;
+        let parts = encoder.into_parts();
+        Ok(ResponseFrame { parts })
     }
 }
 
-struct FetchEncoder {
+struct FetchEncoder<'a> {
     version: i16,
-    is_flexible: bool,
-    buffer: BytesMut,
-    parts: Vec<ResponsePart>,
+    out: FieldWriter,
+    /// The records of each partition, and how many bytes of `out` come before them.
+    records: SmallVec<[(usize, &'a [FileSlice]); 4]>,
 }
 
-impl FetchEncoder {
+impl<'a> FetchEncoder<'a> {
     fn new(version: i16, partitions: usize) -> Self {
         Self {
             version,
-            is_flexible: version >= 12,
-            buffer: BytesMut::with_capacity(64 + partitions * 96),
-            // The response's header becomes a part too.
-            parts: Vec::with_capacity(2 * partitions + 2),
+            out: FieldWriter::new(64 + partitions * 96, version >= 12),
+            records: SmallVec::new(),
         }
     }
 
-    fn topic(&mut self, partitions: &[PartitionAnswer<'_>]) {
+    fn body(&mut self, body: &FetchAnswerBody<'a>) {
+        self.out.bytes.put_i32(0); // throttle time
+        if self.version >= 7 {
+            self.out.bytes.put_i16(body.error.code());
+            self.out.bytes.put_i32(body.session_id);
+        }
+        let topics = || body.partitions.chunk_by(|one, other| one.is_of_same_topic(other));
+        self.out.length(topics().count());
+        for partitions in topics() {
+            self.topic(partitions);
+        }
+        self.top_level_tags(body.node_endpoints);
+    }
+
+    fn topic(&mut self, partitions: &[PartitionAnswer<'a>]) {
         let Some(first) = partitions.first() else { return };
         if self.version >= 13 {
-            self.buffer.put_slice(first.topic_id.as_bytes());
+            self.out.bytes.put_slice(first.topic_id.as_bytes());
         } else {
-            self.string(first.topic);
+            self.out.string(first.topic);
         }
-        self.array_length(partitions.len());
+        self.out.length(partitions.len());
         for partition in partitions {
             self.partition(partition);
         }
-        self.no_tags();
+        self.out.no_tags();
     }
 
-    fn partition(&mut self, answer: &PartitionAnswer<'_>) {
+    fn partition(&mut self, answer: &PartitionAnswer<'a>) {
         let data = answer.data;
-        self.buffer.put_i32(answer.partition);
-        self.buffer.put_i16(answer.error.code());
-        self.buffer.put_i64(data.high_watermark);
-        self.buffer.put_i64(data.last_stable_offset);
+        self.out.bytes.put_i32(answer.partition);
+        self.out.bytes.put_i16(answer.error.code());
+        self.out.bytes.put_i64(data.high_watermark);
+        self.out.bytes.put_i64(data.last_stable_offset);
         if self.version >= 5 {
-            self.buffer.put_i64(data.log_start_offset);
+            self.out.bytes.put_i64(data.log_start_offset);
         }
         self.aborted_transactions(data);
         if self.version >= 11 {
-            self.buffer.put_i32(data.preferred_read_replica);
+            self.out.bytes.put_i32(data.preferred_read_replica);
         }
         self.records(data);
         self.partition_tags(answer);
@@ -118,121 +135,88 @@ impl FetchEncoder {
 
     fn aborted_transactions(&mut self, data: &FetchPartitionData) {
         let Some(transactions) = &data.aborted_transactions else {
-            // This is a null array.
-            return match self.is_flexible {
-                true => self.unsigned_varint(0),
-                false => self.buffer.put_i32(-1),
-            };
+            return self.out.null_array();
         };
-        self.array_length(transactions.len());
+        self.out.length(transactions.len());
         for transaction in transactions {
-            self.buffer.put_i64(transaction.producer_id);
-            self.buffer.put_i64(transaction.first_offset);
-            self.no_tags();
+            self.out.bytes.put_i64(transaction.producer_id);
+            self.out.bytes.put_i64(transaction.first_offset);
+            self.out.no_tags();
         }
     }
 
     /// Kafka sends empty records, never null.
-    fn records(&mut self, data: &FetchPartitionData) {
-        self.array_length(data.records_size());
-        if data.records.iter().all(|slice| slice.length == 0) {
-            return;
+    fn records(&mut self, data: &'a FetchPartitionData) {
+        self.out.length(data.records_size());
+        if data.records.iter().any(|slice| slice.length > 0) {
+            self.records.push((self.out.bytes.len(), &data.records));
         }
-        self.parts.push(ResponsePart::Bytes(self.buffer.split().freeze()));
-        self.parts
-            .extend(data.records.iter().cloned().map(ResponsePart::File));
     }
 
     fn partition_tags(&mut self, answer: &PartitionAnswer<'_>) {
-        if !self.is_flexible {
+        if !self.out.is_flexible {
             return;
         }
         let diverging_epoch = answer.data.diverging_epoch;
         // A tagged field that holds its defaults is not sent.
         let current_leader = answer.current_leader.filter(|leader| *leader != (-1, -1));
         let tags = usize::from(diverging_epoch.is_some()) + usize::from(current_leader.is_some());
-        self.unsigned_varint(tags);
+        self.out.unsigned_varint(tags);
         // Each tag is followed by the size of its struct: two numbers, and one byte for its own empty tags.
         if let Some(diverging) = diverging_epoch {
-            self.unsigned_varint(DIVERGING_EPOCH_TAG);
-            self.unsigned_varint(4 + 8 + 1);
-            self.buffer.put_i32(diverging.epoch);
-            self.buffer.put_i64(diverging.end_offset);
-            self.no_tags();
+            self.out.unsigned_varint(DIVERGING_EPOCH_TAG);
+            self.out.unsigned_varint(4 + 8 + 1);
+            self.out.bytes.put_i32(diverging.epoch);
+            self.out.bytes.put_i64(diverging.end_offset);
+            self.out.no_tags();
         }
         if let Some((leader_id, leader_epoch)) = current_leader {
-            self.unsigned_varint(CURRENT_LEADER_TAG);
-            self.unsigned_varint(4 + 4 + 1);
-            self.buffer.put_i32(leader_id);
-            self.buffer.put_i32(leader_epoch);
-            self.no_tags();
+            self.out.unsigned_varint(CURRENT_LEADER_TAG);
+            self.out.unsigned_varint(4 + 4 + 1);
+            self.out.bytes.put_i32(leader_id);
+            self.out.bytes.put_i32(leader_epoch);
+            self.out.no_tags();
         }
     }
 
     fn top_level_tags(&mut self, node_endpoints: &[LeaderEndpoint]) {
-        if !self.is_flexible {
+        if !self.out.is_flexible {
             return;
         }
         if self.version < 16 || node_endpoints.is_empty() {
-            return self.unsigned_varint(0);
+            return self.out.unsigned_varint(0);
         }
         // The field's size comes first, so it is encoded separately.
-        let mut endpoints = FetchEncoder::new(self.version, 0);
-        endpoints.array_length(node_endpoints.len());
+        let mut endpoints = FetchEncoder::new(self.version, 0).out;
+        endpoints.length(node_endpoints.len());
         for endpoint in node_endpoints {
-            endpoints.buffer.put_i32(endpoint.node_id);
+            endpoints.bytes.put_i32(endpoint.node_id);
             endpoints.string(&endpoint.host);
-            endpoints.buffer.put_i32(endpoint.port);
+            endpoints.bytes.put_i32(endpoint.port);
             match &endpoint.rack {
                 Some(rack) => endpoints.string(rack),
-                None => endpoints.unsigned_varint(0),
+                None => endpoints.null_string(),
             }
             endpoints.no_tags();
         }
-        self.unsigned_varint(1); // number of tagged fields
-        self.unsigned_varint(NODE_ENDPOINTS_TAG);
-        self.unsigned_varint(endpoints.buffer.len());
-        self.buffer.put_slice(&endpoints.buffer);
+        self.out.unsigned_varint(1); // number of tagged fields
+        self.out.unsigned_varint(NODE_ENDPOINTS_TAG);
+        self.out.unsigned_varint(endpoints.bytes.len());
+        self.out.bytes.put_slice(&endpoints.bytes);
     }
 
-    fn finish(mut self) -> Vec<ResponsePart> {
-        if !self.buffer.is_empty() {
-            self.parts.push(ResponsePart::Bytes(self.buffer.freeze()));
+    fn into_parts(self) -> Vec<ResponsePart> {
+        let (mut left, mut taken) = (self.out.finish(), 0);
+        let mut parts = Vec::with_capacity(2 * self.records.len() + 1);
+        for (position, slices) in self.records {
+            parts.push(ResponsePart::Bytes(left.split_to(position - taken)));
+            parts.extend(slices.iter().cloned().map(ResponsePart::File));
+            taken = position;
         }
-        self.parts
-    }
-
-    /// The length of records has the same encoding.
-    fn array_length(&mut self, length: usize) {
-        match self.is_flexible {
-            true => self.unsigned_varint(length + 1),
-            // A fetch is bounded by fetch.max.bytes, an i32.
-            false => self.buffer.put_i32(length as i32),
+        if !left.is_empty() {
+            parts.push(ResponsePart::Bytes(left));
         }
-    }
-
-    fn string(&mut self, text: &str) {
-        match self.is_flexible {
-            true => self.unsigned_varint(text.len() + 1),
-            // Topic names have at most 249 bytes.
-            false => self.buffer.put_i16(text.len() as i16),
-        }
-        self.buffer.put_slice(text.as_bytes());
-    }
-
-    fn no_tags(&mut self) {
-        if self.is_flexible {
-            self.buffer.put_u8(0);
-        }
-    }
-
-    fn unsigned_varint(&mut self, value: usize) {
-        let mut value = value as u32;
-        while value >= 0x80 {
-            self.buffer.put_u8(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.buffer.put_u8(value as u8);
+        parts
     }
 }
 

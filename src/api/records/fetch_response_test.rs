@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 
 use super::*;
@@ -141,6 +141,15 @@ fn assert_as_the_crate(body: &FetchAnswerBody<'_>) {
         let mut expected = BytesMut::new();
         as_crate(body, version).encode(&mut expected, version).unwrap();
         assert_eq!(flatten(&body.encode(version)), expected, "version {version}");
+        let head = ResponseHead {
+            api: "Fetch",
+            api_version: version,
+            correlation_id: 7,
+            header_version: i16::from(version >= 12),
+        };
+        let frames = [body.encode_frame(&head), head.encode(&as_crate(body, version))];
+        let [own, generated] = frames.map(|frame| flatten(&frame.unwrap().parts));
+        assert_eq!(own, generated, "version {version}");
     }
 }
 

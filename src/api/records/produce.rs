@@ -27,171 +27,237 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::current_leader::CurrentLeaders;
-use super::produce_transaction::{self, Refusals};
+use super::produce_request::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceFields, SentTopic};
+use super::produce_response::{AnsweredTopic, PartitionOutcome, ResponseLayout};
+use super::produce_transaction;
 use crate::api::error_map::replica_error;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::log::TopicPartition;
+use crate::api::pipeline::dispatch;
+use crate::api::reply::{EncodeError, ResponseHead};
+use crate::api::row::Handling;
+use crate::api::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame};
 use crate::metadata::{MetadataImage, TopicImage};
-use crate::protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
-use crate::protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
-};
-use crate::protocol::messages::{BrokerId, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::{AppendResult, Appended, TopicIdPartition};
+use crate::protocol::ErrorCode;
+use crate::protocol::StrBytes;
+use crate::protocol::messages::{ProduceRequest, ProduceResponse};
+use crate::replica::waiting::delayed_produce::Batches;
+use crate::replica::{Appended, TopicIdPartition, VerificationGuards};
 use crate::security::acl::{AclOperation, ResourceType};
 
 /// `AdminUtils.ADMIN_CLIENT_ID`: the one client that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 pub async fn handle(
     context: &RequestContext,
     request: ProduceRequest,
 ) -> Result<Reply<ProduceResponse>, ApiError> {
-    let acks = request.acks;
-    let may_use = |id: &str| context.is_authorized(AclOperation::Write, ResourceType::TransactionalId, id);
-    if let Err(error) = check_transactional(&request, may_use) {
-        return if acks == 0 {
-            Ok(Reply::CloseConnection)
-        } else {
-            Err(error)
-        };
-    }
-    let timeout_ms = request.timeout_ms.max(0) as u64;
-    let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
-    let transactional_id = request.transactional_id.as_ref().map(|id| id.0.clone());
-    let (mut layout, mut entries) = split_request(context, request, &context.broker.metadata.image());
-    // A guard proves to a partition's log that the coordinator has verified the transaction.
-    let guards = match produce_transaction::verify(context, transactional_id, &entries).await {
-        Ok((guards, refusals)) => {
-            layout.refuse(&mut entries, refusals);
-            guards
-        }
-        Err(_) if acks == 0 => return Ok(Reply::CloseConnection),
-        Err(error) => return Err(error),
+    let mut owed = match append(context, request.into()).await? {
+        FirstStage::Owed(owed) => owed,
+        FirstStage::Nothing => return Ok(Reply::Nothing),
+        FirstStage::CloseConnection => return Ok(Reply::CloseConnection),
     };
-    let replica_manager = &context.broker.replica_manager;
-    let appended = replica_manager
-        .append_records(timeout_ms, acks, internal_topics_allowed, entries, &guards)
-        .await;
-    if acks == 0 {
-        return Ok(reply_to_acks_zero(context, &layout, appended));
-    }
-    let version = context.api_version;
-    let leaders = CurrentLeaders::new(context);
-    if appended.is_complete() {
-        return Ok(Reply::Value(layout.response(
-            version,
-            appended.into_results(),
-            leaders,
-        )));
+    if owed.appended.is_complete() {
+        return Ok(Reply::Value(owed.response()));
     }
     Ok(Reply::TwoStage(Box::pin(async move {
-        layout.response(version, appended.completed().await, leaders)
+        owed.appended.complete().await;
+        owed.response()
     })))
 }
 
-fn reply_to_acks_zero(
+/// Like `handle`, for the usual request, which needs no generated type. It gives any other body back.
+pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
+    let Some(fields) = ProduceFields::read(context.api_version, &body) else {
+        return Err(body);
+    };
+    Ok(Box::pin(async move {
+        let appended = match context.check_authorizer_is_ready() {
+            Ok(()) => append(context, fields).await,
+            Err(error) => Err(error),
+        };
+        match appended {
+            Ok(FirstStage::Owed(owed)) if owed.appended.is_complete() => Ok(Answer::Ready(owed.frame()?)),
+            Ok(FirstStage::Owed(mut owed)) => Ok(Answer::Later(Box::pin(async move {
+                owed.appended.complete().await;
+                owed.frame()
+            }))),
+            Ok(FirstStage::Nothing) => Ok(Answer::Nothing),
+            Ok(FirstStage::CloseConnection) => Err(RequestError::Unanswered(context.api_key.name())),
+            Err(error) => dispatch::fail::<ProduceRequest, ProduceResponse>(context, body, error),
+        }
+    }))
+}
+
+/// For fuzzers.
+pub(in crate::api) fn read_by_hand(version: i16, body: &Bytes) {
+    ProduceFields::read(version, body);
+}
+
+/// How the first stage ends. The last two are for acks=0, and mean what they do in `Reply`.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost the usual request an allocation"
+)]
+enum FirstStage {
+    Owed(OwedResponse),
+    Nothing,
+    CloseConnection,
+}
+
+/// The records are appended. The response is due once `appended` is complete.
+struct OwedResponse {
+    head: ResponseHead,
+    layout: ResponseLayout,
+    appended: Appended,
+    leaders: CurrentLeaders,
+}
+
+impl OwedResponse {
+    fn response(self) -> ProduceResponse {
+        self.layout
+            .response(self.head.api_version, self.appended.into_results(), self.leaders)
+    }
+
+    fn frame(self) -> Result<ResponseFrame, EncodeError> {
+        let head = self.head;
+        let encoded = self.layout.encode_success(&head, self.appended.results());
+        encoded.unwrap_or_else(|| head.encode(&self.response()))
+    }
+}
+
+async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<FirstStage, ApiError> {
+    let acks = fields.acks;
+    let refuse = |error| {
+        if acks == 0 {
+            Ok(FirstStage::CloseConnection)
+        } else {
+            Err(error)
+        }
+    };
+    let may_use = |id: &str| context.is_authorized(AclOperation::Write, ResourceType::TransactionalId, id);
+    if let Err(error) = check_transactional(&fields, may_use) {
+        return refuse(error);
+    }
+    let (mut layout, mut batches) = split_request(context, &mut fields, &context.broker.metadata.load());
+    // A guard proves to a partition's log that the coordinator has verified the transaction.
+    let mut guards = VerificationGuards::new();
+    if batches.iter().any(|(_, batch)| is_transactional(batch)) {
+        // The box keeps the state of the verification out of all other requests.
+        let verifying = produce_transaction::verify(context, fields.transactional_id.take(), &batches);
+        let refusals;
+        (guards, refusals) = match Box::pin(verifying).await {
+            Ok(verified) => verified,
+            Err(error) => return refuse(error),
+        };
+        layout.refuse(&mut batches, refusals);
+    }
+    let timeout_ms = fields.timeout_ms.max(0) as u64;
+    let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
+    let replica_manager = &context.broker.replica_manager;
+    let appended = replica_manager
+        .append_batches(timeout_ms, acks, internal_topics_allowed, batches, &guards)
+        .await;
+    if acks == 0 {
+        return Ok(end_without_response(context, &layout, &appended));
+    }
+    Ok(FirstStage::Owed(OwedResponse {
+        head: ResponseHead::of(context),
+        layout,
+        appended,
+        leaders: CurrentLeaders::new(context),
+    }))
+}
+
+fn end_without_response(
     context: &RequestContext,
     layout: &ResponseLayout,
-    appended: Appended,
-) -> Reply<ProduceResponse> {
-    let results = appended.into_results();
+    appended: &Appended,
+) -> FirstStage {
     let refused = layout.refused().map(|(_, error)| *error);
-    let failed = results
+    let failed = appended
+        .results()
         .iter()
         .filter_map(|(_, result)| result.error.as_ref())
         .map(replica_error);
     match refused.chain(failed).next() {
-        None => Reply::Nothing,
+        None => FirstStage::Nothing,
         Some(error) => {
             tracing::info!(
                 client_id = context.client_id_or_empty(), correlation_id = context.correlation_id, %error,
                 "closing connection due to error during produce request with acks=0"
             );
-            Reply::CloseConnection
+            FirstStage::CloseConnection
         }
     }
 }
 
-/// What becomes of one partition of the request.
-enum PartitionOutcome {
-    Refused(i32, ErrorCode, Option<String>),
-    /// Its result is the next one in the results of the append.
-    Appended(i32),
-}
-
-/// The request's topics and partitions in order, without the records. The response follows this layout.
-struct ResponseLayout {
-    topics: Vec<(TopicName, Uuid, Vec<PartitionOutcome>)>,
-}
-
-/// Checks each partition, and returns the layout of the response and the batches to append.
+/// Checks each partition, and returns the layout of the response and the batches to append. It takes the
+/// topics out of `fields`.
 fn split_request(
     context: &RequestContext,
-    request: ProduceRequest,
+    fields: &mut ProduceFields,
     image: &MetadataImage,
-) -> (ResponseLayout, Vec<(TopicIdPartition, Bytes)>) {
+) -> (ResponseLayout, Batches) {
     let version = context.api_version;
     // The usual request has one partition, so it need not fill the two collections that find repeated ones.
-    let is_single = matches!(request.topic_data.as_slice(), [topic] if topic.partition_data.len() == 1);
-    let mut entries: Vec<(TopicIdPartition, Bytes)> = Vec::new();
-    let mut entry_indexes: HashMap<(Uuid, i32), usize> = HashMap::new();
-    let mut refused: HashSet<(TopicName, Uuid, i32)> = HashSet::new();
-    let mut topics = Vec::with_capacity(request.topic_data.len());
-    for topic in request.topic_data {
+    let is_single = matches!(&fields.topics[..], [topic] if topic.partitions.len() == 1);
+    let (mut layout, mut batches) = (ResponseLayout::default(), Batches::new());
+    let mut batch_indexes: HashMap<(Uuid, i32), usize> = HashMap::new();
+    let mut refused: HashSet<(StrBytes, Uuid, i32)> = HashSet::new();
+    for topic in &mut fields.topics {
         // `error` is for the partitions that are not found below.
-        let (known, error) = match writable_topic(context, image, &topic) {
+        let (known, error) = match writable_topic(context, image, topic) {
             Ok(known) => (Some(known), ErrorCode::UnknownTopicOrPartition),
             Err(error) => (None, error),
         };
-        let mut outcomes = Vec::with_capacity(topic.partition_data.len());
-        for partition in topic.partition_data {
-            let index = partition.index;
+        let mut answered = AnsweredTopic::new(std::mem::take(&mut topic.name), topic.topic_id);
+        for (index, records) in topic.partitions.drain(..) {
             let Some(known) = known.filter(|topic| topic.partitions.contains_key(&index)) else {
                 // This broker may be about to learn of the partition. The producer's next batch must then not
                 // overtake this refused one.
                 if error != ErrorCode::TopicAuthorizationFailed
-                    && let Some(records) = &partition.records
+                    && let Some(records) = &records
                 {
-                    let id = TopicIdPartition::new(topic.topic_id, topic.name.as_str(), index);
+                    let id = TopicIdPartition::new(answered.topic_id, answered.name.as_str(), index);
                     context.broker.replica_manager.remember_early_batch(&id, records);
                 }
                 // An unknown partition that is named twice is answered once.
-                if is_single || refused.insert((topic.name.clone(), topic.topic_id, index)) {
-                    outcomes.push(PartitionOutcome::Refused(index, error, None));
+                if is_single || refused.insert((answered.name.clone(), answered.topic_id, index)) {
+                    answered
+                        .outcomes
+                        .push(PartitionOutcome::Refused(index, error, None));
                 }
                 continue;
             };
-            match check_records(version, partition.records) {
+            match check_records(version, records) {
                 Ok(records) => {
                     // If a partition is named twice, Kafka appends the last records and answers once.
                     if !is_single {
-                        match entry_indexes.entry((known.id, index)) {
+                        match batch_indexes.entry((known.id, index)) {
                             Entry::Occupied(first) => {
-                                entries[*first.get()].1 = records;
+                                batches[*first.get()].1 = records;
                                 continue;
                             }
-                            Entry::Vacant(entry) => entry.insert(entries.len()),
+                            Entry::Vacant(entry) => entry.insert(batches.len()),
                         };
                     }
-                    outcomes.push(PartitionOutcome::Appended(index));
+                    answered.outcomes.push(PartitionOutcome::Appended(index));
                     let name: Arc<str> = known.name.clone();
-                    entries.push((TopicIdPartition::new(known.id, name, index), records));
+                    batches.push((TopicIdPartition::new(known.id, name, index), records));
                 }
-                Err((error, message)) => outcomes.push(PartitionOutcome::Refused(index, error, message)),
+                Err((error, message)) => answered
+                    .outcomes
+                    .push(PartitionOutcome::Refused(index, error, message)),
             }
         }
-        topics.push((topic.name, topic.topic_id, outcomes));
+        layout.push(answered);
     }
-    (ResponseLayout { topics }, entries)
+    (layout, batches)
 }
 
 fn writable_topic<'a>(
     context: &RequestContext,
     image: &'a MetadataImage,
-    topic: &TopicProduceData,
+    topic: &SentTopic,
 ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
     let (known, name) = if context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS {
         let known = image
@@ -235,7 +301,7 @@ type Refusal = (ErrorCode, Option<String>);
 /// version allows. An incomplete batch after it is trimmed, as in Kafka.
 fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal> {
     const INVALID_RECORD: Refusal = (ErrorCode::InvalidRecord, None);
-    let records = records.unwrap_or_default();
+    let mut records = records.unwrap_or_default();
     let Some((size, magic)) = first_batch(&records)? else {
         return Err(INVALID_RECORD);
     };
@@ -253,7 +319,8 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
     if first_batch(&records[size..])?.is_some() {
         return Err(INVALID_RECORD);
     }
-    Ok(records.slice(..size))
+    records.truncate(size);
+    Ok(records)
 }
 
 const CODEC_MASK: i16 = 0x07;
@@ -298,171 +365,19 @@ fn is_transactional(batch: &[u8]) -> bool {
 
 /// Transactional records need a transactional id that the client may use. Kafka checks this first, on the
 /// first batch of every partition, so one unreadable batch fails the whole request.
-fn check_transactional(request: &ProduceRequest, may_use: impl Fn(&str) -> bool) -> Result<(), ApiError> {
-    let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    for records in partitions.filter_map(|partition| partition.records.as_ref()) {
+fn check_transactional(fields: &ProduceFields, may_use: impl Fn(&str) -> bool) -> Result<(), ApiError> {
+    let partitions = fields.topics.iter().flat_map(|topic| &topic.partitions);
+    for records in partitions.filter_map(|(_, records)| records.as_ref()) {
         let first = first_batch(records).map_err(MalformedBatch::into_error)?;
         let has_magic_2 = matches!(first, Some((_, 2)));
         if has_magic_2 && is_transactional(records) {
-            return match &request.transactional_id {
+            return match &fields.transactional_id {
                 Some(id) if may_use(id) => Ok(()),
                 _ => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),
             };
         }
     }
     Ok(())
-}
-
-impl ResponseLayout {
-    /// Removes the refused partitions from `entries`, which has one item for each
-    /// `PartitionOutcome::Appended`, in the same order.
-    fn refuse(&mut self, entries: &mut Vec<(TopicIdPartition, Bytes)>, refusals: Refusals) {
-        if refusals.is_empty() {
-            return;
-        }
-        let outcomes = self.topics.iter_mut().flat_map(|(_, _, outcomes)| outcomes);
-        let appended = outcomes.filter(|outcome| matches!(outcome, PartitionOutcome::Appended(_)));
-        let refusals: HashMap<&TopicPartition, (ErrorCode, &Option<String>)> = refusals
-            .iter()
-            .map(|(partition, error, message)| (partition, (*error, message)))
-            .collect();
-        let mut kept = Vec::with_capacity(entries.len());
-        for (outcome, entry) in appended.zip(std::mem::take(entries)) {
-            let partition = &entry.0.topic_partition;
-            match refusals.get(partition) {
-                Some((error, message)) => {
-                    *outcome = PartitionOutcome::Refused(partition.partition, *error, (*message).clone());
-                }
-                None => kept.push(entry),
-            }
-        }
-        *entries = kept;
-    }
-
-    fn refused(&self) -> impl Iterator<Item = (i32, &ErrorCode)> {
-        self.topics
-            .iter()
-            .flat_map(|(_, _, outcomes)| outcomes)
-            .filter_map(|outcome| match outcome {
-                PartitionOutcome::Refused(index, error, _) => Some((*index, error)),
-                PartitionOutcome::Appended(_) => None,
-            })
-    }
-
-    fn response(
-        self,
-        version: i16,
-        results: Vec<(TopicIdPartition, AppendResult)>,
-        mut leaders: CurrentLeaders,
-    ) -> ProduceResponse {
-        let mut results = results.into_iter();
-        let mut response = ProduceResponse::default();
-        // A topic without partitions is left out.
-        for (name, topic_id, outcomes) in self
-            .topics
-            .into_iter()
-            .filter(|(_, _, outcomes)| !outcomes.is_empty())
-        {
-            let mut topic = TopicProduceResponse::default();
-            topic.name = name;
-            topic.topic_id = topic_id;
-            for outcome in outcomes {
-                topic.partition_responses.push(match outcome {
-                    PartitionOutcome::Refused(index, error, message) => {
-                        refused(version, index, error, message.as_deref())
-                    }
-                    PartitionOutcome::Appended(index) => match results.next() {
-                        Some((id, result)) => appended(version, &id, result, &mut leaders),
-                        // This cannot happen: the append returns one result for each entry.
-                        None => refused(version, index, ErrorCode::UnknownServerError, None),
-                    },
-                });
-            }
-            response.responses.push(topic);
-        }
-        if version >= 10 {
-            response.node_endpoints = node_endpoints(leaders);
-        }
-        response
-    }
-}
-
-fn refused(version: i16, index: i32, error: ErrorCode, message: Option<&str>) -> PartitionProduceResponse {
-    let mut partition = PartitionProduceResponse::default();
-    partition.index = index;
-    partition.error_code = error.code();
-    partition.base_offset = -1;
-    partition.log_append_time_ms = -1;
-    partition.log_start_offset = -1;
-    if version >= 8 {
-        partition.error_message = message.map(|message| StrBytes::from_string(message.to_owned()));
-    }
-    partition
-}
-
-fn appended(
-    version: i16,
-    id: &TopicIdPartition,
-    result: AppendResult,
-    leaders: &mut CurrentLeaders,
-) -> PartitionProduceResponse {
-    let error = result.error.as_ref().map_or(ErrorCode::None, replica_error);
-    let mut partition = PartitionProduceResponse::default();
-    partition.index = id.topic_partition.partition;
-    partition.error_code = error.code();
-    partition.base_offset = result.base_offset;
-    partition.log_append_time_ms = result.log_append_time_ms;
-    partition.log_start_offset = result.log_start_offset;
-    if version >= 8 {
-        partition.error_message = result.error_message.map(StrBytes::from_string);
-        let of_wire = |error: crate::replica::RefusedRecord| {
-            let mut record = BatchIndexAndErrorMessage::default();
-            record.batch_index = error.batch_index;
-            record.batch_index_error_message = error.message.map(StrBytes::from_string);
-            record
-        };
-        partition.record_errors = result.record_errors.into_iter().map(of_wire).collect();
-    }
-    if version >= 10 && error == ErrorCode::NotLeaderOrFollower {
-        let (leader_id, leader_epoch) = leaders.of(id);
-        partition.current_leader.leader_id = BrokerId(leader_id);
-        partition.current_leader.leader_epoch = leader_epoch;
-    }
-    partition
-}
-
-fn node_endpoints(leaders: CurrentLeaders) -> Vec<NodeEndpoint> {
-    let of_wire = |endpoint: super::current_leader::LeaderEndpoint| {
-        let mut node = NodeEndpoint::default();
-        node.node_id = BrokerId(endpoint.node_id);
-        node.host = endpoint.host;
-        node.port = endpoint.port;
-        node.rack = endpoint.rack;
-        node
-    };
-    leaders.into_endpoints().into_iter().map(of_wire).collect()
-}
-
-impl ErrorResponse<ProduceRequest> for ProduceResponse {
-    fn error_response(context: &RequestContext, request: &ProduceRequest, error: &ApiError) -> Self {
-        let mut response = Self::default();
-        for requested in &request.topic_data {
-            let mut topic = TopicProduceResponse::default();
-            topic.name = requested.name.clone();
-            topic.topic_id = requested.topic_id;
-            for requested in &requested.partition_data {
-                let message = error.message.as_deref();
-                topic.partition_responses.push(refused(
-                    context.api_version,
-                    requested.index,
-                    error.code,
-                    message,
-                ));
-            }
-            response.responses.push(topic);
-        }
-        response
-    }
 }
 
 #[cfg(test)]

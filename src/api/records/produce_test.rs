@@ -90,7 +90,7 @@ fn codec_without_a_name_fails_in_general_below_version_seven() {
     assert!(check(7, with_attributes(6)).is_ok());
 }
 
-fn request(transactional_id: Option<&'static str>, records: &[Vec<u8>]) -> ProduceRequest {
+fn request(transactional_id: Option<&'static str>, records: &[Vec<u8>]) -> ProduceFields {
     use crate::protocol::messages::TransactionalId;
     use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
     let mut topic = TopicProduceData::default();
@@ -104,6 +104,7 @@ fn request(transactional_id: Option<&'static str>, records: &[Vec<u8>]) -> Produ
     ProduceRequest::default()
         .with_transactional_id(id)
         .with_topic_data(vec![topic])
+        .into()
 }
 
 #[test]

@@ -3,70 +3,102 @@
 //! The leader remembers the partitions of a session, so a request names only those that have changed. The
 //! cost of building a request does not depend on the number of idle partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use crate::protocol::messages::fetch_request::{self, FetchRequest, FetchTopic, ForgottenTopic};
 use crate::replica::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID, next_epoch};
 use crate::replica::{FetchPartition, PartitionKey};
 
 #[derive(Debug, Default)]
+struct SessionEntry {
+    /// What the next request has to fetch.
+    wanted: Option<FetchPartition>,
+    /// What the last request fetched, whether it named the partition or not.
+    sent: Option<FetchPartition>,
+    is_listed_as_changed: bool,
+}
+
+#[derive(Debug, Default)]
 pub(super) struct ClientSession {
     id: i32,
     /// The epoch of the next request. `INITIAL_EPOCH` makes it a full request, which replaces session `id`.
     epoch: i32,
-    /// What the next request has to fetch.
-    wanted: BTreeMap<PartitionKey, FetchPartition>,
-    /// What the last request fetched, whether it named the partition or not.
-    sent: BTreeMap<PartitionKey, FetchPartition>,
-    /// The partitions in which `wanted` may differ from `sent`.
-    changed: BTreeSet<PartitionKey>,
+    partitions: BTreeMap<PartitionKey, SessionEntry>,
+    wanted_count: usize,
+    /// The partitions in which `wanted` may differ from `sent`, each once.
+    changed: Vec<PartitionKey>,
     full_requests: usize,
 }
 
 impl ClientSession {
     pub fn is_empty(&self) -> bool {
-        self.wanted.is_empty()
+        self.wanted_count == 0
     }
 
     pub fn insert(&mut self, key: PartitionKey, fetch: FetchPartition) {
-        self.wanted.insert(key, fetch);
-        self.changed.insert(key);
+        let entry = self.partitions.entry(key).or_default();
+        self.wanted_count += usize::from(entry.wanted.replace(fetch).is_none());
+        if !std::mem::replace(&mut entry.is_listed_as_changed, true) {
+            self.changed.push(key);
+        }
     }
 
     pub fn remove(&mut self, key: PartitionKey) {
-        if self.wanted.remove(&key).is_some() {
-            self.changed.insert(key);
+        if let Some(entry) = self.partitions.get_mut(&key)
+            && entry.wanted.take().is_some()
+        {
+            self.wanted_count -= 1;
+            if !std::mem::replace(&mut entry.is_listed_as_changed, true) {
+                self.changed.push(key);
+            }
         }
     }
 
-    /// A request with the session's fields and the partitions.
-    pub fn next_request(&mut self) -> FetchRequest {
-        let mut request = FetchRequest::default();
-        request.session_id = self.id;
-        request.session_epoch = self.epoch;
+    /// Sets the session's fields and the partitions of `request`, which may be an earlier one.
+    pub fn fill(&mut self, request: &mut FetchRequest) {
+        (request.session_id, request.session_epoch) = (self.id, self.epoch);
         // A full request names all partitions, and an incremental one only the changed ones.
-        let mut all = Vec::new();
-        if self.epoch == INITIAL_EPOCH {
-            self.sent.clear();
-            self.changed.clear();
-            all = self.wanted.keys().copied().collect();
+        let is_full = self.epoch == INITIAL_EPOCH;
+        if is_full {
+            self.partitions.retain(|_, entry| entry.wanted.is_some());
+            self.changed = self.partitions.keys().copied().collect();
             // Each full request begins with another partition. If the leader grants no session, the first
             // ones could otherwise fill every response.
-            let first = self.full_requests % all.len().max(1);
-            all.rotate_left(first);
+            let first = self.full_requests % self.changed.len().max(1);
+            self.changed.rotate_left(first);
             self.full_requests += 1;
+        } else {
+            self.changed.sort_unstable();
         }
-        let changed = std::iter::from_fn(|| self.changed.pop_first());
-        for key in all.into_iter().chain(changed) {
-            if let Some(&fetch) = self.wanted.get(&key) {
-                if self.sent.insert(key, fetch) != Some(fetch) {
-                    add_fetched(&mut request.topics, key, &fetch);
+        // Most requests name one topic, so the memory of one is used again.
+        let mut spare = request
+            .topics
+            .pop()
+            .map(|topic| topic.partitions)
+            .unwrap_or_default();
+        spare.clear();
+        request.topics.clear();
+        request.forgotten_topics_data.clear();
+        for key in self.changed.drain(..) {
+            let Entry::Occupied(mut found) = self.partitions.entry(key) else {
+                continue;
+            };
+            let entry = found.get_mut();
+            entry.is_listed_as_changed = false;
+            match (entry.wanted, std::mem::replace(&mut entry.sent, entry.wanted)) {
+                (Some(wanted), sent) if is_full || sent != Some(wanted) => {
+                    add_fetched(&mut request.topics, &mut spare, key, &wanted);
                 }
-            } else if self.sent.remove(&key).is_some() {
-                add_forgotten(&mut request.forgotten_topics_data, key);
+                (Some(_), _) => {}
+                (None, sent) => {
+                    found.remove();
+                    if sent.is_some() {
+                        add_forgotten(&mut request.forgotten_topics_data, key);
+                    }
+                }
             }
         }
-        request
     }
 
     pub fn on_response(&mut self, session_id: i32) {
@@ -84,7 +116,12 @@ impl ClientSession {
     }
 }
 
-fn add_fetched(topics: &mut Vec<FetchTopic>, (topic_id, index): PartitionKey, fetch: &FetchPartition) {
+fn add_fetched(
+    topics: &mut Vec<FetchTopic>,
+    spare: &mut Vec<fetch_request::FetchPartition>,
+    (topic_id, index): PartitionKey,
+    fetch: &FetchPartition,
+) {
     let mut partition = fetch_request::FetchPartition::default();
     partition.partition = index;
     partition.current_leader_epoch = fetch.current_leader_epoch.unwrap_or(-1);
@@ -94,11 +131,11 @@ fn add_fetched(topics: &mut Vec<FetchTopic>, (topic_id, index): PartitionKey, fe
     partition.partition_max_bytes = fetch.max_bytes;
     match topics.last_mut() {
         Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
-        _ => topics.push(
-            FetchTopic::default()
-                .with_topic_id(topic_id)
-                .with_partitions(vec![partition]),
-        ),
+        _ => {
+            spare.push(partition);
+            let topic = FetchTopic::default().with_topic_id(topic_id);
+            topics.push(topic.with_partitions(std::mem::take(spare)));
+        }
     }
 }
 

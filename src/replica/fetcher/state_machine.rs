@@ -14,15 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::response::{LeaderAnswer, LeaderResponse};
 use super::session::ClientSession;
-use crate::protocol::messages::fetch_response::PartitionData;
 use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
 };
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::sessions::fetch_session::INVALID_SESSION_ID;
+use crate::replica::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID};
 use crate::replica::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
 
 /// The first pause after an error. It doubles up to `replica.fetch.backoff.ms`. It is short because the usual
@@ -38,6 +38,8 @@ const RECONNECT_INTERVAL_MS: i64 = 5_000;
 const BURST_MS: i64 = 500;
 const SHORT_WAIT_MS: i64 = 25;
 const THROTTLE_PAUSE_MS: i64 = 100;
+/// A fetcher keeps room for at most this many answers and updates from one response to the next.
+pub(super) const SPARE_PARTITIONS_MAX: usize = 64;
 
 /// The `replica.fetch.*` settings.
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +55,8 @@ pub struct FetcherConfig {
 pub enum FetcherAction {
     /// Apply each update to its partition and report it to `on_log_updated`.
     UpdateLogs(Vec<LogUpdate>),
-    /// Send it and report to `on_fetch_response`, `on_request_failed` or `on_fetch_abandoned`.
+    /// Send it and report to `on_fetch_response`, `on_request_failed` or `on_fetch_abandoned`. The node
+    /// itself calls `on_response` in place of the first.
     Fetch(Box<FetchRequest>),
     /// Send it and report to `on_list_offsets_response` or `on_request_failed`.
     ListOffsets(ListOffsetsRequest),
@@ -137,6 +140,9 @@ pub struct ReplicaFetcher {
     /// The last response has refused a partition that keeps failing.
     was_refused_again: bool,
     no_reconnect_before_ms: i64,
+    /// The memory of earlier actions, which `reuse` has got back.
+    spare_request: Option<Box<FetchRequest>>,
+    spare_updates: Vec<LogUpdate>,
 }
 
 impl ReplicaFetcher {
@@ -157,6 +163,8 @@ impl ReplicaFetcher {
             no_request_before_ms: 0,
             was_refused_again: false,
             no_reconnect_before_ms: 0,
+            spare_request: None,
+            spare_updates: Vec::new(),
         }
     }
 
@@ -250,8 +258,9 @@ impl ReplicaFetcher {
         }
         if !self.updates.is_empty() {
             // Popping leaves the map its last node, so that the next response allocates none.
-            let updates = std::iter::from_fn(|| self.updates.pop_first());
-            return FetcherAction::UpdateLogs(updates.map(|(_, update)| update).collect());
+            let mut updates = std::mem::take(&mut self.spare_updates);
+            updates.extend(std::iter::from_fn(|| Some(self.updates.pop_first()?.1)));
+            return FetcherAction::UpdateLogs(updates);
         }
         if now_ms < self.no_request_before_ms {
             return FetcherAction::Wait {
@@ -278,11 +287,27 @@ impl ReplicaFetcher {
             self.session.reset();
             return FetcherAction::Wait { until_ms: resume_ms };
         }
-        FetcherAction::Fetch(Box::new(self.fetch_request(now_ms, broker_epoch, resume_ms)))
+        FetcherAction::Fetch(self.fetch_request(now_ms, broker_epoch, resume_ms))
+    }
+
+    /// Takes back an action that was carried out, so that the next of its kind needs no allocation.
+    pub(super) fn reuse(&mut self, action: FetcherAction) {
+        match action {
+            FetcherAction::UpdateLogs(mut updates) => {
+                updates.clear();
+                updates.shrink_to(SPARE_PARTITIONS_MAX);
+                self.spare_updates = updates;
+            }
+            // A full request may be large.
+            FetcherAction::Fetch(request) if request.session_epoch != INITIAL_EPOCH => {
+                self.spare_request = Some(request);
+            }
+            _ => {}
+        }
     }
 
     /// The fetch waits on the leader at most until `resume_ms`, when the next paused partition is due.
-    fn fetch_request(&mut self, now_ms: i64, broker_epoch: i64, resume_ms: Option<i64>) -> FetchRequest {
+    fn fetch_request(&mut self, now_ms: i64, broker_epoch: i64, resume_ms: Option<i64>) -> Box<FetchRequest> {
         let limits = [
             resume_ms.map(|resume_ms| resume_ms - now_ms),
             (now_ms < self.burst_until_ms).then_some(SHORT_WAIT_MS),
@@ -292,7 +317,9 @@ impl ReplicaFetcher {
             .flatten()
             .fold(self.config.wait_max_ms.into(), i64::min);
         self.is_long_fetch = wait_ms > SHORT_WAIT_MS;
-        let mut request = self.session.next_request();
+        let mut request = self.spare_request.take().unwrap_or_default();
+        self.session.fill(&mut request);
+        request.replica_id = BrokerId(-1);
         request.replica_state.replica_id = BrokerId(self.node_id);
         request.replica_state.replica_epoch = broker_epoch;
         request.max_wait_ms = wait_ms as i32;
@@ -307,31 +334,33 @@ impl ReplicaFetcher {
         now_ms: i64,
         response: FetchResponse,
     ) -> Vec<(TopicIdPartition, ErrorCode)> {
-        let mut errors = Vec::new();
+        self.on_response(now_ms, &mut response.into())
+    }
+
+    /// Like `on_fetch_response`. It takes the partitions out of `response`.
+    pub(super) fn on_response(
+        &mut self,
+        now_ms: i64,
+        response: &mut LeaderResponse,
+    ) -> Vec<(TopicIdPartition, ErrorCode)> {
+        let answers = response.partitions.drain(..);
         let error = ErrorCode::from_code(response.error_code);
         if error.is_error() {
             if error == ErrorCode::FetchSessionIdNotFound {
                 self.session.on_response(INVALID_SESSION_ID);
             }
             self.on_request_failed(now_ms);
-            return errors;
+            return Vec::new();
         }
         self.request_failures = 0;
         self.session.on_response(response.session_id);
-        for topic in response.responses {
-            for data in topic.partitions {
-                errors.extend(self.on_partition_data(now_ms, (topic.topic_id, data.partition_index), data));
-            }
-        }
-        errors
+        answers
+            .filter_map(|answer| self.on_answer(now_ms, answer))
+            .collect()
     }
 
-    fn on_partition_data(
-        &mut self,
-        now_ms: i64,
-        key: PartitionKey,
-        data: PartitionData,
-    ) -> Option<(TopicIdPartition, ErrorCode)> {
+    fn on_answer(&mut self, now_ms: i64, data: LeaderAnswer) -> Option<(TopicIdPartition, ErrorCode)> {
+        let key = data.key;
         let partition = self.partitions.get_mut(&key)?;
         if partition.phase != FetchPhase::Fetching {
             // It was added again during the request, so this answers another epoch or offset. Only a new
@@ -339,22 +368,21 @@ impl ReplicaFetcher {
             self.session.reset();
             return None;
         }
-        let (epoch, end_offset) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
-        match ErrorCode::from_code(data.error_code) {
-            ErrorCode::None if epoch >= 0 && end_offset >= 0 => {
-                self.queue_update(key, LogChange::Diverged(DivergingEpoch { epoch, end_offset }));
-            }
-            ErrorCode::None => {
+        match (data.error, data.diverging) {
+            (ErrorCode::None, Some(diverging)) => self.queue_update(key, LogChange::Diverged(diverging)),
+            (ErrorCode::None, None) => {
                 partition.leader_high_watermark = Some(data.high_watermark);
                 let change = LogChange::Append {
-                    records: data.records.unwrap_or_default(),
+                    records: data.records,
                     high_watermark: data.high_watermark,
                     log_start_offset: data.log_start_offset,
                 };
                 self.queue_update(key, change);
             }
-            ErrorCode::OffsetOutOfRange => self.set_phase(key, FetchPhase::OutOfRange { leader_end: None }),
-            error => {
+            (ErrorCode::OffsetOutOfRange, _) => {
+                self.set_phase(key, FetchPhase::OutOfRange { leader_end: None })
+            }
+            (error, _) => {
                 let id = partition.id.clone();
                 self.was_refused_again |= partition.failures >= FAILURES_TO_REPORT;
                 return self.back_off(now_ms, key).then_some((id, error));

@@ -1,7 +1,7 @@
 //! The requests that a fetcher sends, and when.
 
 use super::*;
-use crate::protocol::messages::fetch_response::FetchableTopicResponse;
+use crate::protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use crate::replica::ReplicationConfig;
 use crate::replica::test_support::id;
 

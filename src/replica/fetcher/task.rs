@@ -7,16 +7,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use tokio::task::JoinSet;
 
+use super::response::LeaderResponse;
+use super::state_machine::SPARE_PARTITIONS_MAX;
 use super::{FetcherAction, FetcherHandle, FollowerPosition, LogChange, LogUpdate};
-use crate::client::{Address, Peer, warn_if_denied};
+use crate::client::{Address, ClientError, Peer, warn_if_denied};
+use crate::io::alarm::with_alarm;
 use crate::io::calm_queue;
 use crate::log::UnifiedLog;
 use crate::metadata::MetadataVersion;
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, ListOffsetsRequest};
-use crate::protocol::{ApiKey, ErrorCode, Request};
+use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
+use crate::protocol::{ApiKey, ErrorCode};
 use crate::replica::log_dirs::disk_gate::PooledJob;
 use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 
@@ -38,9 +41,8 @@ pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, link
                 manager: manager.clone(),
                 links: links.clone(),
                 handle,
-                peer: None,
             };
-            tasks.spawn(calm_queue::queued(task.run()));
+            tasks.spawn(calm_queue::queued(with_alarm(task.run())));
         }
         tokio::select! {
             () = manager.fetchers().fetcher_created.notified() => {}
@@ -56,43 +58,62 @@ struct FetcherTask {
     manager: Arc<ReplicaManager>,
     links: Arc<ClusterLinks>,
     handle: Arc<FetcherHandle>,
+}
+
+/// A fetcher's connection, and the memory that all its fetches use.
+#[derive(Default)]
+struct LeaderLink {
     peer: Option<Peer>,
+    request_bytes: BytesMut,
+    response: LeaderResponse,
 }
 
 impl FetcherTask {
-    async fn run(mut self) {
+    async fn run(self) {
+        let (mut link, mut done) = (LeaderLink::default(), None);
         loop {
-            let (now_ms, broker_epoch) = (self.now_ms(), (self.links.broker_epoch)());
-            let is_exceeded = self.manager.context.follower_throttle.lock().is_exceeded(now_ms);
-            let action = self
-                .handle
-                .fetcher
-                .lock()
-                .next_action(now_ms, broker_epoch, is_exceeded);
-            match action {
+            let mut action = self.next_action(done.take());
+            match &mut action {
                 FetcherAction::UpdateLogs(updates) => update_logs(&self.manager, &self.handle, updates).await,
-                FetcherAction::Fetch(request) => self.fetch(*request).await,
-                FetcherAction::ListOffsets(request) => self.list_offsets(request).await,
+                FetcherAction::Fetch(request) => self.fetch(&mut link, request).await,
+                FetcherAction::ListOffsets(request) => {
+                    Box::pin(self.list_offsets(&mut link.peer, std::mem::take(request))).await;
+                }
                 FetcherAction::Wait {
                     until_ms: Some(until_ms),
                 } => {
-                    let pause = Duration::from_millis(until_ms.abs_diff(now_ms));
+                    let pause = Duration::from_millis((*until_ms - self.now_ms()).max(0).unsigned_abs());
                     let _ = tokio::time::timeout(pause, self.handle.partition_added.notified()).await;
                 }
                 FetcherAction::Wait { until_ms: None } => {
-                    self.peer = None;
+                    link = LeaderLink::default();
                     self.handle.partition_added.notified().await;
                 }
             }
+            done = Some(action);
         }
+    }
+
+    fn next_action(&self, done: Option<FetcherAction>) -> FetcherAction {
+        let (now_ms, broker_epoch) = (self.now_ms(), (self.links.broker_epoch)());
+        let is_exceeded = self.manager.context.follower_throttle.lock().is_exceeded(now_ms);
+        let mut fetcher = self.handle.fetcher.lock();
+        if let Some(done) = done {
+            fetcher.reuse(done);
+        }
+        fetcher.next_action(now_ms, broker_epoch, is_exceeded)
     }
 
     fn now_ms(&self) -> i64 {
         self.manager.context.now_ms()
     }
 
-    async fn fetch(&mut self, request: FetchRequest) {
-        let (manager, links, handle) = (self.manager.clone(), self.links.clone(), self.handle.clone());
+    async fn fetch(&self, link: &mut LeaderLink, request: &mut FetchRequest) {
+        let Self {
+            manager,
+            links,
+            handle,
+        } = self;
         // Abandoning a fetch closes its connection. That may be the last one to be had, for instance while
         // the name server is down, so another must work first.
         let second_connection = async {
@@ -100,25 +121,43 @@ impl FetcherTask {
                 handle.partition_added.notified().await;
             }
             tokio::time::sleep(ABANDON_GRACE).await;
-            Box::pin(connect(&manager, &links, &handle)).await
+            Box::pin(connect(manager, links, handle)).await
         };
-        let response = tokio::select! {
+        let Some((peer, version)) = self.leader(&mut link.peer) else {
+            return;
+        };
+        let response = &mut link.response;
+        let sending = peer.send_again(
+            (fetch_version(version), links.socket_timeout),
+            &mut link.request_bytes,
+            |version| for_version(request, version),
+            |frame, version, correlation_id| response.decode(frame, version, correlation_id),
+        );
+        let sent = tokio::select! {
             biased;
-            response = self.send(fetch_version, |version| for_version(request, version)) => response,
+            sent = sending => sent,
             peer = second_connection => {
-                self.peer = Some(peer);
+                link.peer = Some(peer);
                 return handle.fetcher.lock().on_fetch_abandoned();
             }
         };
-        let Some(response) = response else { return };
+        match sent {
+            Ok(()) => self.on_response(link),
+            Err(error) => self.on_failure(peer, &error),
+        }
+    }
+
+    fn on_response(&self, link: &mut LeaderLink) {
+        let handle = &self.handle;
         handle.fetches.add(1);
-        report_tiered_offsets(&manager, &response);
+        report_tiered_offsets(&self.manager, &link.response);
         let (mut fetcher, now_ms) = (handle.fetcher.lock(), self.now_ms());
-        let errors = fetcher.on_fetch_response(now_ms, response);
+        let errors = fetcher.on_response(now_ms, &mut link.response);
         if fetcher.should_reconnect(now_ms) {
-            self.peer = None;
+            link.peer = None;
         }
         drop(fetcher);
+        link.response.partitions.shrink_to(SPARE_PARTITIONS_MAX);
         for (id, error) in errors {
             warn_if_denied(ApiKey::Fetch, error.code());
             let (partition, leader, error) = (id.topic_partition, handle.leader_id, error.name());
@@ -126,113 +165,106 @@ impl FetcherTask {
         }
     }
 
-    async fn list_offsets(&mut self, request: ListOffsetsRequest) {
-        if let Some(response) = self.send(list_offsets_version, |_| request).await {
-            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
-                warn_if_denied(ApiKey::ListOffsets, partition.error_code);
-            }
-            self.handle
-                .fetcher
-                .lock()
-                .on_list_offsets_response(self.now_ms(), &response);
-        }
-    }
-
-    /// Reports a failure to the state machine and returns `None` for it.
-    async fn send<R: Request>(
-        &mut self,
-        max_version: fn(MetadataVersion) -> i16,
-        build: impl FnOnce(i16) -> R,
-    ) -> Option<R::Response> {
-        let max_version = max_version(
-            self.manager
-                .metadata
-                .load()
-                .features
-                .metadata_version_or_minimum(),
-        );
-        let timeout = self.links.socket_timeout;
-        let error = match self.leader() {
-            Some(peer) => match peer.send_up_to(max_version, timeout, build).await {
-                Ok(response) => return Some(response),
-                Err(error) => format!("{}: {error}", peer.address()),
-            },
-            None => format!("it has no listener named {}", self.links.listener_name),
+    async fn list_offsets(&self, peer: &mut Option<Peer>, request: ListOffsetsRequest) {
+        let Some((peer, version)) = self.leader(peer) else {
+            return;
         };
-        if self.handle.fetcher.lock().on_request_failed(self.now_ms()) {
-            tracing::warn!(
-                leader = self.handle.leader_id,
-                error,
-                "the replica fetcher cannot reach the leader"
-            );
+        let (max_version, timeout) = (list_offsets_version(version), self.links.socket_timeout);
+        let response = match peer.send_up_to(max_version, timeout, |_| request).await {
+            Ok(response) => response,
+            Err(error) => return self.on_failure(peer, &error),
+        };
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            warn_if_denied(ApiKey::ListOffsets, partition.error_code);
         }
-        None
+        self.handle
+            .fetcher
+            .lock()
+            .on_list_offsets_response(self.now_ms(), &response);
     }
 
-    /// The leader at the address of its current registration.
-    fn leader(&mut self) -> Option<&mut Peer> {
-        let image = self.manager.metadata.load();
-        let endpoint = image
-            .cluster
-            .broker(self.handle.leader_id)?
-            .listener(&self.links.listener_name)?;
-        self.peer
-            .take_if(|peer| *peer.address().host != *endpoint.host || peer.address().port != endpoint.port);
-        if self.peer.is_none() {
-            self.peer = new_peer(&self.manager, &self.links, &self.handle);
+    fn on_failure(&self, peer: &Peer, error: &ClientError) {
+        self.report_failure(&format!("{}: {error}", peer.address()));
+    }
+
+    fn report_failure(&self, error: &str) {
+        if self.handle.fetcher.lock().on_request_failed(self.now_ms()) {
+            let leader = self.handle.leader_id;
+            tracing::warn!(leader, error, "the replica fetcher cannot reach the leader");
         }
-        self.peer.as_mut()
+    }
+
+    /// Returns the leader at the address of its current registration, and the metadata.version that limits
+    /// the versions of requests. If there is no such address, it reports a failure to the state machine.
+    fn leader<'a>(&self, peer: &'a mut Option<Peer>) -> Option<(&'a mut Peer, MetadataVersion)> {
+        let (image, listener) = (self.manager.metadata.load(), &self.links.listener_name);
+        let broker = image.cluster.broker(self.handle.leader_id);
+        let found = broker
+            .and_then(|broker| broker.listener(listener))
+            .and_then(|endpoint| {
+                peer.take_if(|peer| {
+                    *peer.address().host != *endpoint.host || peer.address().port != endpoint.port
+                });
+                if peer.is_none() {
+                    *peer = new_peer(&self.manager, &self.links, &self.handle);
+                }
+                peer.as_mut()
+            });
+        if found.is_none() {
+            self.report_failure(&format!("it has no listener named {listener}"));
+        }
+        Some((found?, image.features.metadata_version_or_minimum()))
     }
 }
 
 /// Tells tiering of each OFFSET_MOVED_TO_TIERED_STORAGE. To the state machine this is an error like any
 /// other, so it asks again until the log has a new beginning.
-fn report_tiered_offsets(manager: &ReplicaManager, response: &FetchResponse) {
-    let Some(tiering) = manager.context.tiering.get() else {
-        return;
-    };
-    for topic in &response.responses {
-        let is_moved =
-            |data: &&PartitionData| data.error_code == ErrorCode::OffsetMovedToTieredStorage.code();
-        for data in topic.partitions.iter().filter(is_moved) {
-            tiering.on_follower_behind((topic.topic_id, data.partition_index));
+fn report_tiered_offsets(manager: &ReplicaManager, response: &LeaderResponse) {
+    for answer in &response.partitions {
+        if answer.error == ErrorCode::OffsetMovedToTieredStorage
+            && let Some(tiering) = manager.context.tiering.get()
+        {
+            tiering.on_follower_behind(answer.key);
         }
     }
 }
 
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
 /// another partition.
-async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: Vec<LogUpdate>) {
+async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: &[LogUpdate]) {
     // The truncations are announced, so that the first one lowers the checkpointed recovery points for all.
     let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
     let _expected = manager.log_manager().expect_truncations(truncations);
-    let mut syncing = VecDeque::<(LogUpdate, PooledJob<_>)>::new();
+    let mut syncing = VecDeque::<(&LogUpdate, PooledJob<_>)>::new();
     for update in updates {
         tokio::task::coop::consume_budget().await;
         let partition = match manager.partition_of_topic(&update.partition, ReplicaError::UnknownTopicId) {
             Ok(partition) => partition,
             Err(error) => {
-                report_update(manager, handle, &update, Some(Err(error)));
+                report_update(manager, handle, update, Some(Err(error)));
                 continue;
             }
         };
-        let (log, syncs, copy) = (
-            partition.log(),
-            may_sync(&partition, &update.change),
-            update.clone(),
-        );
+        let syncs = may_sync(&partition, &update.change);
+        if !syncs && let Some(slot) = partition.free_slot(&manager.gate) {
+            let result = partition.apply_update(update);
+            drop(slot);
+            report_update(manager, handle, update, Some(result));
+            continue;
+        }
+        let (log, copy) = (partition.log(), update.clone());
         let work = move || partition.apply_update(&copy);
         if !syncs {
             // The disk gate runs this on the worker unless the disk stalls. `false` says that it does not
             // sync.
             let result = manager.gate.run(log.parent_path(), false, work).await;
-            report_update(manager, handle, &update, result);
+            report_update(manager, handle, update, result);
             continue;
         }
         if syncing.len() == SYNCS_AT_ONCE_MAX
             && let Some((oldest, job)) = syncing.pop_front()
         {
-            report_update(manager, handle, &oldest, job.await);
+            report_update(manager, handle, oldest, job.await);
         }
         // An update that syncs runs on the blocking pool, as soon as its directory may use one more thread.
         let job = manager.gate.pool_turn(log.parent_path()).await.start(work);
@@ -240,7 +272,7 @@ async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: 
     }
     // The newest job usually ends last, so in this order the task is woken only once.
     for (update, job) in syncing.into_iter().rev() {
-        report_update(manager, handle, &update, job.await);
+        report_update(manager, handle, update, job.await);
     }
 }
 
@@ -337,7 +369,7 @@ fn list_offsets_version(metadata_version: MetadataVersion) -> i16 {
 }
 
 /// Before version 15 the follower names itself in another field, without its broker epoch.
-fn for_version(mut request: FetchRequest, version: i16) -> FetchRequest {
+fn for_version(request: &mut FetchRequest, version: i16) -> &FetchRequest {
     if version < 15 {
         request.replica_id = std::mem::take(&mut request.replica_state).replica_id;
     }

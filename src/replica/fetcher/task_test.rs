@@ -32,7 +32,7 @@ async fn partitions_of_a_response_are_synced_side_by_side() {
     };
     // The first sync of a log also syncs its directory, which all share.
     for _ in 0..2 {
-        update_logs(&node.manager, &handle, next_updates()).await;
+        update_logs(&node.manager, &handle, &next_updates()).await;
     }
     node.stalls.stall("/data".as_ref(), StallingCall::Sync);
     let count_syncs = async {
@@ -46,7 +46,8 @@ async fn partitions_of_a_response_are_synced_side_by_side() {
         node.stalls.release();
         hanging
     };
-    let ((), hanging) = tokio::join!(update_logs(&node.manager, &handle, next_updates()), count_syncs);
+    let updates = next_updates();
+    let ((), hanging) = tokio::join!(update_logs(&node.manager, &handle, &updates), count_syncs);
     assert_eq!(hanging, SYNCS_AT_ONCE_MAX);
     for name in &names {
         let log = node.manager.get_partition(&topic_partition(name)).unwrap().log();

@@ -264,10 +264,14 @@ impl DiskGate {
     async fn wait_for_slot<'a>(&'a self, dir: &'a DirGate) -> Option<InlineSlot<'a>> {
         // Usually a slot is free, and no timer is needed.
         match self.try_enter(dir) {
-            SlotAttempt::Granted(inside) => return Some(inside),
-            SlotAttempt::Stuck => return None,
-            SlotAttempt::Busy => {}
+            SlotAttempt::Granted(inside) => Some(inside),
+            SlotAttempt::Stuck => None,
+            // The box keeps the state of this wait out of every request.
+            SlotAttempt::Busy => Box::pin(self.wait_for_busy_slots(dir)).await,
         }
+    }
+
+    async fn wait_for_busy_slots<'a>(&'a self, dir: &'a DirGate) -> Option<InlineSlot<'a>> {
         self.waiters.fetch_add(1, SeqCst);
         let _waiting = Waiting(&self.waiters);
         let deadline = Instant::now() + Duration::from_millis(STUCK_MS.unsigned_abs());
@@ -284,6 +288,15 @@ impl DiskGate {
                 }
                 SlotAttempt::Busy => timeout_at(deadline, slot_freed).await.ok()?,
             }
+        }
+    }
+
+    /// Returns a slot if one is free now, which is the usual case. Work in it may borrow what it needs. With
+    /// `None`, the caller goes on to [`Self::run`].
+    pub(crate) fn free_slot(&self, log_dir: &Path) -> Option<InlineSlot<'_>> {
+        match self.try_enter(self.dir(log_dir).filter(|_| self.has_slots)?) {
+            SlotAttempt::Granted(inside) => Some(inside),
+            SlotAttempt::Busy | SlotAttempt::Stuck => None,
         }
     }
 

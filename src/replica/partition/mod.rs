@@ -70,6 +70,7 @@ use crate::metadata::{LeaderRecoveryState, PartitionRegistration};
 use crate::replica::context::ReplicationContext;
 use crate::replica::isr::handover::Handover;
 use crate::replica::isr::replica_state::PartitionState;
+use crate::replica::log_dirs::disk_gate::{DiskGate, InlineSlot};
 use crate::replica::metrics::ClientTraffic;
 use crate::replica::waiting::purgatory::WaitList;
 use crate::replica::{ReplicaError, TopicIdPartition, throttle};
@@ -179,6 +180,11 @@ impl Partition {
 
     pub fn log(&self) -> Arc<UnifiedLog> {
         self.log.load_full()
+    }
+
+    /// The right to work on this partition's files on this thread, if the gate grants it at once.
+    pub(crate) fn free_slot<'a>(&self, gate: &'a DiskGate) -> Option<InlineSlot<'a>> {
+        gate.free_slot(self.log.load().parent_path())
     }
 
     /// Puts another log in the place of the present one. The caller reports the change to `waiters`.

@@ -1,20 +1,25 @@
 //! The server's half of incremental fetch sessions (KIP-227, KIP-516). Pure.
 //!
 //! A session remembers a fetcher's partitions and the offsets that it was last sent. Requests and responses
-//! then name only the partitions that have changed. A partition that returned records moves to the end of the
-//! session's order, so that a busy partition cannot starve the others. A *parked* partition keeps its place
-//! in that order, its `Turn`, but is not read: `idle_partitions` watches it and unparks it when it has news.
+//! then name only the partitions that have changed. A *parked* partition is not even read: `idle_partitions`
+//! watches it and unparks it when it has news.
 //!
 //! `max.incremental.fetch.session.cache.slots` limits the number of sessions. As in Kafka, they are split
 //! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
 //! *privileged*: they can evict those of consumers.
+//!
+//! The public methods take and return whole lists. The node takes the same steps one partition at a time
+//! (`open_fetch`), and a test compares the two.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::session_partitions::{
+    OwnKeyMap, PartitionNumber, SessionKey, SessionPartitions, ToldOffsets, is_quiet,
+};
 use crate::replica::{FetchPartition, FetchPartitionData, IdlePartitions, PartitionKey, TopicIdPartition};
 
 pub const INVALID_SESSION_ID: i32 = 0;
@@ -29,12 +34,6 @@ pub const SHARDS: i32 = 8;
 pub const SHARD_PARTITIONS_MAX: usize = 250_000;
 /// `Topic.MAX_NAME_LENGTH`. A fetch with a longer name gets no session, which bounds the memory.
 const NAME_MAX: usize = 249;
-
-/// A partition's place in the order of its session. No two partitions of a session ever get the same.
-pub(in crate::replica) type Turn = u64;
-
-/// The broker chooses the keys of such a map, so a quick hash is safe. A client's keys need the default one.
-pub(super) type OwnKeyMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Session id and epoch of a request (`FetchMetadata`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,21 +89,6 @@ impl SessionPartition {
     fn is_cacheable(&self) -> bool {
         self.topic.as_ref().is_none_or(|name| name.len() <= NAME_MAX)
     }
-
-    /// The name is not part of the key if there is an id, because the name can be resolved later.
-    fn key(&self) -> SessionKey {
-        if self.topic_id.is_nil() {
-            SessionKey::Name(self.topic.clone().unwrap_or_default(), self.partition)
-        } else {
-            SessionKey::Id(self.topic_id, self.partition)
-        }
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum SessionKey {
-    Id(Uuid, i32),
-    Name(Arc<str>, i32),
 }
 
 /// Why a request cannot use its session.
@@ -142,94 +126,23 @@ pub struct SessionResponse {
     pub data: FetchPartitionData,
 }
 
-/// A partition of a session, with the last request for it and the offsets that were last sent.
-#[derive(Debug, Clone)]
-struct CachedPartition {
-    partition: SessionPartition,
-    request: FetchPartition,
-    high_watermark: i64,
-    /// This broker's log start offset, as opposed to the follower's in `request`. It is not about tiered
-    /// storage.
-    local_log_start_offset: i64,
+/// What a request has turned out to be. The variants are those of [`FetchContext`].
+#[derive(Clone, Copy)]
+pub(super) enum FetchKind {
+    Sessionless,
+    Full,
+    Incremental { epoch: i32 },
 }
 
-/// A fetcher ignores the offsets beside an error or a divergence. The -1 makes the next response repeat them.
-fn high_watermark_told_by(answer: &FetchPartitionData) -> i64 {
-    match answer.error.is_some() || answer.diverging_epoch.is_some() {
-        true => -1,
-        false => answer.high_watermark,
-    }
-}
-
-/// True if the answer tells at most the partition's offsets.
-fn is_quiet(answer: &FetchPartitionData) -> bool {
-    answer.records.is_empty()
-        && answer.preferred_read_replica < 0
-        && answer.diverging_epoch.is_none()
-        && answer.error.is_none()
-}
-
-impl CachedPartition {
-    /// Remembers the offsets and returns true if the response must include the partition.
-    fn update_and_check(&mut self, answer: &FetchPartitionData) -> bool {
-        let mut must_respond = !is_quiet(answer);
-        must_respond |= self.high_watermark != answer.high_watermark;
-        self.high_watermark = high_watermark_told_by(answer);
-        if self.local_log_start_offset != answer.log_start_offset {
-            must_respond = true;
-            self.local_log_start_offset = answer.log_start_offset;
-        }
-        must_respond
-    }
-}
-
-/// A session's partitions in the order in which they are read. Parked ones are not read.
-#[derive(Debug, Default)]
-struct OrderedPartitions {
-    active: BTreeMap<Turn, CachedPartition>,
-    parked: OwnKeyMap<Turn, CachedPartition>,
-    /// The turns of both kinds.
-    turns: HashMap<SessionKey, Turn>,
-    next_turn: Turn,
-}
-
-impl OrderedPartitions {
-    fn len(&self) -> usize {
-        self.active.len() + self.parked.len()
-    }
-
-    fn get(&self, key: &SessionKey) -> Option<&CachedPartition> {
-        self.active.get(self.turns.get(key)?)
-    }
-
-    fn push(&mut self, cached: CachedPartition) {
-        self.turns.insert(cached.partition.key(), self.next_turn);
-        self.active.insert(self.next_turn, cached);
-        self.next_turn += 1;
-    }
-
-    fn remove(&mut self, key: &SessionKey) -> Option<CachedPartition> {
-        let turn = self.turns.remove(key)?;
-        self.active.remove(&turn).or_else(|| self.parked.remove(&turn))
-    }
-
-    fn park(&mut self, turn: Turn) {
-        if let Some(cached) = self.active.remove(&turn) {
-            self.parked.insert(turn, cached);
-        }
-    }
-
-    /// Returns `None` unless the partition was parked.
-    fn unpark(&mut self, turn: Turn) -> Option<&CachedPartition> {
-        let cached = self.parked.remove(&turn)?;
-        Some(self.active.entry(turn).or_insert(cached))
-    }
-
-    /// Returns the partition, after unparking it if need be.
-    fn activate(&mut self, turn: Turn) -> Option<&mut CachedPartition> {
-        self.unpark(turn);
-        self.active.get_mut(&turn)
-    }
+/// What a request says about its session. `requested` must not hold a partition twice.
+#[derive(Clone, Copy)]
+pub(crate) struct SessionRequest<'a> {
+    pub metadata: FetchMetadata,
+    pub uses_topic_ids: bool,
+    pub requested: &'a [(SessionPartition, FetchPartition)],
+    pub forgotten: &'a [SessionPartition],
+    /// The wall clock when the request arrived.
+    pub now_ms: i64,
 }
 
 #[derive(Debug)]
@@ -241,7 +154,7 @@ struct FetchSession {
     created_ms: i64,
     last_used_ms: i64,
     epoch: i32,
-    partitions: OrderedPartitions,
+    partitions: SessionPartitions,
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
     /// What waits for news of the parked partitions. It is only kept here, so that it ends with the session.
@@ -255,39 +168,6 @@ type EvictableKey = (bool, usize, i32);
 impl FetchSession {
     fn evictable_key(&self) -> EvictableKey {
         (self.privileged, self.cached_size, self.id)
-    }
-
-    fn update(&mut self, fetch: Vec<(SessionPartition, FetchPartition)>, forgotten: &[SessionPartition]) {
-        for (partition, request) in fetch {
-            let key = partition.key();
-            let turn = self.partitions.turns.get(&key).copied();
-            match turn.and_then(|turn| self.partitions.activate(turn)) {
-                Some(cached) => cached.request = request,
-                None => self.partitions.push(CachedPartition {
-                    partition,
-                    request,
-                    high_watermark: -1,
-                    local_log_start_offset: -1,
-                }),
-            }
-        }
-        for partition in forgotten {
-            self.partitions.remove(&partition.key());
-        }
-    }
-
-    fn active_partitions(
-        &mut self,
-        topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
-    ) -> Vec<(SessionPartition, FetchPartition)> {
-        let mut all = Vec::with_capacity(self.partitions.active.len());
-        for cached in self.partitions.active.values_mut() {
-            if cached.partition.topic.is_none() {
-                cached.partition.topic = topic_name(cached.partition.topic_id);
-            }
-            all.push((cached.partition.clone(), cached.request));
-        }
-        all
     }
 }
 
@@ -344,44 +224,100 @@ impl FetchSessionShard {
         topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
         now_ms: i64,
     ) -> FetchContext {
-        if metadata.is_full() {
+        let request = SessionRequest {
+            metadata,
+            uses_topic_ids,
+            requested: &fetch,
+            forgotten,
+            now_ms,
+        };
+        match self.apply(request, &mut |_| {}) {
+            Err(error) => FetchContext::Error(error),
+            Ok(FetchKind::Sessionless) => FetchContext::Sessionless(fetch),
+            Ok(FetchKind::Full) => FetchContext::Full(fetch),
+            Ok(FetchKind::Incremental { epoch }) => {
+                let mut partitions = Vec::new();
+                if let Some(all) = self.partitions_mut(metadata.session_id) {
+                    all.for_each_active(topic_name, |it| {
+                        partitions.push((it.partition.clone(), it.request))
+                    });
+                }
+                FetchContext::Incremental {
+                    session_id: metadata.session_id,
+                    epoch,
+                    partitions,
+                }
+            }
+        }
+    }
+
+    /// Like `new_context`, but it leaves the partitions where they are. `on_named` gets each partition of the
+    /// session that the request names or forgets.
+    pub(super) fn apply(
+        &mut self,
+        request: SessionRequest<'_>,
+        on_named: &mut dyn FnMut(PartitionNumber),
+    ) -> Result<FetchKind, SessionError> {
+        let session_id = request.metadata.session_id;
+        if request.metadata.is_full() {
             // A session named in a full request is closed.
-            self.remove(metadata.session_id);
-            return match metadata.epoch {
-                FINAL_EPOCH => FetchContext::Sessionless(fetch),
-                _ => FetchContext::Full(fetch),
-            };
+            self.remove(session_id);
+            return Ok(match request.metadata.epoch {
+                FINAL_EPOCH => FetchKind::Sessionless,
+                _ => FetchKind::Full,
+            });
         }
-        if let Err(error) = self.check(metadata, uses_topic_ids) {
-            return FetchContext::Error(error);
+        self.check(request.metadata, request.uses_topic_ids)?;
+        if !request.requested.iter().all(|(it, _)| it.is_cacheable()) {
+            return Err(self.evict_oversized(session_id));
         }
-        let Some(session) = self.sessions.get_mut(&metadata.session_id) else {
-            return FetchContext::Error(SessionError::IdNotFound);
-        };
-        if !fetch.iter().all(|(partition, _)| partition.is_cacheable()) {
-            return self.evict_oversized(metadata.session_id);
+        let session = self
+            .sessions
+            .get_mut(&session_id)
+            .ok_or(SessionError::IdNotFound)?;
+        let partitions = &mut session.partitions;
+        for (partition, asked) in request.requested {
+            if let Some(number) = partitions.request(partition, *asked) {
+                on_named(number);
+            }
         }
-        // If the request empties the session, the partitions that it names are still read.
-        let named_partitions = if forgotten.is_empty() {
-            Vec::new()
-        } else {
-            fetch.clone()
-        };
-        session.update(fetch, forgotten);
-        if session.partitions.len() == 0 {
-            self.remove(metadata.session_id);
-            return FetchContext::Sessionless(named_partitions);
+        for partition in request.forgotten {
+            if let Some(number) = partitions.remove(partition) {
+                on_named(number);
+            }
         }
-        if self.partitions - session.cached_size + session.partitions.len() > SHARD_PARTITIONS_MAX {
-            return self.evict_oversized(metadata.session_id);
+        if !request.forgotten.is_empty() {
+            partitions.release_spare_room();
         }
-        session.epoch = next_epoch(session.epoch);
-        let (epoch, partitions) = (session.epoch, session.active_partitions(topic_name));
-        self.touch(metadata.session_id, now_ms);
-        FetchContext::Incremental {
-            session_id: metadata.session_id,
-            epoch,
-            partitions,
+        if partitions.len() == 0 {
+            // The partitions that the request names are still read.
+            self.remove(session_id);
+            return Ok(FetchKind::Sessionless);
+        }
+        if self.partitions - session.cached_size + partitions.len() > SHARD_PARTITIONS_MAX {
+            return Err(self.evict_oversized(session_id));
+        }
+        let epoch = next_epoch(session.epoch);
+        session.epoch = epoch;
+        self.touch(session_id, request.now_ms);
+        Ok(FetchKind::Incremental { epoch })
+    }
+
+    /// Returns `None` if the session is gone.
+    pub(super) fn partitions_mut(&mut self, session_id: i32) -> Option<&mut SessionPartitions> {
+        Some(&mut self.sessions.get_mut(&session_id)?.partitions)
+    }
+
+    /// Like `partitions_mut`, for the response to the request that has given the session its `epoch`. It
+    /// fails if another request has advanced the session in the meantime.
+    pub(super) fn partitions_at(
+        &mut self,
+        session_id: i32,
+        epoch: i32,
+    ) -> Result<Option<&mut SessionPartitions>, SessionError> {
+        match self.sessions.get_mut(&session_id) {
+            Some(session) if session.epoch != epoch => Err(SessionError::InvalidEpoch),
+            session => Ok(session.map(|session| &mut session.partitions)),
         }
     }
 
@@ -400,10 +336,10 @@ impl FetchSessionShard {
     }
 
     /// Evicts a session that has outgrown the limits. Its fetcher starts again with a full request.
-    fn evict_oversized(&mut self, session_id: i32) -> FetchContext {
+    fn evict_oversized(&mut self, session_id: i32) -> SessionError {
         self.remove(session_id);
         self.evictions += 1;
-        FetchContext::Error(SessionError::IdNotFound)
+        SessionError::IdNotFound
     }
 
     /// Creates a session from a full request and its results, if there is room or another can be evicted.
@@ -429,14 +365,9 @@ impl FetchSessionShard {
         if !room {
             return INVALID_SESSION_ID;
         }
-        let mut partitions = OrderedPartitions::default();
+        let mut partitions = SessionPartitions::default();
         for answer in answers {
-            partitions.push(CachedPartition {
-                partition: answer.partition.clone(),
-                request: answer.request,
-                high_watermark: high_watermark_told_by(&answer.data),
-                local_log_start_offset: answer.data.log_start_offset,
-            });
+            partitions.push(&answer.partition, answer.request, ToldOffsets::by(&answer.data));
         }
         let id = self.new_session_id(random);
         let session = FetchSession {
@@ -464,50 +395,29 @@ impl FetchSessionShard {
         answers: &mut Vec<SessionResponse>,
     ) -> Result<Vec<SessionResponse>, SessionError> {
         let mut quiet = Vec::new();
+        let partitions = self.partitions_at(session_id, epoch);
         // If the session was evicted during the request, the response holds all that was read, as in Kafka.
-        let Some(session) = self.sessions.get_mut(&session_id) else {
+        let Some(partitions) = partitions.inspect_err(|_| answers.clear())? else {
             return Ok(quiet);
         };
-        if session.epoch != epoch {
-            answers.clear();
-            return Err(SessionError::InvalidEpoch);
-        }
         answers.retain(|answer| {
-            let OrderedPartitions {
-                active,
-                turns,
-                next_turn,
-                ..
-            } = &mut session.partitions;
-            let Some(turn) = turns.get_mut(&answer.partition.key()) else {
+            let Some(number) = partitions.number_if_active(&answer.partition) else {
                 return true;
             };
-            let Some(cached) = active.get_mut(turn) else {
-                return true;
-            };
-            let must_respond = cached.update_and_check(&answer.data);
-            if is_quiet(&answer.data) {
-                quiet.push(answer.clone());
-            }
-            // A partition that has returned records moves to the end of the order.
-            if !answer.data.records.is_empty()
-                && let Some(cached) = active.remove(turn)
-            {
-                *turn = *next_turn;
-                *next_turn += 1;
-                active.insert(*turn, cached);
-            }
-            must_respond
+            quiet.extend(is_quiet(&answer.data).then(|| answer.clone()));
+            partitions.tell(number, &answer.data)
         });
         Ok(quiet)
     }
 
     /// Returns the answers that [`Self::finish_incremental`] would keep, without changing the session.
     pub fn with_news(&self, session_id: i32, answers: &[SessionResponse]) -> Vec<SessionResponse> {
-        let session = self.sessions.get(&session_id);
+        let Some(FetchSession { partitions, .. }) = self.sessions.get(&session_id) else {
+            return answers.to_vec();
+        };
         let has_news = |answer: &&SessionResponse| {
-            let cached = session.and_then(|session| session.partitions.get(&answer.partition.key()));
-            cached.is_none_or(|cached| cached.clone().update_and_check(&answer.data))
+            let number = partitions.number_if_active(&answer.partition);
+            number.is_none_or(|number| partitions.is_news(number, &answer.data))
         };
         answers.iter().filter(has_news).cloned().collect()
     }
@@ -517,64 +427,30 @@ impl FetchSessionShard {
     }
 
     /// Leaves the partition out of the session's fetches until it is unparked or a request names it.
-    /// This and `unpark` take keys. The node itself uses `park_turn` and `unpark_turns`, which spare the
-    /// lookup.
     pub fn park(&mut self, session_id: i32, (topic_id, index): PartitionKey) {
-        if let Some(turn) = self.turn_of_key(session_id, &SessionKey::Id(topic_id, index)) {
-            self.park_turn(session_id, turn);
+        if let Some(partitions) = self.partitions_mut(session_id)
+            && let Some(number) = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))
+        {
+            partitions.park(number);
         }
     }
 
-    /// Unparks the partitions, and returns those that were parked.
+    /// Unparks the partitions, and returns those that were parked, in the session's order.
     pub fn unpark(
         &mut self,
         session_id: i32,
         keys: &[PartitionKey],
     ) -> Vec<(SessionPartition, FetchPartition)> {
-        let turns = keys
-            .iter()
-            .filter_map(|&(topic_id, index)| self.turn_of_key(session_id, &SessionKey::Id(topic_id, index)))
-            .collect();
-        self.unpark_turns(session_id, turns).unwrap_or_default()
-    }
-
-    pub(super) fn turn_of(&self, session_id: i32, partition: &SessionPartition) -> Option<Turn> {
-        self.turn_of_key(session_id, &partition.key())
-    }
-
-    fn turn_of_key(&self, session_id: i32, key: &SessionKey) -> Option<Turn> {
-        self.sessions.get(&session_id)?.partitions.turns.get(key).copied()
-    }
-
-    pub(super) fn park_turn(&mut self, session_id: i32, turn: Turn) {
-        if let Some(session) = self.sessions.get_mut(&session_id) {
-            session.partitions.park(turn);
-        }
-    }
-
-    /// Unparks partitions for the request that is about to be applied.
-    pub(super) fn activate(&mut self, session_id: i32, turns: &[Turn]) {
-        if let Some(session) = self.sessions.get_mut(&session_id) {
-            for turn in turns {
-                session.partitions.unpark(*turn);
-            }
-        }
-    }
-
-    /// Unparks the partitions. Returns those that were parked, in the session's order, or `None` if the
-    /// session is gone.
-    pub(super) fn unpark_turns(
-        &mut self,
-        session_id: i32,
-        mut turns: Vec<Turn>,
-    ) -> Option<Vec<(SessionPartition, FetchPartition)>> {
-        let partitions = &mut self.sessions.get_mut(&session_id)?.partitions;
-        turns.sort_unstable();
-        let unparked = turns.into_iter().filter_map(|turn| {
-            let cached = partitions.unpark(turn)?;
-            Some((cached.partition.clone(), cached.request))
-        });
-        Some(unparked.collect())
+        let Some(partitions) = self.partitions_mut(session_id) else {
+            return Vec::new();
+        };
+        let unpark = |&(topic_id, index): &PartitionKey| {
+            let number = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))?;
+            let cached = partitions.unpark(number)?;
+            Some((cached.place, (cached.partition.clone(), cached.request)))
+        };
+        let by_place = BTreeMap::from_iter(keys.iter().filter_map(unpark));
+        by_place.into_values().collect()
     }
 
     pub(super) fn set_idle_partitions(&mut self, session_id: i32, idle: Arc<IdlePartitions>) {

@@ -18,7 +18,7 @@ use crate::record::{BatchOptions, Batches};
 use crate::replica::sessions::fetch_session::{
     FetchContext, FetchSessionShard, SessionPartition, SessionResponse,
 };
-use crate::replica::sessions::test_session::{TestSession, resolve};
+use crate::replica::sessions::test_session::{TestSession, read_all};
 use crate::replica::test_brokers::partition_data;
 use crate::replica::test_support::*;
 use crate::replica::{FetchIsolation, FetchParams, FetchPartition, ReplicaManager, TopicIdPartition};
@@ -185,7 +185,7 @@ impl ModelClient {
         let (FetchContext::Full(partitions) | FetchContext::Incremental { partitions, .. }) = context else {
             panic!("the fetch has no session");
         };
-        let full = manager.answer_fetch(&params, resolve(partitions), None).await;
+        let full = read_all(manager, &params, partitions).await;
         let mut response = full.clone();
         if metadata.is_full() {
             *kafka_id = kafka.maybe_create(false, false, &full, &mut || 7, 0);

@@ -470,3 +470,18 @@ fn partitions_beyond_the_bound_are_not_remembered() {
     assert_ne!(next, INVALID_SESSION_ID);
     assert_eq!(shard.counts(), (1, SHARD_PARTITIONS_MAX, 2));
 }
+
+#[test]
+fn session_keeps_no_room_for_the_partitions_that_it_has_forgotten() {
+    let mut shard = FetchSessionShard::new(0, 80);
+    let first = answer(
+        named("a", 0),
+        FetchPartitionData::failed(ReplicaError::UnknownTopicId),
+    );
+    let session_id = shard.maybe_create(false, false, std::slice::from_ref(&first), &mut || 7, 0);
+    let many = Vec::from_iter((0..10_000).map(|index| named("made-up", index)));
+    let requested = many.iter().map(|partition| (partition.clone(), first.request));
+    let metadata = FetchMetadata { session_id, epoch: 1 };
+    shard.new_context(metadata, false, requested.collect(), &many, &|_| None, 0);
+    assert!(shard.partitions_mut(session_id).unwrap().room() < 10);
+}

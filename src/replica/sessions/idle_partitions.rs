@@ -9,8 +9,8 @@
 //! | parked | skips it | it has an event, a request names it, or the `SessionReader` changes |
 //!
 //! An *event* is any change of the partition that could alter its answer, such as an append. A *watch* enters
-//! the partition in `changed` at its next event. A partition is named there by its `Turn`, a number that is
-//! its place in the session's order. A *shard* is the part of the session cache that holds the session.
+//! the partition in `changed` at its next event. A *shard* is the part of the session cache that holds the
+//! session.
 //!
 //! A partition is parked only after its watch is registered and it has been found unchanged since the
 //! response. It is read only after that watch has ended. So no event is lost. Whatever was not told stays
@@ -21,38 +21,40 @@
 //!
 //! The lock of the parked partitions is taken before that of the session's shard, and is held from the look
 //! at the session's epoch to the end of a step. So a request changes nothing once a later request of
-//! its session has arrived.
+//! its session has arrived. Parking also takes the locks of a partition that no file work holds, and those
+//! come after the shard's.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
-use crate::metadata::{BrokerRegistration, MetadataImage};
-use crate::replica::sessions::fetch_session::{
-    FetchContext, FetchMetadata, INITIAL_EPOCH, OwnKeyMap, SessionError, SessionPartition, SessionResponse,
-    Turn,
+use super::fetch_session::{
+    FetchKind, FetchMetadata, FetchSessionShard, INITIAL_EPOCH, SessionError, SessionPartition,
+    SessionRequest, SessionResponse,
 };
-use crate::replica::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
+use super::idle_fetches::{IdleFetchesGuard, LastRequestTime};
+use super::session_partitions::{CachedPartition, OwnKeyMap, PartitionNumber, SessionKey, is_quiet};
+use crate::metadata::{BrokerRegistration, MetadataImage};
+use crate::replica::waiting::delayed_fetch::{FetchWork, FetchedPartition};
 use crate::replica::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
 use crate::replica::{FetchParams, FetchPartition, ReplicaError, ReplicaManager};
 use crate::security::Principal;
 use crate::security::acl::AccessControlEntry;
 use crate::shared_map::SharedMap;
 
-/// The part of a Fetch request that concerns its session.
-pub(crate) struct SessionRequest {
-    pub metadata: FetchMetadata,
-    pub uses_topic_ids: bool,
-    /// It must not hold a partition twice.
-    pub requested: Vec<(SessionPartition, FetchPartition)>,
-    pub forgotten: Vec<SessionPartition>,
-    pub principal: Principal,
+/// The end of a large fetch lets other sessions have their shard after this many partitions.
+const PARTITIONS_A_STEP: usize = 256;
+
+/// Who has sent a fetch.
+#[derive(Clone, Copy)]
+pub(crate) struct FetchSender<'a> {
+    pub principal: &'a Principal,
     pub address: IpAddr,
-    /// The wall clock when the request arrived.
-    pub now_ms: i64,
+    /// It must not be newer than the ACLs by which the partitions are authorized.
+    pub image: &'a MetadataImage,
 }
 
 /// Who reads, and how. It is all that decides the answer for a partition, besides that partition and what was
@@ -74,17 +76,28 @@ struct SessionAccess {
 }
 
 impl SessionReader {
-    fn gets_same_answers_as(&self, other: &Self) -> bool {
-        let (Some(access), Some(other_access)) = (&self.access, &other.access) else {
+    fn new(params: &FetchParams, sender: FetchSender<'_>) -> Self {
+        Self {
+            params: params.clone(),
+            access: Some(SessionAccess {
+                principal: sender.principal.clone(),
+                address: sender.address,
+                acls: sender.image.acls.by_id.clone(),
+                brokers: sender.image.cluster.brokers.clone(),
+            }),
+        }
+    }
+
+    fn gets_same_answers_as(&self, other: &FetchParams, sender: FetchSender<'_>) -> bool {
+        let (params, Some(access)) = (&self.params, &self.access) else {
             return false;
         };
-        let (params, other) = (&self.params, &other.params);
         (params.replica_id, params.replica_epoch) == (other.replica_id, other.replica_epoch)
             && (params.isolation, params.allow_follower) == (other.isolation, other.allow_follower)
             && params.rack == other.rack
-            && (&access.principal, access.address) == (&other_access.principal, other_access.address)
-            && Arc::ptr_eq(&access.brokers, &other_access.brokers)
-            && access.acls == other_access.acls
+            && (&access.principal, access.address) == (sender.principal, sender.address)
+            && Arc::ptr_eq(&access.brokers, &sender.image.cluster.brokers)
+            && access.acls.is_clone_of(&sender.image.acls.by_id)
     }
 }
 
@@ -97,18 +110,33 @@ struct ParkedPartition {
 
 #[derive(Debug)]
 struct ParkedPartitions {
-    by_turn: OwnKeyMap<Turn, ParkedPartition>,
+    by_number: OwnKeyMap<PartitionNumber, ParkedPartition>,
     /// The epoch that the session's newest request has given it.
     epoch: i32,
-    /// The sender of that request.
+    /// It gets the same answers as the sender of that request. Its limits and times may be older ones.
     reader: SessionReader,
+    /// The memory of the last request, for the next.
+    spare: FetchWork,
 }
 
 impl ParkedPartitions {
-    fn end_watches(&mut self, turns: &[Turn]) {
-        for turn in turns {
-            self.by_turn.remove(turn);
+    /// Ends the watches of these partitions, and shows `on_unparked` those that were parked.
+    fn unpark(
+        &mut self,
+        (shard, session_id): (&mut FetchSessionShard, i32),
+        numbers: &[PartitionNumber],
+        mut on_unparked: impl FnMut(&CachedPartition),
+    ) -> Option<()> {
+        for number in numbers {
+            self.by_number.remove(number);
         }
+        let partitions = shard.partitions_mut(session_id)?;
+        for number in numbers {
+            if let Some(cached) = partitions.unpark(*number) {
+                on_unparked(cached);
+            }
+        }
+        Some(())
     }
 }
 
@@ -126,12 +154,13 @@ pub struct IdlePartitions {
 impl IdlePartitions {
     pub(in crate::replica) fn new(session_id: i32, params: &FetchParams) -> Self {
         let parked = ParkedPartitions {
-            by_turn: OwnKeyMap::default(),
+            by_number: OwnKeyMap::default(),
             epoch: INITIAL_EPOCH,
             reader: SessionReader {
                 params: params.clone(),
                 access: None,
             },
+            spare: FetchWork::default(),
         };
         Self {
             session_id,
@@ -152,47 +181,43 @@ impl IdlePartitions {
     /// Counts as a request of the session. Returns the parked partitions that have to be read again, which
     /// are no longer parked afterwards.
     pub fn unpark(&self, manager: &ReplicaManager) -> Vec<(SessionPartition, FetchPartition)> {
-        let mut parked = self.parked.lock();
-        let unparked = self.unpark_changed(&mut parked, manager);
+        let (mut parked, mut by_place) = (self.parked.lock(), BTreeMap::new());
+        let mut shard = manager.fetch_sessions().shard_of(self.session_id);
+        parked.unpark((&mut shard, self.session_id), &self.changed.take(), |cached| {
+            by_place.insert(cached.place, (cached.partition.clone(), cached.request));
+        });
         self.last_request.advance(manager.context.now_ms());
-        unparked.unwrap_or_default()
+        by_place.into_values().collect()
     }
 
     /// Parks the partitions of the `quiet` answers, which the fetcher knows, unless they have changed since.
     pub fn park(&self, manager: &ReplicaManager, quiet: &[SessionResponse]) {
-        self.park_unchanged(&mut self.parked.lock(), manager, quiet);
-    }
-
-    /// Returns `None` if the session has been closed.
-    fn unpark_changed(
-        &self,
-        parked: &mut ParkedPartitions,
-        manager: &ReplicaManager,
-    ) -> Option<Vec<(SessionPartition, FetchPartition)>> {
-        let turns = self.changed.take();
-        if turns.is_empty() {
-            return Some(Vec::new());
-        }
-        parked.end_watches(&turns);
+        let mut parked = self.parked.lock();
         let mut shard = manager.fetch_sessions().shard_of(self.session_id);
-        shard.unpark_turns(self.session_id, turns)
+        for answer in quiet {
+            let (partitions, key) = (
+                shard.partitions_mut(self.session_id),
+                SessionKey::of(&answer.partition),
+            );
+            if let Some(number) = partitions.and_then(|partitions| partitions.number_of(&key)) {
+                self.park_if_unchanged(&mut parked, &mut shard, manager, answer, number);
+            }
+        }
     }
 
-    fn park_unchanged(
+    fn park_if_unchanged(
         &self,
         parked: &mut ParkedPartitions,
+        shard: &mut FetchSessionShard,
         manager: &ReplicaManager,
-        quiet: &[SessionResponse],
+        answer: &SessionResponse,
+        number: PartitionNumber,
     ) {
-        let shard = || manager.fetch_sessions().shard_of(self.session_id);
-        for answer in quiet {
-            let Some(turn) = shard().turn_of(self.session_id, &answer.partition) else {
-                continue;
-            };
-            if let Some(watched) = self.watch_if_unchanged(manager, &parked.reader.params, answer, turn) {
-                parked.by_turn.insert(turn, watched);
-                shard().park_turn(self.session_id, turn);
-            }
+        if let Some(partitions) = shard.partitions_mut(self.session_id)
+            && let Some(watched) = self.watch_if_unchanged(manager, &parked.reader.params, answer, number)
+        {
+            parked.by_number.insert(number, watched);
+            partitions.park(number);
         }
     }
 
@@ -201,7 +226,7 @@ impl IdlePartitions {
         manager: &ReplicaManager,
         params: &FetchParams,
         answer: &SessionResponse,
-        turn: Turn,
+        number: PartitionNumber,
     ) -> Option<ParkedPartition> {
         // A follower that is ahead of the high watermark has to be read, because its reads raise it.
         if params.is_from_follower() && answer.data.high_watermark != answer.request.fetch_offset {
@@ -214,7 +239,7 @@ impl IdlePartitions {
         // The watch comes before the checks, so that an event in between is not missed.
         let watch = partition
             .waiters
-            .watch_idle(&self.changed, turn, params.isolation);
+            .watch_idle(&self.changed, number, params.isolation);
         if partition.has_news(params, &answer.request, &answer.data) {
             return None;
         }
@@ -230,74 +255,67 @@ impl IdlePartitions {
 }
 
 impl ReplicaManager {
-    /// Applies a request to its session. An incremental request gets a `SessionFetch`.
+    /// Applies a request to its session. An incremental request gets a `SessionFetch`, and the session's
+    /// active partitions as its work.
     pub(super) fn begin_fetch(
         &self,
-        request: SessionRequest,
+        request: SessionRequest<'_>,
         params: &FetchParams,
-        image: &MetadataImage,
-    ) -> (FetchContext, Option<SessionFetch>) {
-        let (metadata, session_id) = (request.metadata, request.metadata.session_id);
-        let sessions = self.fetch_sessions();
-        let idle = match metadata.is_full() {
-            true => None,
-            false => match sessions.idle_partitions(session_id) {
-                None => return (FetchContext::Error(SessionError::IdNotFound), None),
-                idle => idle,
-            },
-        };
-        let mut locked = idle.as_ref().map(|idle| (idle, idle.parked.lock()));
-        let mut shard = sessions.shard_of(session_id);
-        if let Some((idle, parked)) = &mut locked
-            && shard.check(metadata, request.uses_topic_ids).is_ok()
-        {
-            let reader = SessionReader {
-                params: params.clone(),
-                access: Some(SessionAccess {
-                    principal: request.principal,
-                    address: request.address,
-                    acls: image.acls.by_id.clone(),
-                    brokers: image.cluster.brokers.clone(),
-                }),
-            };
-            // The partitions are unparked that have had an event or that the request names. All are if the
-            // same request could now get other answers.
-            let mut turns = idle.changed.take();
-            if reader.gets_same_answers_as(&parked.reader) {
-                let requested = request.requested.iter().map(|(partition, _)| partition);
-                let named = requested.chain(&request.forgotten);
-                turns.extend(named.filter_map(|partition| shard.turn_of(session_id, partition)));
-            } else {
-                turns = parked.by_turn.keys().copied().collect();
-            }
-            parked.reader = reader;
-            parked.end_watches(&turns);
-            shard.activate(session_id, &turns);
+        sender: FetchSender<'_>,
+    ) -> Result<(FetchKind, Option<(SessionFetch, FetchWork)>), SessionError> {
+        let session_id = request.metadata.session_id;
+        if request.metadata == FetchMetadata::LEGACY {
+            return Ok((FetchKind::Sessionless, None));
         }
-        let context = shard.new_context(
-            metadata,
-            request.uses_topic_ids,
-            request.requested,
-            &request.forgotten,
-            &|topic_id| image.topics.name_of(topic_id),
-            request.now_ms,
-        );
-        drop(shard);
-        let (FetchContext::Incremental { epoch, .. }, Some((idle, mut parked))) = (&context, locked) else {
-            return (context, None);
+        let mut shard = self.fetch_sessions().shard_of(session_id);
+        if request.metadata.is_full() {
+            return Ok((shard.apply(request, &mut |_| {})?, None));
+        }
+        let idle = shard
+            .idle_partitions(session_id)
+            .ok_or(SessionError::IdNotFound)?;
+        // The shard's lock comes second, so it is given up if this one has to be waited for. That happens
+        // only if two requests of the session overlap.
+        let mut parked = match idle.parked.try_lock() {
+            Some(parked) => parked,
+            None => MutexGuard::unlocked(&mut shard, || idle.parked.lock()),
         };
-        parked.epoch = *epoch;
+        shard.check(request.metadata, request.uses_topic_ids)?;
+        // The partitions are unparked that have had an event or that the request names. All are if the same
+        // request could now get other answers.
+        let mut numbers = idle.changed.take();
+        if !parked.reader.gets_same_answers_as(params, sender) {
+            numbers = parked.by_number.keys().copied().collect();
+            parked.reader = SessionReader::new(params, sender);
+        }
+        parked.unpark((&mut shard, session_id), &numbers, |_| {});
+        let kind = shard.apply(request, &mut |number| drop(parked.by_number.remove(&number)))?;
+        let (FetchKind::Incremental { epoch }, Some(partitions)) = (kind, shard.partitions_mut(session_id))
+        else {
+            return Ok((kind, None));
+        };
+        let mut work = std::mem::take(&mut parked.spare);
+        let topic_name = |topic_id| sender.image.topics.name_of(topic_id);
+        partitions.for_each_active(&topic_name, |cached| work.partitions.push(unread(cached)));
+        drop(shard);
+        parked.epoch = epoch;
         // This comes after the unparking, so the request counts as a fetch only of what is still parked.
         idle.last_request.advance(self.context.now_ms());
         // An earlier request of the session may still be waiting, which is of no use any more.
         idle.changed.wake_overtaken();
+        let has_parked = !parked.by_number.is_empty();
+        drop(parked);
         let fetch = SessionFetch {
-            idle: idle.clone(),
-            epoch: *epoch,
-            has_parked: !parked.by_turn.is_empty(),
+            idle,
+            epoch,
+            has_parked,
         };
-        (context, Some(fetch))
+        Ok((kind, Some((fetch, work))))
     }
+}
+
+fn unread(cached: &CachedPartition) -> FetchedPartition {
+    FetchedPartition::unread(cached.partition.clone(), cached.request, Some(cached.place))
 }
 
 /// An incremental request from its arrival to its response.
@@ -308,53 +326,80 @@ pub(crate) struct SessionFetch {
 }
 
 impl SessionFetch {
-    /// True if the request also stands for parked partitions, which its `FetchContext` leaves out.
+    pub fn session_id(&self) -> i32 {
+        self.idle.session_id
+    }
+
+    /// True if the request also stands for parked partitions, which its work leaves out.
     pub fn has_parked(&self) -> bool {
         self.has_parked
     }
 
-    /// Lets the parked partitions wake `waiter`. Returns `None` if the fetch must call `unpark` first.
+    /// Lets the parked partitions wake `waiter`. Returns `None` if the fetch must call `add_changed` first.
     pub(in crate::replica) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
         let parked = self.idle.parked.lock();
         (parked.epoch == self.epoch).then(|| self.idle.changed.forward_to(waiter))?
     }
 
-    /// Returns the partitions that have had an event since the request arrived, in the session's order.
-    /// `None` means that waiting is of no use, because the session has been closed or has moved on.
-    pub(in crate::replica) fn unpark(
+    /// Adds the parked partitions that have had an event since the request arrived, and keeps the session's
+    /// order. Returns false if waiting is of no use, because the session has been closed or has moved on.
+    pub(in crate::replica) fn add_changed(
         &self,
         manager: &ReplicaManager,
-    ) -> Option<Vec<(SessionPartition, FetchPartition)>> {
+        partitions: &mut Vec<FetchedPartition>,
+    ) -> bool {
         let mut parked = self.idle.parked.lock();
-        (parked.epoch == self.epoch).then(|| self.idle.unpark_changed(&mut parked, manager))?
+        if parked.epoch != self.epoch {
+            return false;
+        }
+        let (numbers, session_id) = (self.idle.changed.take(), self.session_id());
+        if numbers.is_empty() {
+            return true;
+        }
+        let mut shard = manager.fetch_sessions().shard_of(session_id);
+        let unparked = parked.unpark((&mut shard, session_id), &numbers, |it| {
+            partitions.push(unread(it))
+        });
+        drop(shard);
+        partitions.sort_unstable_by_key(|fetched| fetched.place);
+        unparked.is_some()
     }
 
-    /// Puts `items` into the session's order.
-    pub(in crate::replica) fn sort<T>(
+    /// Removes from `partitions` those without news, notes in the session what the response tells of the
+    /// others, and parks what it can.
+    pub(super) fn finish(
         &self,
         manager: &ReplicaManager,
-        items: &mut [T],
-        partition_of: impl Fn(&T) -> SessionPartition,
-    ) {
-        let session_id = self.idle.session_id;
-        let shard = manager.fetch_sessions().shard_of(session_id);
-        items.sort_by_cached_key(|item| shard.turn_of(session_id, &partition_of(item)));
-    }
-
-    /// Removes from `answers` the partitions without news, notes in the session what the response tells of
-    /// the others, and parks what it can.
-    pub fn finish(
-        &self,
-        manager: &ReplicaManager,
-        answers: &mut Vec<SessionResponse>,
+        partitions: &mut Vec<FetchedPartition>,
     ) -> Result<(), SessionError> {
-        let (mut parked, session_id) = (self.idle.parked.lock(), self.idle.session_id);
-        let quiet = manager
-            .fetch_sessions()
-            .shard_of(session_id)
-            .finish_incremental(session_id, self.epoch, answers)?;
-        self.idle.park_unchanged(&mut parked, manager, &quiet);
+        let (mut parked, session_id) = (self.idle.parked.lock(), self.session_id());
+        let mut shard = manager.fetch_sessions().shard_of(session_id);
+        shard.partitions_at(session_id, self.epoch)?;
+        let mut done = 0;
+        partitions.retain(|FetchedPartition { answer, place, .. }| {
+            done += 1;
+            if done % PARTITIONS_A_STEP == 0 {
+                MutexGuard::bump(&mut shard);
+            }
+            // If the session was evicted during the request, the response holds all that was read, as in
+            // Kafka.
+            let (Some(place), Some(session)) = (place, shard.partitions_mut(session_id)) else {
+                return true;
+            };
+            let is_news = session.tell(place.number, &answer.data);
+            if is_quiet(&answer.data) {
+                self.idle
+                    .park_if_unchanged(&mut parked, &mut shard, manager, answer, place.number);
+            }
+            is_news
+        });
         Ok(())
+    }
+
+    /// Leaves the memory of this request to the session's next one.
+    pub(super) fn leave(&self, work: FetchWork) {
+        let spare = work.emptied();
+        self.idle.parked.lock().spare = spare;
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::protocol::records::metadata::AccessControlEntryRecord;
-use crate::replica::sessions::test_session::TestSession;
+use crate::replica::sessions::test_session::{TestSession, read_all};
 use crate::replica::test_support::*;
 
 const TOPICS: usize = 50;
@@ -241,9 +241,8 @@ async fn parked_partition_is_confirmed_by_the_request_after_the_one_that_it_ends
 async fn caller_can_park_and_unpark_by_itself() {
     let fixture = leader(&[1]);
     let (manager, params) = (&fixture.manager, consumer(0, 1));
-    let answers = manager
-        .answer_fetch(&params, vec![fetch_from("t0", 0)], None)
-        .await;
+    let (partition, request) = fetch_from("t0", 0);
+    let answers = read_all(manager, &params, vec![(SessionPartition::of(partition), request)]).await;
     let session_id = manager.fetch_sessions().maybe_create(&params, false, &answers, 0);
     let idle = manager.fetch_sessions().idle_partitions(session_id).unwrap();
     idle.park(manager, &answers);

@@ -1,16 +1,16 @@
 //! Takes a fetch through its session: it opens, reads and finishes, with or without a session.
 //!
 //! Between these steps the caller authorizes the partitions and charges its quotas. A session must not learn
-//! of a response that a quota withholds.
-
-use std::borrow::Cow;
+//! of a response that a quota withholds. All steps work on one list of partitions, whose memory a session
+//! keeps for its next request.
 
 use super::fetch_session::{
-    FetchContext, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
+    FetchKind, INVALID_SESSION_ID, SHARD_PARTITIONS_MAX, SessionError, SessionPartition, SessionRequest,
+    SessionResponse,
 };
-use super::idle_partitions::{SessionFetch, SessionRequest};
-use crate::metadata::MetadataImage;
-use crate::replica::{FetchParams, FetchPartition, ReplicaManager, TopicIdPartition};
+use super::idle_partitions::{FetchSender, SessionFetch};
+use crate::replica::waiting::delayed_fetch::{FetchWork, FetchedPartition};
+use crate::replica::{FetchParams, FetchPartitionData, ReplicaError, ReplicaManager};
 
 /// A fetch from its arrival to its response.
 pub(crate) struct OpenFetch<'a> {
@@ -18,105 +18,126 @@ pub(crate) struct OpenFetch<'a> {
     params: &'a FetchParams,
     uses_topic_ids: bool,
     wants_new_session: bool,
-    /// Only an incremental fetch has a session yet.
     session_id: i32,
+    /// Only an incremental fetch has a session yet.
     session: Option<SessionFetch>,
-}
-
-/// The content of a response.
-pub(crate) struct FinishedFetch {
-    pub session_id: i32,
-    pub answers: Result<Vec<SessionResponse>, SessionError>,
+    work: FetchWork,
+    /// These are not read.
+    refused: Vec<FetchedPartition>,
 }
 
 impl<'a> OpenFetch<'a> {
-    /// Applies the request to its session, and returns the partitions to read. The caller authorizes them,
-    /// and `image` must not be newer than the ACLs by which it does so.
+    /// Applies the request to its session. The caller goes on with `refuse`.
     pub fn open(
         manager: &'a ReplicaManager,
-        request: SessionRequest,
+        request: SessionRequest<'_>,
         params: &'a FetchParams,
-        image: &MetadataImage,
-    ) -> Result<(Self, Vec<(SessionPartition, FetchPartition)>), SessionError> {
-        let uses_topic_ids = request.uses_topic_ids;
-        let (context, session) = manager.begin_fetch(request, params, image);
-        let wants_new_session = matches!(context, FetchContext::Full(_));
-        let (session_id, partitions) = match context {
-            FetchContext::Error(error) => return Err(error),
-            FetchContext::Sessionless(partitions) | FetchContext::Full(partitions) => {
-                (INVALID_SESSION_ID, partitions)
-            }
-            FetchContext::Incremental {
-                session_id,
-                partitions,
-                ..
-            } => (session_id, partitions),
+        sender: FetchSender<'_>,
+    ) -> Result<Self, SessionError> {
+        let (kind, incremental) = manager.begin_fetch(request, params, sender)?;
+        let (session, work) = match incremental {
+            Some((session, work)) => (Some(session), work),
+            None => (None, FetchWork::of(request.requested.iter().cloned())),
         };
-        let fetch = Self {
+        Ok(Self {
             manager,
             params,
-            uses_topic_ids,
-            wants_new_session,
-            session_id,
+            uses_topic_ids: request.uses_topic_ids,
+            wants_new_session: matches!(kind, FetchKind::Full),
+            session_id: session
+                .as_ref()
+                .map_or(INVALID_SESSION_ID, SessionFetch::session_id),
             session,
-        };
-        Ok((fetch, partitions))
+            work,
+            refused: Vec::new(),
+        })
     }
 
-    /// It is `INVALID_SESSION_ID` unless the fetch is incremental.
+    /// It is `INVALID_SESSION_ID` unless the fetch is incremental, or `finish` has created a session.
     pub fn session_id(&self) -> i32 {
         self.session_id
     }
 
-    /// True if the request also covers *parked* partitions: the session skips those until they have news, so
-    /// `open` has not returned them.
-    pub fn has_parked(&self) -> bool {
-        self.session.as_ref().is_some_and(SessionFetch::has_parked)
+    /// Asks `check` about each partition in order. Those that it refuses come last in the response, as in
+    /// Kafka.
+    pub fn refuse(&mut self, mut check: impl FnMut(&SessionPartition) -> Result<(), ReplicaError>) {
+        let is_refused = |FetchedPartition { answer, .. }: &mut FetchedPartition| {
+            let Err(error) = check(&answer.partition) else {
+                return false;
+            };
+            // Kafka sends an empty list of aborted transactions here, and null after a failed read.
+            answer.data = FetchPartitionData {
+                aborted_transactions: Some(Vec::new()),
+                ..FetchPartitionData::failed(error)
+            };
+            true
+        };
+        self.refused
+            .extend(self.work.partitions.extract_if(.., is_refused));
+        if !self.refused.is_empty() {
+            self.work.partitions.shrink_to_fit();
+        }
+    }
+
+    /// True if some partition was not refused. The *parked* ones count too, which the session skips until
+    /// they have news.
+    pub fn has_partitions(&self) -> bool {
+        !self.work.partitions.is_empty() || self.session.as_ref().is_some_and(SessionFetch::has_parked)
     }
 
     /// Reads the partitions, and waits if they hold too little.
-    pub fn read(
-        &self,
-        partitions: Vec<(TopicIdPartition, FetchPartition)>,
-    ) -> impl Future<Output = Vec<SessionResponse>> {
+    pub async fn read(&mut self) {
+        let session = self.session.as_ref();
         self.manager
-            .answer_fetch(self.params, partitions, self.session.as_ref())
+            .read_until_enough(self.params, &mut self.work, session)
+            .await;
+        self.work.partitions.append(&mut self.refused);
     }
 
-    /// Returns those of `answers` that the response would hold. The session stays as it is.
-    pub fn preview<'b>(&self, answers: &'b [SessionResponse]) -> Cow<'b, [SessionResponse]> {
+    /// After `finish`, these are the content of the response.
+    pub fn answers(&self) -> impl Iterator<Item = &SessionResponse> {
+        self.work.partitions.iter().map(|fetched| &fetched.answer)
+    }
+
+    /// Returns the answers that the response would hold. The session stays as it is.
+    pub fn preview(&self) -> Vec<SessionResponse> {
+        let answers = Vec::from_iter(self.answers().cloned());
         if self.session.is_none() {
-            return Cow::Borrowed(answers);
+            return answers;
         }
         let shard = self.manager.fetch_sessions().shard_of(self.session_id);
-        Cow::Owned(shard.with_news(self.session_id, answers))
+        shard.with_news(self.session_id, &answers)
     }
 
     /// Creates or updates the session. With `is_withheld`, a quota holds the response back, so it is empty
     /// and creates no session. The time is that of the wall clock.
-    pub fn finish(self, mut answers: Vec<SessionResponse>, is_withheld: bool, now_ms: i64) -> FinishedFetch {
-        let Self {
-            manager,
-            params,
-            mut session_id,
-            ..
-        } = self;
+    pub fn finish(&mut self, is_withheld: bool, now_ms: i64) -> Result<(), SessionError> {
+        let (manager, params) = (self.manager, self.params);
         if is_withheld {
-            answers.clear();
+            self.work.partitions.clear();
         } else if params.may_be_withheld {
             // The read has not counted these bytes as sent, because a quota could still have withheld them.
-            manager.record_sent(params, &answers);
+            for answer in self.answers() {
+                manager.record_sent(params, std::slice::from_ref(answer));
+            }
         }
         if self.wants_new_session && !is_withheld {
+            // One partition above the limit is enough for the session to be refused.
+            let answers = Vec::from_iter(self.answers().take(SHARD_PARTITIONS_MAX + 1).cloned());
             let sessions = manager.fetch_sessions();
-            session_id = sessions.maybe_create(params, self.uses_topic_ids, &answers, now_ms);
+            self.session_id = sessions.maybe_create(params, self.uses_topic_ids, &answers, now_ms);
         }
-        let finished = self
-            .session
-            .map_or(Ok(()), |session| session.finish(manager, &mut answers));
-        FinishedFetch {
-            session_id,
-            answers: finished.map(|()| answers),
+        match &self.session {
+            Some(session) => session.finish(manager, &mut self.work.partitions),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for OpenFetch<'_> {
+    fn drop(&mut self) {
+        if let Some(session) = &self.session {
+            session.leave(std::mem::take(&mut self.work));
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::replica::sessions::fetch_session::{
     next_epoch,
 };
 use crate::replica::{
-    FetchParams, FetchPartition, OpenFetch, ReplicaManager, SessionRequest, TopicIdPartition,
+    FetchParams, FetchPartition, FetchSender, OpenFetch, ReplicaManager, SessionRequest, TopicIdPartition,
 };
 use crate::security::Principal;
 
@@ -53,29 +53,38 @@ impl TestSession {
     }
 
     pub async fn fetch(&mut self, manager: &ReplicaManager) -> Result<Vec<SessionResponse>, SessionError> {
+        let (requested, forgotten) = (
+            std::mem::take(&mut self.requested),
+            std::mem::take(&mut self.forgotten),
+        );
         let request = SessionRequest {
             metadata: self.metadata,
             uses_topic_ids: false,
-            requested: std::mem::take(&mut self.requested),
-            forgotten: std::mem::take(&mut self.forgotten),
-            principal: self.principal.clone(),
-            address: Ipv4Addr::LOCALHOST.into(),
+            requested: &requested,
+            forgotten: &forgotten,
             now_ms: 0,
         };
+        let sender = FetchSender {
+            principal: &self.principal,
+            address: Ipv4Addr::LOCALHOST.into(),
+            image: &manager.metadata.image(),
+        };
         self.metadata.epoch = next_epoch(self.metadata.epoch);
-        let (fetch, partitions) = OpenFetch::open(manager, request, &self.params, &manager.metadata.image())?;
-        let answers = fetch.read(resolve(partitions)).await;
-        let finished = fetch.finish(answers, std::mem::take(&mut self.is_throttled), 0);
-        self.metadata.session_id = finished.session_id;
-        finished.answers
+        let mut fetch = OpenFetch::open(manager, request, &self.params, sender)?;
+        fetch.read().await;
+        fetch.finish(std::mem::take(&mut self.is_throttled), 0)?;
+        self.metadata.session_id = fetch.session_id();
+        Ok(fetch.answers().cloned().collect())
     }
 }
 
-pub fn resolve(
+/// Reads all of `partitions`, without a session.
+pub async fn read_all(
+    manager: &ReplicaManager,
+    params: &FetchParams,
     partitions: Vec<(SessionPartition, FetchPartition)>,
-) -> Vec<(TopicIdPartition, FetchPartition)> {
-    partitions
-        .into_iter()
-        .map(|(partition, request)| (partition.resolved().unwrap(), request))
-        .collect()
+) -> Vec<SessionResponse> {
+    let mut session = TestSession::new(params.clone());
+    (session.metadata, session.requested) = (FetchMetadata::LEGACY, partitions);
+    session.fetch(manager).await.unwrap()
 }

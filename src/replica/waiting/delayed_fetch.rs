@@ -4,6 +4,7 @@
 //! partitions, such as new records, wake it. A sleeping fetch keeps only the size of the records that it has
 //! found, so the last pass has to read them again.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,58 +14,139 @@ use crate::log::{LogError, TopicPartition};
 use crate::replica::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
 use crate::replica::partition::{PartitionRead, ReadLimits};
 use crate::replica::sessions::fetch_session::{SessionPartition, SessionResponse};
+use crate::replica::sessions::session_partitions::Place;
 use crate::replica::waiting::purgatory::{Waiter, WatchGuard};
 use crate::replica::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
 
-/// A successful read of one partition.
-struct WatchedRead {
+/// A session keeps room for at most this many partitions from one fetch to the next.
+const SPARE_PARTITIONS_MAX: usize = 16;
+
+/// What a fetch works on.
+#[derive(Default)]
+pub(in crate::replica) struct FetchWork {
+    pub partitions: Vec<FetchedPartition>,
+    waiter: Option<Arc<Waiter>>,
+}
+
+impl FetchWork {
+    pub fn of(requested: impl Iterator<Item = (SessionPartition, FetchPartition)>) -> Self {
+        let unread = |(partition, request)| FetchedPartition::unread(partition, request, None);
+        Self {
+            partitions: requested.map(unread).collect(),
+            waiter: None,
+        }
+    }
+
+    /// Keeps only the memory.
+    pub fn emptied(mut self) -> Self {
+        self.partitions.clear();
+        self.partitions.shrink_to(SPARE_PARTITIONS_MAX);
+        self
+    }
+}
+
+impl fmt::Debug for FetchWork {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("FetchWork").finish_non_exhaustive()
+    }
+}
+
+/// One partition of a fetch.
+pub(in crate::replica) struct FetchedPartition {
+    /// Its data is that of the latest read.
+    pub answer: SessionResponse,
+    /// Only the partitions of an incremental fetch have one.
+    pub place: Option<Place>,
+    /// `None` unless the latest read has succeeded.
+    read: Option<LatestRead>,
+}
+
+struct LatestRead {
     partition: Arc<Partition>,
     /// The number of the partition's events before the read.
     events: u64,
-    read: PartitionRead,
+    /// These three are those of `PartitionRead`.
+    is_urgent: bool,
+    is_at_end: bool,
+    is_downloading: bool,
     /// The size of the records that the read had found before the fetch went to sleep.
     released_bytes: usize,
-}
-
-impl WatchedRead {
-    /// True if the partition need not be read again: it has had no event, and the read either found nothing
-    /// or its size is all that this pass needs.
-    fn is_enough_for(&self, kind: PassKind) -> bool {
-        (self.read.is_at_end || kind == PassKind::Estimate && self.released_bytes > 0)
-            && self.partition.waiters.events() == self.events
-    }
-
-    /// Drops the records but keeps their size, and registers the waiter. Returns `None` if the partition has
-    /// had an event since the read.
-    fn watch(&mut self, waiter: &Arc<Waiter>, params: &FetchParams) -> Option<WatchGuard> {
-        // A sleeping fetch must not keep files open.
-        self.released_bytes += self.read.data.records_size();
-        self.read.data.records.clear();
-        self.partition
-            .waiters
-            .watch_data(waiter, params.isolation, self.events)
-    }
-}
-
-/// One partition of a fetch, with its latest read.
-struct FetchedPartition {
-    id: TopicIdPartition,
-    request: FetchPartition,
-    read: Option<Result<WatchedRead, ReplicaError>>,
+    /// It wakes the sleeping fetch.
+    watch: Option<WatchGuard>,
 }
 
 impl FetchedPartition {
-    fn unread((id, request): (TopicIdPartition, FetchPartition)) -> Self {
+    pub fn unread(partition: SessionPartition, request: FetchPartition, place: Option<Place>) -> Self {
+        let data = FetchPartitionData::failed(ReplicaError::RequestTimedOut);
         Self {
-            id,
-            request,
+            answer: SessionResponse {
+                partition,
+                request,
+                data,
+            },
+            place,
             read: None,
         }
     }
 
-    fn take_data(&mut self, params: &FetchParams) -> FetchPartitionData {
-        let read = self.read.take().unwrap_or(Err(ReplicaError::RequestTimedOut));
-        response_data(params, &self.id, read)
+    /// True if the partition need not be read again: it has had no event, and the read either found nothing
+    /// or its size is all that this pass needs.
+    fn is_enough_for(&self, kind: PassKind) -> bool {
+        self.read.as_ref().is_some_and(|read| {
+            (read.is_at_end || kind == PassKind::Estimate && read.released_bytes > 0)
+                && read.partition.waiters.events() == read.events
+        })
+    }
+
+    /// Reads the partition. The caller has passed the disk gate.
+    fn read(&mut self, partition: Arc<Partition>, params: &FetchParams, limits: ReadLimits, kind: PassKind) {
+        let events = partition.waiters.events();
+        let read = partition.fetch_records(params, &self.answer.request, limits, kind == PassKind::First);
+        for traffic in partition.traffic() {
+            traffic.fetches.count(read.as_ref().err());
+        }
+        let PartitionRead {
+            data,
+            is_urgent,
+            is_at_end,
+            is_downloading,
+        } = match read {
+            Ok(read) => read,
+            Err(error) => return self.fail(error),
+        };
+        self.answer.data = data;
+        self.read = Some(LatestRead {
+            partition,
+            events,
+            is_urgent,
+            is_at_end,
+            is_downloading,
+            released_bytes: 0,
+            watch: None,
+        });
+    }
+
+    fn fail(&mut self, error: ReplicaError) {
+        if !matches!(error, ReplicaError::Log(LogError::OffsetOutOfRange { .. })) {
+            let SessionPartition { topic, partition, .. } = &self.answer.partition;
+            let topic = topic.as_deref().unwrap_or_default();
+            tracing::debug!(partition = %format_args!("{topic}-{partition}"), %error, "fetch refused");
+        }
+        (self.answer.data, self.read) = (FetchPartitionData::failed(error), None);
+    }
+
+    /// Drops the records but keeps their size, and registers the waiter. Returns false if the partition has
+    /// had an event since the read.
+    fn watch(&mut self, waiter: &Arc<Waiter>, params: &FetchParams) -> bool {
+        let Some(read) = &mut self.read else { return true };
+        // A sleeping fetch must not keep files open.
+        read.released_bytes += self.answer.data.records_size();
+        self.answer.data.records.clear();
+        read.watch = read
+            .partition
+            .waiters
+            .watch_data(waiter, params.isolation, read.events);
+        read.watch.is_some()
     }
 }
 
@@ -90,6 +172,17 @@ struct FetchPass {
 }
 
 impl FetchPass {
+    fn add(&mut self, fetched: &FetchedPartition) {
+        let Some(read) = &fetched.read else {
+            self.is_urgent = true;
+            return;
+        };
+        self.bytes += fetched.answer.data.records_size() + read.released_bytes;
+        self.is_urgent |= read.is_urgent;
+        self.is_downloading |= read.is_downloading;
+        self.lacks_records |= read.released_bytes > 0;
+    }
+
     fn ends_wait(&self, params: &FetchParams) -> bool {
         self.is_urgent || self.bytes >= params.min_bytes && !self.has_only_downloads()
     }
@@ -107,89 +200,62 @@ impl ReplicaManager {
         params: &FetchParams,
         partitions: &[(TopicIdPartition, FetchPartition)],
     ) -> FetchResult {
-        let fetched = self.read_until_enough(params, partitions.to_vec(), None).await;
-        let result = |mut fetched: FetchedPartition| {
-            let data = fetched.take_data(params);
-            (fetched.id, data)
-        };
-        fetched.into_iter().map(result).collect()
+        let requested = partitions.iter().cloned();
+        let mut work = FetchWork::of(requested.map(|(id, request)| (SessionPartition::of(id), request)));
+        self.read_until_enough(params, &mut work, None).await;
+        let ids = partitions.iter().map(|(id, _)| id.clone());
+        ids.zip(work.partitions.into_iter().map(|fetched| fetched.answer.data))
+            .collect()
     }
 
     /// Like `fetch_messages`, for a fetch that may have a session. A session leaves its partitions without
-    /// news out of `partitions`. These *parked* ones join the fetch if they change while it waits.
-    pub(crate) async fn answer_fetch(
+    /// news out of `work`. These *parked* ones join the fetch if they change while it waits.
+    pub(in crate::replica) async fn read_until_enough(
         &self,
         params: &FetchParams,
-        partitions: Vec<(TopicIdPartition, FetchPartition)>,
+        work: &mut FetchWork,
         session: Option<&SessionFetch>,
-    ) -> Vec<SessionResponse> {
-        let fetched = self.read_until_enough(params, partitions, session).await;
-        let answer = |mut fetched: FetchedPartition| SessionResponse {
-            data: fetched.take_data(params),
-            partition: SessionPartition::of(fetched.id),
-            request: fetched.request,
-        };
-        fetched.into_iter().map(answer).collect()
-    }
-
-    async fn read_until_enough(
-        &self,
-        params: &FetchParams,
-        partitions: Vec<(TopicIdPartition, FetchPartition)>,
-        session: Option<&SessionFetch>,
-    ) -> Vec<FetchedPartition> {
-        let mut partitions = Vec::from_iter(partitions.into_iter().map(FetchedPartition::unread));
-        let mut pass = self.read_all(params, &mut partitions, PassKind::First).await;
+    ) {
+        let FetchWork { partitions, waiter } = work;
+        let mut pass = self.read_all(params, partitions, PassKind::First).await;
         let mut wait = Duration::from_millis(params.max_wait_ms);
         if let Some(tiering) = self.context.tiering.get().filter(|_| pass.has_only_downloads()) {
             wait = wait.max(tiering.download_wait());
         }
-        let deadline = Instant::now() + wait;
         let has_partitions = !partitions.is_empty() || session.is_some_and(SessionFetch::has_parked);
-        let mut may_wait = !wait.is_zero() && has_partitions;
+        let (mut may_wait, mut deadline) = (!wait.is_zero() && has_partitions, None);
         while may_wait && !pass.ends_wait(params) {
-            let waiter = Waiter::new(params.min_bytes.max(1) - pass.bytes);
-            let watches: Option<Vec<_>> = partitions
-                .iter_mut()
-                .filter_map(|fetched| fetched.read.as_mut()?.as_mut().ok())
-                .map(|watched| watched.watch(&waiter, params))
-                .collect();
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
+            let waiter = Waiter::renew(waiter, params.min_bytes.max(1) - pass.bytes);
+            let watches_all = partitions.iter_mut().all(|fetched| fetched.watch(waiter, params));
             // A missing watch means an event since the read, so the fetch reads again without sleeping.
-            // Otherwise `_guards` keeps the watches registered during the sleep.
-            may_wait = match (watches, session.map(|session| session.watch(&waiter))) {
-                (None, _) | (_, Some(None)) => Instant::now() < deadline,
-                _guards => waiter.wait_until(deadline).await,
+            // Otherwise `_forwarding` keeps the session's watch registered during the sleep.
+            may_wait = match (watches_all, session.map(|session| session.watch(waiter))) {
+                (false, _) | (_, Some(None)) => Instant::now() < deadline,
+                _forwarding => waiter.wait_until(deadline).await,
             };
-            if let Some(session) = session {
-                may_wait &= self.add_changed(session, &mut partitions);
+            for read in partitions.iter_mut().filter_map(|fetched| fetched.read.as_mut()) {
+                read.watch = None;
             }
-            pass = self.read_all(params, &mut partitions, PassKind::Estimate).await;
+            if let Some(session) = session {
+                may_wait &= session.add_changed(self, partitions);
+            }
+            pass = self.read_all(params, partitions, PassKind::Estimate).await;
             // A second read would not report the same urgent news again, so the end of the wait is noted now.
             may_wait &= !pass.is_urgent;
             if pass.lacks_records && (!may_wait || pass.ends_wait(params)) {
-                pass = self.read_all(params, &mut partitions, PassKind::Again).await;
+                pass = self.read_all(params, partitions, PassKind::Again).await;
             }
         }
-        partitions
-    }
-
-    /// Adds the parked partitions that have changed. Returns false if a later request has taken over the
-    /// session.
-    fn add_changed(&self, session: &SessionFetch, partitions: &mut Vec<FetchedPartition>) -> bool {
-        let Some(changed) = session.unpark(self) else {
-            return false;
-        };
-        let needs_sorting = !partitions.is_empty() && !changed.is_empty();
-        let resolved = changed
-            .into_iter()
-            .filter_map(|(partition, request)| Some((partition.resolved()?, request)));
-        partitions.extend(resolved.map(FetchedPartition::unread));
-        if needs_sorting {
-            session.sort(self, partitions, |fetched| {
-                SessionPartition::of(fetched.id.clone())
-            });
+        for FetchedPartition { answer, read, .. } in partitions {
+            if let Some(read) = read.take()
+                && !answer.data.records.is_empty()
+                && !params.may_be_withheld
+            {
+                read.partition
+                    .record_sent_bytes(params, answer.data.records_size());
+            }
         }
-        true
     }
 
     async fn read_all(
@@ -199,74 +265,73 @@ impl ReplicaManager {
         kind: PassKind,
     ) -> FetchPass {
         let mut pass = FetchPass::default();
-        for FetchedPartition { id, request, read } in partitions {
+        for fetched in partitions {
             #[cfg(test)]
             self.context.counters.fetch_visits.add(1);
             let limits = ReadLimits {
                 max_bytes: params
                     .max_bytes
                     .saturating_sub(pass.bytes)
-                    .min(usize::try_from(request.max_bytes).unwrap_or(0)),
+                    .min(usize::try_from(fetched.answer.request.max_bytes).unwrap_or(0)),
                 // The first batch may exceed the limits, or a fetcher could never get past it (KIP-74).
                 min_one_batch: pass.bytes == 0,
             };
-            let latest = match read.take() {
-                Some(Ok(watched)) if watched.is_enough_for(kind) => Ok(watched),
-                _ => {
-                    self.read_one(params.clone(), id, *request, limits, kind == PassKind::First)
-                        .await
-                }
-            };
-            match &latest {
-                Ok(watched) => {
-                    pass.bytes += watched.read.data.records_size() + watched.released_bytes;
-                    pass.is_urgent |= watched.read.is_urgent;
-                    pass.is_downloading |= watched.read.is_downloading;
-                    pass.lacks_records |= watched.released_bytes > 0;
-                }
-                Err(_) => pass.is_urgent = true,
+            if !fetched.is_enough_for(kind)
+                && let Some(partition) = self.read_at_once(fetched, params, limits, kind)
+            {
+                Box::pin(self.read_in_turn(fetched, partition, params.clone(), limits, kind)).await;
             }
-            *read = Some(latest);
+            pass.add(fetched);
         }
         pass
     }
 
-    async fn read_one(
+    /// Reads on this thread. The disk gate forbids that if the disk may block the worker, and then this
+    /// returns the partition for `read_in_turn`.
+    fn read_at_once(
         &self,
-        params: FetchParams,
-        id: &TopicIdPartition,
-        request: FetchPartition,
+        fetched: &mut FetchedPartition,
+        params: &FetchParams,
         limits: ReadLimits,
-        is_first_read: bool,
-    ) -> Result<WatchedRead, ReplicaError> {
-        let partition = self.partition_of_topic(id, ReplicaError::InconsistentTopicId)?;
-        let log = partition.log();
+        kind: PassKind,
+    ) -> Option<Arc<Partition>> {
+        let id = fetched.answer.partition.resolved();
+        let id = id.ok_or(ReplicaError::UnknownTopicId);
+        let partition = id.and_then(|id| self.partition_of_topic(&id, ReplicaError::InconsistentTopicId));
+        let partition = partition.map_err(|error| fetched.fail(error)).ok()?;
         #[cfg(test)]
         self.context.counters.fetch_reads.add(1);
-        let work = move || {
-            let events = partition.waiters.events();
-            let read = partition.fetch_records(&params, &request, limits, is_first_read);
-            for traffic in partition.traffic() {
-                traffic.fetches.count(read.as_ref().err());
-            }
-            let read = read?;
-            Ok(WatchedRead {
-                partition,
-                events,
-                read,
-                released_bytes: 0,
-            })
+        let Some(_slot) = partition.free_slot(&self.gate) else {
+            return Some(partition);
         };
-        // The gate keeps a stalled disk from blocking this worker. `false` says that a read rarely waits for
-        // one.
-        self.gate
-            .run(log.parent_path(), false, work)
-            .await
-            .unwrap_or(Err(ReplicaError::RequestTimedOut))
+        fetched.read(partition, params, limits, kind);
+        None
+    }
+
+    async fn read_in_turn(
+        &self,
+        fetched: &mut FetchedPartition,
+        partition: Arc<Partition>,
+        params: FetchParams,
+        limits: ReadLimits,
+        kind: PassKind,
+    ) {
+        let (answer, log) = (&fetched.answer, partition.log());
+        // The error of an unread partition stays if the runtime shuts down.
+        let unread = FetchedPartition::unread(answer.partition.clone(), answer.request, fetched.place);
+        let mut taken = std::mem::replace(fetched, unread);
+        let work = move || {
+            taken.read(partition, &params, limits, kind);
+            taken
+        };
+        // `false` says that a read rarely waits for the disk.
+        if let Some(read) = self.gate.run(log.parent_path(), false, work).await {
+            *fetched = read;
+        }
     }
 
     /// Counts the bytes of `answers` for the metrics and the replication throttle. It is for a fetch with
-    /// `may_be_withheld`, whose response a quota can still drop. `response_data` counts those of all others.
+    /// `may_be_withheld`, whose response a quota can still drop. Other fetches count theirs as they end.
     pub fn record_sent(&self, params: &FetchParams, answers: &[SessionResponse]) {
         for answer in answers.iter().filter(|answer| !answer.data.records.is_empty()) {
             let name = TopicPartition {
@@ -276,27 +341,6 @@ impl ReplicaManager {
             if let Ok(partition) = self.get_partition(&name) {
                 partition.record_sent_bytes(params, answer.data.records_size());
             }
-        }
-    }
-}
-
-fn response_data(
-    params: &FetchParams,
-    id: &TopicIdPartition,
-    read: Result<WatchedRead, ReplicaError>,
-) -> FetchPartitionData {
-    match read {
-        Ok(WatchedRead { partition, read, .. }) => {
-            if !read.data.records.is_empty() && !params.may_be_withheld {
-                partition.record_sent_bytes(params, read.data.records_size());
-            }
-            read.data
-        }
-        Err(error) => {
-            if !matches!(error, ReplicaError::Log(LogError::OffsetOutOfRange { .. })) {
-                tracing::debug!(partition = %id, %error, "fetch refused");
-            }
-            FetchPartitionData::failed(error)
         }
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -160,22 +161,27 @@ struct Written {
     syncing: Option<Syncing>,
 }
 
+/// The batches of a request. Most have only one.
+pub(crate) type Batches = SmallVec<[(TopicIdPartition, Bytes); 1]>;
+type Results = SmallVec<[(TopicIdPartition, AppendResult); 1]>;
+
 /// A produce whose records are in the leader's log, but not necessarily synced or replicated.
 pub struct Appended {
-    results: Vec<(TopicIdPartition, AppendResult)>,
-    pending: Vec<PendingAppend>,
+    results: Results,
+    pending: SmallVec<[PendingAppend; 1]>,
     /// Each has the index of its result.
     syncing: Vec<(usize, Syncing)>,
-    deadline: Instant,
+    /// It is set if anything has to be waited for.
+    deadline: Option<Instant>,
 }
 
 impl Appended {
-    fn done(results: Vec<(TopicIdPartition, AppendResult)>) -> Self {
+    fn done(results: Results) -> Self {
         Self {
             results,
-            pending: Vec::new(),
+            pending: SmallVec::new(),
             syncing: Vec::new(),
-            deadline: Instant::now(),
+            deadline: None,
         }
     }
 
@@ -186,12 +192,23 @@ impl Appended {
 
     /// The results in the order of the entries. They are final only if `is_complete`.
     pub fn into_results(self) -> Vec<(TopicIdPartition, AppendResult)> {
-        self.results
+        self.results.into_vec()
+    }
+
+    /// Like `into_results`, without an allocation for a single result.
+    pub(crate) fn results(&self) -> &[(TopicIdPartition, AppendResult)] {
+        &self.results
     }
 
     /// Waits for the syncs, and then for the replicas or the timeout. Returns the results in the order of the
     /// entries.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
+        self.complete().await;
+        self.into_results()
+    }
+
+    /// Like `completed`. The results are final afterwards.
+    pub(crate) async fn complete(&mut self) {
         for (index, job) in std::mem::take(&mut self.syncing) {
             self.on_synced(index, job.await);
         }
@@ -201,10 +218,9 @@ impl Appended {
             self.settle();
         }
         self.settle();
-        for pending in &self.pending {
+        for pending in self.pending.drain(..) {
             self.results[pending.index].1.error = Some(ReplicaError::RequestTimedOut);
         }
-        self.results
     }
 
     /// Fails the append if its sync has failed. `outcome` is `None` if the runtime has shut down.
@@ -226,7 +242,7 @@ impl Appended {
                 )
             },
             |pending| matches!(pending.is_replicated(), Ok(false)),
-            self.deadline,
+            self.deadline.unwrap_or_else(Instant::now),
         )
         .await
     }
@@ -265,6 +281,25 @@ impl ReplicaManager {
         entries: Vec<(TopicIdPartition, Bytes)>,
         guards: &VerificationGuards,
     ) -> Appended {
+        self.append_batches(
+            timeout_ms,
+            required_acks,
+            internal_topics_allowed,
+            entries.into(),
+            guards,
+        )
+        .await
+    }
+
+    /// Like `append_records`, without an allocation for a single batch.
+    pub(crate) async fn append_batches(
+        &self,
+        timeout_ms: u64,
+        required_acks: i16,
+        internal_topics_allowed: bool,
+        entries: Batches,
+        guards: &VerificationGuards,
+    ) -> Appended {
         if !matches!(required_acks, -1..=1) {
             let invalid = ReplicaError::InvalidRequiredAcks { acks: required_acks };
             let results = entries
@@ -299,7 +334,7 @@ impl ReplicaManager {
             marker_version: transaction_version,
             ..Default::default()
         };
-        self.append_all(timeout_ms, ACKS_ALL, entries, |_| {
+        self.append_all(timeout_ms, ACKS_ALL, entries.into(), |_| {
             Ok((AppendOrigin::Coordinator, check))
         })
         .await
@@ -310,11 +345,10 @@ impl ReplicaManager {
         &self,
         timeout_ms: u64,
         required_acks: i16,
-        entries: Vec<(TopicIdPartition, Bytes)>,
+        entries: Batches,
         admit: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
     ) -> Appended {
-        let mut results = Vec::with_capacity(entries.len());
-        let (mut pending, mut syncing) = (Vec::new(), Vec::new());
+        let mut appended = Appended::done(Results::with_capacity(entries.len()));
         let (mut work, mut record_errors_left) = (0, RECORD_ERRORS_MAX);
         for (id, records) in entries {
             // Many brief batches add up to long work.
@@ -329,14 +363,16 @@ impl ReplicaManager {
                         .append_to_local_log(&id, records, required_acks, admission, &mut work)
                         .await;
                     if let Some(written) = written {
-                        let index = results.len();
-                        syncing.extend(written.syncing.map(|job| (index, job)));
-                        pending.extend((required_acks == ACKS_ALL).then_some(PendingAppend {
-                            index,
-                            partition: written.partition,
-                            leader_epoch: written.leader_epoch,
-                            required_offset: result.last_offset + 1,
-                        }));
+                        let index = appended.results.len();
+                        appended.syncing.extend(written.syncing.map(|job| (index, job)));
+                        appended
+                            .pending
+                            .extend((required_acks == ACKS_ALL).then_some(PendingAppend {
+                                index,
+                                partition: written.partition,
+                                leader_epoch: written.leader_epoch,
+                                required_offset: result.last_offset + 1,
+                            }));
                     }
                     result
                 }
@@ -345,20 +381,13 @@ impl ReplicaManager {
             result.record_errors.truncate(record_errors_left.max(1));
             result.record_errors.shrink_to_fit();
             record_errors_left = record_errors_left.saturating_sub(result.record_errors.len());
-            results.push((id, result));
+            appended.results.push((id, result));
         }
-        if pending.is_empty() && syncing.is_empty() {
-            return Appended::done(results);
-        }
-        let deadline = Instant::now() + Duration::from_millis(timeout_ms);
-        let mut appended = Appended {
-            results,
-            pending,
-            syncing,
-            deadline,
-        };
         // If the leader is the only in-sync replica, the records are committed already.
         appended.settle();
+        if !appended.is_complete() {
+            appended.deadline = Some(Instant::now() + Duration::from_millis(timeout_ms));
+        }
         appended
     }
 
@@ -417,9 +446,7 @@ impl ReplicaManager {
                 let write = move |partition: &Partition| {
                     partition.write_validated(batch, required_acks, None, now_ms, &check)
                 };
-                let written = self
-                    .write_and_start_sync(appending, log.parent_path(), write)
-                    .await;
+                let written = Box::pin(self.write_and_start_sync(appending, log.parent_path(), write)).await;
                 written.map(|written| {
                     let (info, job) = written?;
                     syncing = job;
@@ -430,9 +457,11 @@ impl ReplicaManager {
             // the producer down and reports a failure.
             Some(batch) => {
                 let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
-                self.gate
-                    .run(log.parent_path(), log.syncs_appends(), append)
-                    .await
+                let (log_dir, syncs) = (log.parent_path(), log.syncs_appends());
+                match (!syncs).then(|| self.gate.free_slot(log_dir)).flatten() {
+                    Some(_slot) => Some(append()),
+                    None => Box::pin(self.gate.run(log_dir, syncs, append)).await,
+                }
             }
             // The validation was too long for this thread.
             None => {

@@ -12,16 +12,19 @@
 //! watch on each, also between its requests. Any event enters such a partition in the session's
 //! `ChangedPartitions`, which passes the event on to the fetch that waits, if there is one.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::io::alarm;
 use crate::log::{FetchIsolation, OffsetListener};
-use crate::replica::sessions::fetch_session::Turn;
+use crate::replica::sessions::session_partitions::PartitionNumber;
 
 /// A countdown that wakes a request at zero. A fetch counts bytes; other requests count partitions.
 #[derive(Debug)]
@@ -32,10 +35,23 @@ pub struct Waiter {
 
 impl Waiter {
     pub fn new(missing: usize) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new(Self::missing(missing))
+    }
+
+    fn missing(missing: usize) -> Self {
+        Self {
             missing: AtomicUsize::new(missing),
             notify: Notify::new(),
-        })
+        }
+    }
+
+    /// Like `new`, but it reuses the waiter of an earlier wait if no watch refers to that any more.
+    pub(in crate::replica) fn renew(earlier: &mut Option<Arc<Self>>, missing: usize) -> &Arc<Self> {
+        match earlier.as_mut().and_then(Arc::get_mut) {
+            Some(waiter) => *waiter = Self::missing(missing),
+            None => *earlier = None,
+        }
+        earlier.get_or_insert_with(|| Self::new(missing))
     }
 
     fn count_down(&self, amount: usize) {
@@ -54,7 +70,8 @@ impl Waiter {
 
     /// Returns false if the deadline came first.
     pub async fn wait_until(&self, deadline: Instant) -> bool {
-        tokio::time::timeout_at(deadline, self.wait()).await.is_ok()
+        let notified = pin!(self.notify.notified());
+        alarm::until(deadline, notified).await.is_some()
     }
 }
 
@@ -64,20 +81,19 @@ pub(in crate::replica) struct ChangedPartitions(Mutex<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
-    /// A `Turn` is a partition's place in the order of its session, and identifies it there.
-    turns: Vec<Turn>,
+    numbers: SmallVec<[PartitionNumber; 4]>,
     waiter: Option<Arc<Waiter>>,
 }
 
 impl ChangedPartitions {
-    pub fn take(&self) -> Vec<Turn> {
-        std::mem::take(&mut self.0.lock().turns)
+    pub fn take(&self) -> SmallVec<[PartitionNumber; 4]> {
+        std::mem::take(&mut self.0.lock().numbers)
     }
 
     /// Returns `None` if there are changes to take first.
     pub fn forward_to(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
         let mut changes = self.0.lock();
-        changes.turns.is_empty().then(|| {
+        changes.numbers.is_empty().then(|| {
             changes.waiter = Some(waiter.clone());
             ForwardingGuard(self, waiter.clone())
         })
@@ -104,7 +120,7 @@ impl Drop for ForwardingGuard<'_> {
 #[derive(Debug)]
 struct IdleWatch {
     changed: Arc<ChangedPartitions>,
-    turn: Turn,
+    number: PartitionNumber,
     isolation: FetchIsolation,
     is_reported: bool,
 }
@@ -114,7 +130,7 @@ impl IdleWatch {
     fn report(&mut self, notify_fetch: impl Fn(&Waiter, FetchIsolation)) -> bool {
         let mut changes = self.changed.0.lock();
         if !std::mem::replace(&mut self.is_reported, true) {
-            changes.turns.push(self.turn);
+            changes.numbers.push(self.number);
         }
         if let Some(waiter) = &changes.waiter {
             notify_fetch(waiter, self.isolation);
@@ -287,12 +303,12 @@ impl WaitList {
     pub(in crate::replica) fn watch_idle(
         self: &Arc<Self>,
         changed: &Arc<ChangedPartitions>,
-        turn: Turn,
+        number: PartitionNumber,
         isolation: FetchIsolation,
     ) -> WatchGuard {
         let watch = IdleWatch {
             changed: changed.clone(),
-            turn,
+            number,
             isolation,
             is_reported: false,
         };
@@ -349,7 +365,7 @@ pub(super) async fn wait_for_all<T>(
     deadline: Instant,
 ) -> bool {
     let waiter = Waiter::new(items.len());
-    let mut guards = Vec::with_capacity(items.len());
+    let mut guards = SmallVec::<[_; 2]>::with_capacity(items.len());
     for item in items {
         let (list, watermark) = target(item);
         let guard = list.watch_offset(&waiter, watermark);

@@ -1,0 +1,258 @@
+//! Makes the response to a Produce. One without errors is encoded by hand, and a test compares that with the
+//! generated encoder for every version.
+
+use std::collections::HashMap;
+
+use bytes::BufMut;
+use smallvec::SmallVec;
+use uuid::Uuid;
+
+use super::current_leader::CurrentLeaders;
+use super::produce_request::FIRST_VERSION_WITH_TOPIC_IDS;
+use super::produce_transaction::Refusals;
+use crate::api::error_map::replica_error;
+use crate::api::reply::{EncodeError, ResponseHead};
+use crate::api::{ApiError, ErrorResponse, RequestContext, ResponseFrame};
+use crate::log::TopicPartition;
+use crate::protocol::by_hand::FieldWriter;
+use crate::protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+};
+use crate::protocol::messages::{BrokerId, ProduceRequest, TopicName};
+use crate::protocol::{ApiKey, ErrorCode, StrBytes};
+use crate::replica::waiting::delayed_produce::Batches;
+use crate::replica::{AppendResult, TopicIdPartition};
+
+/// What becomes of one partition of the request.
+pub(super) enum PartitionOutcome {
+    Refused(i32, ErrorCode, Option<String>),
+    /// Its result is the next one in the results of the append.
+    Appended(i32),
+}
+
+pub(super) struct AnsweredTopic {
+    pub name: StrBytes,
+    pub topic_id: Uuid,
+    pub outcomes: SmallVec<[PartitionOutcome; 1]>,
+}
+
+impl AnsweredTopic {
+    pub(super) fn new(name: StrBytes, topic_id: Uuid) -> Self {
+        Self {
+            name,
+            topic_id,
+            outcomes: SmallVec::new(),
+        }
+    }
+}
+
+/// The request's topics and partitions in order, without the records. The response follows this layout.
+#[derive(Default)]
+pub(super) struct ResponseLayout {
+    topics: SmallVec<[AnsweredTopic; 1]>,
+}
+
+impl ResponseLayout {
+    /// A topic without partitions is left out.
+    pub(super) fn push(&mut self, topic: AnsweredTopic) {
+        if !topic.outcomes.is_empty() {
+            self.topics.push(topic);
+        }
+    }
+
+    /// Removes the refused partitions from `batches`, which has one item for each
+    /// `PartitionOutcome::Appended`, in the same order.
+    pub(super) fn refuse(&mut self, batches: &mut Batches, refusals: Refusals) {
+        if refusals.is_empty() {
+            return;
+        }
+        let outcomes = self.topics.iter_mut().flat_map(|topic| &mut topic.outcomes);
+        let appended = outcomes.filter(|outcome| matches!(outcome, PartitionOutcome::Appended(_)));
+        let refusals: HashMap<&TopicPartition, (ErrorCode, &Option<String>)> = refusals
+            .iter()
+            .map(|(partition, error, message)| (partition, (*error, message)))
+            .collect();
+        let mut kept = Batches::with_capacity(batches.len());
+        for (outcome, entry) in appended.zip(std::mem::take(batches)) {
+            let partition = &entry.0.topic_partition;
+            match refusals.get(partition) {
+                Some((error, message)) => {
+                    *outcome = PartitionOutcome::Refused(partition.partition, *error, (*message).clone());
+                }
+                None => kept.push(entry),
+            }
+        }
+        *batches = kept;
+    }
+
+    pub(super) fn refused(&self) -> impl Iterator<Item = (i32, &ErrorCode)> {
+        self.topics
+            .iter()
+            .flat_map(|topic| &topic.outcomes)
+            .filter_map(|outcome| match outcome {
+                PartitionOutcome::Refused(index, error, _) => Some((*index, error)),
+                PartitionOutcome::Appended(_) => None,
+            })
+    }
+
+    /// Encodes the response by hand. Returns `None` unless every partition has succeeded.
+    pub(super) fn encode_success(
+        &self,
+        head: &ResponseHead,
+        results: &[(TopicIdPartition, AppendResult)],
+    ) -> Option<Result<ResponseFrame, EncodeError>> {
+        let (version, mut results) = (head.api_version, results.iter());
+        let mut out = FieldWriter::new(32 + results.len() * 64, ApiKey::Produce.is_flexible(version));
+        head.begin(&mut out);
+        out.length(self.topics.len());
+        for topic in &self.topics {
+            match version >= FIRST_VERSION_WITH_TOPIC_IDS {
+                true => out.bytes.put_slice(topic.topic_id.as_bytes()),
+                false => out.string(&topic.name),
+            }
+            out.length(topic.outcomes.len());
+            for outcome in &topic.outcomes {
+                let PartitionOutcome::Appended(index) = outcome else {
+                    return None;
+                };
+                let (_, result) = results.next().filter(|(_, result)| result.error.is_none())?;
+                write_success(&mut out, version, *index, result);
+            }
+            out.no_tags();
+        }
+        out.bytes.put_i32(0); // throttle time
+        out.no_tags();
+        let sized = head.set_size(&mut out.bytes, 0);
+        Some(sized.map(|()| ResponseFrame::from_bytes(out.finish())))
+    }
+
+    pub(super) fn response(
+        self,
+        version: i16,
+        results: Vec<(TopicIdPartition, AppendResult)>,
+        mut leaders: CurrentLeaders,
+    ) -> ProduceResponse {
+        let mut results = results.into_iter();
+        let mut response = ProduceResponse::default();
+        for answered in self.topics {
+            let mut topic = TopicProduceResponse::default();
+            topic.name = TopicName(answered.name);
+            topic.topic_id = answered.topic_id;
+            for outcome in answered.outcomes {
+                topic.partition_responses.push(match outcome {
+                    PartitionOutcome::Refused(index, error, message) => {
+                        refused(version, index, error, message.as_deref())
+                    }
+                    PartitionOutcome::Appended(index) => match results.next() {
+                        Some((id, result)) => appended(version, &id, result, &mut leaders),
+                        // This cannot happen: the append returns one result for each entry.
+                        None => refused(version, index, ErrorCode::UnknownServerError, None),
+                    },
+                });
+            }
+            response.responses.push(topic);
+        }
+        if version >= 10 {
+            response.node_endpoints = node_endpoints(leaders);
+        }
+        response
+    }
+}
+
+fn write_success(out: &mut FieldWriter, version: i16, index: i32, result: &AppendResult) {
+    out.bytes.put_i32(index);
+    out.bytes.put_i16(ErrorCode::None.code());
+    out.bytes.put_i64(result.base_offset);
+    out.bytes.put_i64(result.log_append_time_ms);
+    if version >= 5 {
+        out.bytes.put_i64(result.log_start_offset);
+    }
+    if version >= 8 {
+        // There are no errors of single records, and no message.
+        out.length(0);
+        out.null_string();
+    }
+    out.no_tags();
+}
+
+fn refused(version: i16, index: i32, error: ErrorCode, message: Option<&str>) -> PartitionProduceResponse {
+    let mut partition = PartitionProduceResponse::default();
+    partition.index = index;
+    partition.error_code = error.code();
+    partition.base_offset = -1;
+    partition.log_append_time_ms = -1;
+    partition.log_start_offset = -1;
+    if version >= 8 {
+        partition.error_message = message.map(|message| StrBytes::from_string(message.to_owned()));
+    }
+    partition
+}
+
+fn appended(
+    version: i16,
+    id: &TopicIdPartition,
+    result: AppendResult,
+    leaders: &mut CurrentLeaders,
+) -> PartitionProduceResponse {
+    let error = result.error.as_ref().map_or(ErrorCode::None, replica_error);
+    let mut partition = PartitionProduceResponse::default();
+    partition.index = id.topic_partition.partition;
+    partition.error_code = error.code();
+    partition.base_offset = result.base_offset;
+    partition.log_append_time_ms = result.log_append_time_ms;
+    partition.log_start_offset = result.log_start_offset;
+    if version >= 8 {
+        partition.error_message = result.error_message.map(StrBytes::from_string);
+        let of_wire = |error: crate::replica::RefusedRecord| {
+            let mut record = BatchIndexAndErrorMessage::default();
+            record.batch_index = error.batch_index;
+            record.batch_index_error_message = error.message.map(StrBytes::from_string);
+            record
+        };
+        partition.record_errors = result.record_errors.into_iter().map(of_wire).collect();
+    }
+    if version >= 10 && error == ErrorCode::NotLeaderOrFollower {
+        let (leader_id, leader_epoch) = leaders.of(id);
+        partition.current_leader.leader_id = BrokerId(leader_id);
+        partition.current_leader.leader_epoch = leader_epoch;
+    }
+    partition
+}
+
+fn node_endpoints(leaders: CurrentLeaders) -> Vec<NodeEndpoint> {
+    let of_wire = |endpoint: super::current_leader::LeaderEndpoint| {
+        let mut node = NodeEndpoint::default();
+        node.node_id = BrokerId(endpoint.node_id);
+        node.host = endpoint.host;
+        node.port = endpoint.port;
+        node.rack = endpoint.rack;
+        node
+    };
+    leaders.into_endpoints().into_iter().map(of_wire).collect()
+}
+
+impl ErrorResponse<ProduceRequest> for ProduceResponse {
+    fn error_response(context: &RequestContext, request: &ProduceRequest, error: &ApiError) -> Self {
+        let mut response = Self::default();
+        for requested in &request.topic_data {
+            let mut topic = TopicProduceResponse::default();
+            topic.name = requested.name.clone();
+            topic.topic_id = requested.topic_id;
+            for requested in &requested.partition_data {
+                let message = error.message.as_deref();
+                topic.partition_responses.push(refused(
+                    context.api_version,
+                    requested.index,
+                    error.code,
+                    message,
+                ));
+            }
+            response.responses.push(topic);
+        }
+        response
+    }
+}
+
+#[cfg(test)]
+#[path = "produce_response_test.rs"]
+mod produce_response_test;

@@ -1,0 +1,82 @@
+//! Spares a busy task the polls of a future that seldom gets ahead, such as the wait for a shutdown.
+//!
+//! `select!` polls all its branches whenever one of them wakes the task. A future in a [`Seldom`] has a waker
+//! of its own, and is polled only after that one was woken.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+struct Relay {
+    is_woken: AtomicBool,
+    task: Waker,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        self.task.wake_by_ref();
+    }
+}
+
+pub(crate) struct Seldom<'a, F> {
+    future: Pin<&'a mut F>,
+    relay: Option<Arc<Relay>>,
+}
+
+impl<'a, F> Seldom<'a, F> {
+    pub(crate) fn new(future: Pin<&'a mut F>) -> Self {
+        Self { future, relay: None }
+    }
+}
+
+impl<F: Future> Future for Seldom<'_, F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let (Self { future, relay }, task) = (self.get_mut(), context.waker());
+        // `will_wake` also compares the functions of two wakers, of which the compiler may have made copies.
+        relay.take_if(|relay| relay.task.data() != task.data());
+        let relay = relay.get_or_insert_with(|| {
+            Arc::new(Relay {
+                is_woken: AtomicBool::new(true),
+                task: task.clone(),
+            })
+        });
+        if !relay.is_woken.swap(false, Ordering::SeqCst) {
+            return Poll::Pending;
+        }
+        future
+            .as_mut()
+            .poll(&mut Context::from_waker(&relay.clone().into()))
+    }
+}
+
+#[cfg(test)]
+mod seldom_test {
+    use std::future::poll_fn;
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn future_is_polled_only_when_it_was_woken() {
+        let (mut polls, mut sleep) = (0, pin!(tokio::time::sleep(Duration::from_secs(1))));
+        let counted = pin!(poll_fn(|context| {
+            polls += 1;
+            sleep.as_mut().poll(context)
+        }));
+        let busy = async {
+            for _ in 0..2_000 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            () = Seldom::new(counted) => {}
+            () = busy => panic!("the wake-up was lost"),
+        }
+        assert_eq!(polls, 2);
+    }
+}
