@@ -28,6 +28,7 @@ RATE, SYNCED_RATES = 500, (1000, 2000)
 # A real client puts waiting records into one request. The generator cannot, so it may send more requests.
 IN_FLIGHT = 100
 STEADY = f"{RATE} records a second"
+STEADY_SYNCED = f"{RATE} a second, flush.messages=1"
 SYNCED = f"{MANY_PARTITIONS} partitions"
 # The records of 1 KiB in a batch, and the megabytes of one sample.
 FULL_SPEED = {"batches of 16 KiB": (16, 300), "batches of 1 MB": (960, 500)}
@@ -107,6 +108,9 @@ def cluster_limit(round: Round, system: System) -> None:
         if round.wants(STEADY):
             with new_topic(PARTITIONS, False) as topic:
                 steady(round, topic)
+        if round.wants(STEADY_SYNCED):
+            with new_topic(PARTITIONS, True) as topic:
+                steady_synced(round, topic)
         # On two cores, Apache Kafka's times at these rates are only those of a queue that grows.
         if round.wants(SYNCED) and system.kind != "apache":
             for rate in SYNCED_RATES:
@@ -142,6 +146,16 @@ def steady(round: Round, topic: Topic) -> None:
         round.lower(f"{STEADY}: wake-ups", "a record", (sleeps_of(topic.pids) - sleeps) / records)
     if calls := system_calls_for_a_record(topic.pids, step):
         round.lower(f"{STEADY}: system calls", "a record", calls)
+
+
+def steady_synced(round: Round, topic: Topic) -> None:
+    os.sync()
+    step = partial(topic.run_steadily, RATE, round.seconds(4))
+    warm_up.until_steady(round.system.kind, topic.pids, step, round.scale)
+    for _ in range(SAMPLES):
+        done = step()
+        cpu_us = done["broker_cpu_seconds"] / done["produced_records"] * 1e6
+        round.lower(f"{STEADY_SYNCED}: CPU", "us/record", cpu_us)
 
 
 def sleeps_of(pids: Sequence[int]) -> int:

@@ -5,6 +5,7 @@
 
 mod acls;
 mod addresses;
+mod allocations;
 mod bad_input;
 mod balance;
 mod check;
