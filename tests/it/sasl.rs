@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use kavka::config::{KafkaConfig, ListenerSettings};
 use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kavka::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -49,9 +50,13 @@ fn users_line(password: &str) -> String {
 
 /// Returns `None` if the node refuses this password for the user admin.
 fn log_in(address: SocketAddr, mechanism: &'static str, password: &str) -> Option<Client> {
-    let config = KafkaConfig::development_with(&[("sasl.jaas.config", &login_line(password))]).unwrap();
+    authenticate(Client::connect(address), mechanism, &login_line(password))
+}
+
+fn authenticate(mut client: Client, mechanism: &'static str, login_line: &str) -> Option<Client> {
+    let config = KafkaConfig::development_with(&[("sasl.jaas.config", login_line)]).unwrap();
     let sasl = SaslClient::new(&ListenerSettings::new(&config, ""), mechanism).unwrap();
-    let (mut client, mut exchange) = (Client::connect(address), sasl.mechanism.start("localhost"));
+    let mut exchange = sasl.mechanism.start("localhost");
     client.call(
         1,
         &SaslHandshakeRequest::default().with_mechanism(mechanism.into()),
@@ -65,6 +70,20 @@ fn log_in(address: SocketAddr, mechanism: &'static str, password: &str) -> Optio
         challenge = (response.error_code == 0).then_some(response.auth_bytes)?;
     }
     Some(client)
+}
+
+fn scram_password_change(password: &str) -> AlterUserScramCredentialsRequest {
+    let upsertion = ScramCredentialUpsertion::default()
+        .with_name("admin".into())
+        .with_mechanism(2)
+        .with_iterations(4096)
+        .with_salt("salt".into())
+        .with_salted_password(
+            ScramMechanism::Sha512
+                .salted_password(password, b"salt", 4096)
+                .into(),
+        );
+    AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion])
 }
 
 fn plain_node(overrides: &[(&str, &str)]) -> Node {
@@ -150,17 +169,7 @@ fn cluster_on_scram_starts_cold_from_bootstrap_records_log_and_snapshot() {
         let mut cluster = cluster.started();
         cluster.create_topic("events", &[&[1, 2, 3]], &[("min.insync.replicas", "3")]);
         cluster.produce("events", 0, "before");
-        let upsertion = ScramCredentialUpsertion::default()
-            .with_name("admin".into())
-            .with_mechanism(2)
-            .with_iterations(4096)
-            .with_salt("salt".into())
-            .with_salted_password(
-                ScramMechanism::Sha512
-                    .salted_password("second-secret", b"salt", 4096)
-                    .into(),
-            );
-        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        let request = scram_password_change("second-secret");
         assert_eq!(cluster.client(1).call(0, &request).results[0].error_code, 0);
         let addresses = [1, 2, 3].map(|id| cluster.node(id).controller_address());
         wait_until("all know the new password", || {
@@ -265,6 +274,40 @@ fn reauthentication_between_pipelined_requests_keeps_the_order() {
         600_000
     );
     assert_eq!(offset(&mut client), 1);
+}
+
+/// A connection makes the context of a request from that of the last one, which has the old principal.
+#[test]
+fn reauthentication_with_a_token_takes_away_the_right_to_create_tokens() {
+    let scram_line = format!("{SCRAM_MODULE} required;");
+    let node = plain_node(&[
+        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512"),
+        (
+            "listener.name.plaintext.scram-sha-512.sasl.jaas.config",
+            &scram_line,
+        ),
+        ("connections.max.reauth.ms", "600000"),
+        ("delegation.token.secret.key", "key"),
+    ]);
+    let mut admin = log_in(node.address(), "PLAIN", "first-secret").unwrap();
+    assert_eq!(
+        admin.call(0, &scram_password_change("scram")).results[0].error_code,
+        0
+    );
+    let create = CreateDelegationTokenRequest::default().with_max_lifetime_ms(-1);
+    let token = admin.call(3, &create);
+    let (id, secret) = (token.token_id.as_str(), BASE64_STANDARD.encode(&token.hmac));
+    let token_line =
+        format!("{SCRAM_MODULE} required username=\"{id}\" password=\"{secret}\" tokenauth=true;");
+    wait_until("the broker knows the token", || {
+        authenticate(Client::connect(node.address()), SCRAM, &token_line).is_some()
+    });
+
+    let mut client = log_in(node.address(), SCRAM, "scram").unwrap();
+    assert_eq!(client.call(3, &create).error_code, 0);
+    let mut client = authenticate(client, SCRAM, &token_line).unwrap();
+    let not_allowed = kavka::protocol::ErrorCode::DelegationTokenRequestNotAllowed;
+    assert_eq!(client.call(3, &create).error_code, not_allowed.code());
 }
 
 #[test]
