@@ -1,6 +1,7 @@
 """What the benches of clusters share."""
 
 import contextlib
+import os
 import time
 from collections.abc import Callable, Iterator, Mapping
 
@@ -25,6 +26,9 @@ def running_cluster(system: System, roles: list[str], properties: Mapping[str, o
             yield cluster
         except Exception as error:
             raise RuntimeError(f"{error}\n{cluster.log_tail()}") from error
+        # In scripts/build-pgo, a node writes its counts when it ends, which a killed one cannot.
+        if "LLVM_PROFILE_FILE" in os.environ:
+            cluster.stop()
 
 
 def create_replicated(
