@@ -5,7 +5,6 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kavka::embedded::Cluster;
@@ -13,7 +12,7 @@ use kavka::protocol::messages::{BrokerId, FetchRequest, create_topics_request};
 
 use crate::support::client::Client;
 use crate::support::node::wait_until;
-use crate::support::topic;
+use crate::support::{process, topic};
 
 const ALLOCATIONS_MAX: usize = 30;
 const PARTITIONS: i32 = 2;
@@ -115,13 +114,8 @@ impl Clients {
 /// Allocations can be counted only in a process where no other test runs.
 #[test]
 fn replicated_record_takes_few_allocations() {
-    const IS_ALONE: &str = "KAVKA_TEST_IS_ALONE";
-    if std::env::var_os(IS_ALONE).is_none() {
-        let mut alone = Command::new(std::env::current_exe().unwrap());
-        alone.args(["--exact", std::thread::current().name().unwrap()]);
-        let output = alone.env(IS_ALONE, "1").output().unwrap();
-        let printed = String::from_utf8_lossy(&output.stdout);
-        return assert!(printed.contains(" 1 passed"), "{printed}");
+    if !process::is_test_alone() {
+        return;
     }
     IS_CLIENT.set(true);
     let cluster = Cluster::builder().nodes(3).start().unwrap();

@@ -1,7 +1,6 @@
 //! Nodes inside the test's process, as the tests of other programs use them.
 
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 
 use kavka::embedded::{Cluster, Error};
 use kavka::protocol::messages::MetadataRequest;
@@ -142,19 +141,8 @@ fn mistakes_are_errors_that_name_the_cause() {
 /// Threads and descriptors can be counted only in a process where no other test runs.
 #[test]
 fn dropped_cluster_leaves_no_thread_descriptor_or_folder() {
-    const IS_ALONE: &str = "KAVKA_TEST_IS_ALONE";
-    if std::env::var_os(IS_ALONE).is_none() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut alone = Command::new(std::env::current_exe().unwrap());
-        alone.args(["--exact", std::thread::current().name().unwrap()]);
-        let output = alone
-            .env(IS_ALONE, "1")
-            .env("TMPDIR", folder.path())
-            .output()
-            .unwrap();
-        let printed = String::from_utf8_lossy(&output.stdout);
-        assert!(printed.contains(" 1 passed"), "{printed}");
-        return assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    if !process::is_test_alone() {
+        return;
     }
     // Tokio's first runtime opens a pair of sockets for signals, which the process keeps.
     drop(tokio::runtime::Builder::new_current_thread().enable_all().build());
