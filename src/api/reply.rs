@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::context::RequestContext;
 pub use super::request_error::EncodeError;
 use crate::io::disk::FileSlice;
-use crate::protocol::by_hand::FieldWriter;
+use crate::protocol::by_hand::MessageWriter;
 use crate::protocol::{ApiError, Encodable};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -158,7 +158,7 @@ impl ResponseHead {
     }
 
     /// Begins a response that is encoded by hand. The body follows, and then [`Self::set_size`].
-    pub(super) fn begin(&self, writer: &mut FieldWriter) {
+    pub(super) fn begin(&self, writer: &mut MessageWriter) {
         writer.bytes.put_i32(0);
         self.put_header(&mut writer.bytes);
     }

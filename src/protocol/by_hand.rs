@@ -19,14 +19,14 @@ thread_local! {
     static SMALL_MESSAGES: Cell<Option<BytesMut>> = const { Cell::new(None) };
 }
 
-pub(crate) struct FieldReader<'a> {
+pub(crate) struct MessageReader<'a> {
     left: &'a [u8],
     /// The version has compact lengths and tagged fields (KIP-482).
     is_flexible: bool,
     elements: usize,
 }
 
-impl<'a> FieldReader<'a> {
+impl<'a> MessageReader<'a> {
     pub(crate) fn new(bytes: &'a [u8], is_flexible: bool) -> Self {
         Self {
             left: bytes,
@@ -144,12 +144,12 @@ fn length_or_null(length: i32) -> Option<Option<usize>> {
 }
 
 /// Writes the fields whose form depends on the version. The caller puts numbers into `bytes` itself.
-pub(crate) struct FieldWriter {
+pub(crate) struct MessageWriter {
     pub bytes: BytesMut,
     pub is_flexible: bool,
 }
 
-impl FieldWriter {
+impl MessageWriter {
     /// The message may grow beyond `room`.
     pub(crate) fn new(room: usize, is_flexible: bool) -> Self {
         let left = (room <= SMALL_MESSAGE_MAX)

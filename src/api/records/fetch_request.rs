@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::metadata::TopicsImage;
 use crate::protocol::ApiKey;
-use crate::protocol::by_hand::FieldReader;
+use crate::protocol::by_hand::MessageReader;
 use crate::protocol::messages::FetchRequest;
 use crate::replica::FetchPartition;
 use crate::replica::sessions::fetch_session::{FetchMetadata, SessionPartition};
@@ -48,7 +48,7 @@ impl<'a> NamedTopic<'a> {
         }
     }
 
-    fn read(version: i16, reader: &mut FieldReader<'a>) -> Option<Self> {
+    fn read(version: i16, reader: &mut MessageReader<'a>) -> Option<Self> {
         match version >= FIRST_VERSION_WITH_TOPIC_IDS {
             true => reader.uuid().map(Self::Id),
             false => reader.string().map(Self::Name),
@@ -122,7 +122,7 @@ impl FetchFields {
 
     /// Returns `None` for a body that is malformed or unusual.
     pub(super) fn read(version: i16, body: &[u8], topics: &TopicsImage) -> Option<Self> {
-        let reader = &mut FieldReader::new(body, ApiKey::Fetch.is_flexible(version));
+        let reader = &mut MessageReader::new(body, ApiKey::Fetch.is_flexible(version));
         let has_replica_state = version >= FIRST_VERSION_WITH_REPLICA_STATE;
         let mut fields = Self {
             replica_id: if has_replica_state { -1 } else { reader.i32()? },
@@ -181,7 +181,7 @@ impl FetchFields {
 }
 
 /// Reads what follows the index of a partition.
-fn read_partition(version: i16, reader: &mut FieldReader<'_>) -> Option<FetchPartition> {
+fn read_partition(version: i16, reader: &mut MessageReader<'_>) -> Option<FetchPartition> {
     let request = FetchPartition {
         current_leader_epoch: known_epoch(if version >= 9 { reader.i32()? } else { -1 }),
         fetch_offset: reader.i64()?,

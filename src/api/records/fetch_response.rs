@@ -14,7 +14,7 @@ use crate::api::reply::{EncodeError, ResponseHead};
 use crate::api::{ResponseFrame, ResponsePart};
 use crate::io::disk::FileSlice;
 use crate::protocol::ErrorCode;
-use crate::protocol::by_hand::FieldWriter;
+use crate::protocol::by_hand::MessageWriter;
 use crate::replica::FetchPartitionData;
 
 const DIVERGING_EPOCH_TAG: usize = 0;
@@ -74,7 +74,7 @@ impl FetchAnswerBody<'_> {
 
 struct FetchEncoder<'a> {
     version: i16,
-    out: FieldWriter,
+    out: MessageWriter,
     /// The records of each partition, and how many bytes of `out` come before them.
     records: SmallVec<[(usize, &'a [FileSlice]); 4]>,
 }
@@ -83,7 +83,7 @@ impl<'a> FetchEncoder<'a> {
     fn new(version: i16, partitions: usize) -> Self {
         Self {
             version,
-            out: FieldWriter::new(64 + partitions * 96, version >= 12),
+            out: MessageWriter::new(64 + partitions * 96, version >= 12),
             records: SmallVec::new(),
         }
     }
@@ -187,7 +187,7 @@ impl<'a> FetchEncoder<'a> {
             return self.out.unsigned_varint(0);
         }
         // The field's size comes first, so it is encoded separately.
-        let mut endpoints = FetchEncoder::new(self.version, 0).out;
+        let mut endpoints = MessageWriter::new(0, true);
         endpoints.length(node_endpoints.len());
         for endpoint in node_endpoints {
             endpoints.bytes.put_i32(endpoint.node_id);

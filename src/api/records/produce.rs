@@ -39,7 +39,7 @@ use crate::metadata::{MetadataImage, TopicImage};
 use crate::protocol::ErrorCode;
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
-use crate::replica::waiting::delayed_produce::Batches;
+use crate::replica::waiting::delayed_produce::SentBatches;
 use crate::replica::{Appended, TopicIdPartition, VerificationGuards};
 use crate::security::acl::{AclOperation, ResourceType};
 
@@ -196,11 +196,11 @@ fn split_request(
     context: &RequestContext,
     fields: &mut ProduceFields,
     image: &MetadataImage,
-) -> (ResponseLayout, Batches) {
+) -> (ResponseLayout, SentBatches) {
     let version = context.api_version;
     // The usual request has one partition, so it need not fill the two collections that find repeated ones.
     let is_single = matches!(&fields.topics[..], [topic] if topic.partitions.len() == 1);
-    let (mut layout, mut batches) = (ResponseLayout::default(), Batches::new());
+    let (mut layout, mut batches) = (ResponseLayout::default(), SentBatches::new());
     let mut batch_indexes: HashMap<(Uuid, i32), usize> = HashMap::new();
     let mut refused: HashSet<(StrBytes, Uuid, i32)> = HashSet::new();
     for topic in &mut fields.topics {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use uuid::Uuid;
 
-use crate::protocol::by_hand::FieldReader;
+use crate::protocol::by_hand::MessageReader;
 use crate::protocol::messages::ProduceRequest;
 use crate::protocol::{ApiKey, StrBytes};
 
@@ -52,7 +52,7 @@ impl From<ProduceRequest> for ProduceFields {
 impl ProduceFields {
     /// Returns `None` for a body that is malformed or unusual.
     pub(super) fn read(version: i16, body: &Bytes) -> Option<Self> {
-        let reader = &mut FieldReader::new(body, ApiKey::Produce.is_flexible(version));
+        let reader = &mut MessageReader::new(body, ApiKey::Produce.is_flexible(version));
         let shared = |text: &str| StrBytes::from_utf8(body.slice_ref(text.as_bytes())).ok();
         let mut fields = Self {
             transactional_id: reader.nullable_string()?.and_then(shared),

@@ -14,13 +14,13 @@ use crate::api::error_map::replica_error;
 use crate::api::reply::{EncodeError, ResponseHead};
 use crate::api::{ApiError, ErrorResponse, RequestContext, ResponseFrame};
 use crate::log::TopicPartition;
-use crate::protocol::by_hand::FieldWriter;
+use crate::protocol::by_hand::MessageWriter;
 use crate::protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 use crate::protocol::messages::{BrokerId, ProduceRequest, TopicName};
 use crate::protocol::{ApiKey, ErrorCode, StrBytes};
-use crate::replica::waiting::delayed_produce::Batches;
+use crate::replica::waiting::delayed_produce::SentBatches;
 use crate::replica::{AppendResult, TopicIdPartition};
 
 /// What becomes of one partition of the request.
@@ -62,7 +62,7 @@ impl ResponseLayout {
 
     /// Removes the refused partitions from `batches`, which has one item for each
     /// `PartitionOutcome::Appended`, in the same order.
-    pub(super) fn refuse(&mut self, batches: &mut Batches, refusals: Refusals) {
+    pub(super) fn refuse(&mut self, batches: &mut SentBatches, refusals: Refusals) {
         if refusals.is_empty() {
             return;
         }
@@ -72,7 +72,7 @@ impl ResponseLayout {
             .iter()
             .map(|(partition, error, message)| (partition, (*error, message)))
             .collect();
-        let mut kept = Batches::with_capacity(batches.len());
+        let mut kept = SentBatches::with_capacity(batches.len());
         for (outcome, entry) in appended.zip(std::mem::take(batches)) {
             let partition = &entry.0.topic_partition;
             match refusals.get(partition) {
@@ -102,7 +102,7 @@ impl ResponseLayout {
         results: &[(TopicIdPartition, AppendResult)],
     ) -> Option<Result<ResponseFrame, EncodeError>> {
         let (version, mut results) = (head.api_version, results.iter());
-        let mut out = FieldWriter::new(32 + results.len() * 64, ApiKey::Produce.is_flexible(version));
+        let mut out = MessageWriter::new(32 + results.len() * 64, ApiKey::Produce.is_flexible(version));
         head.begin(&mut out);
         out.length(self.topics.len());
         for topic in &self.topics {
@@ -159,7 +159,7 @@ impl ResponseLayout {
     }
 }
 
-fn write_success(out: &mut FieldWriter, version: i16, index: i32, result: &AppendResult) {
+fn write_success(out: &mut MessageWriter, version: i16, index: i32, result: &AppendResult) {
     out.bytes.put_i32(index);
     out.bytes.put_i16(ErrorCode::None.code());
     out.bytes.put_i64(result.base_offset);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::client::{ClientError, decode_response};
 use crate::protocol::ErrorCode;
-use crate::protocol::by_hand::FieldReader;
+use crate::protocol::by_hand::MessageReader;
 use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::replica::{DivergingEpoch, PartitionKey};
 
@@ -70,7 +70,7 @@ impl LeaderResponse {
     /// Returns `None` for a frame that is malformed or unusual. A tagged field, such as a diverging epoch, is
     /// unusual, and so is a version without topic ids.
     fn read(&mut self, frame: &Bytes, version: i16, correlation_id: i32) -> Option<()> {
-        let reader = &mut FieldReader::new(frame, true);
+        let reader = &mut MessageReader::new(frame, true);
         (version >= 13 && reader.i32()? == correlation_id).then_some(())?;
         reader.no_tags()?;
         let _throttle_time_ms = reader.i32()?;

@@ -21,7 +21,7 @@ pub(super) type OwnKeyMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Places are ordered as the session reads their partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::replica) struct Place {
+pub(in crate::replica) struct SessionPlace {
     turn: u64,
     pub number: PartitionNumber,
 }
@@ -84,7 +84,7 @@ pub(super) struct CachedPartition {
     pub partition: SessionPartition,
     /// What the fetcher last asked for.
     pub request: FetchPartition,
-    pub place: Place,
+    pub place: SessionPlace,
     told: ToldOffsets,
     is_parked: bool,
 }
@@ -94,7 +94,7 @@ pub(super) struct SessionPartitions {
     all: OwnKeyMap<PartitionNumber, CachedPartition>,
     numbers: HashMap<SessionKey, PartitionNumber>,
     /// The places of the partitions that are not parked.
-    active: BTreeSet<Place>,
+    active: BTreeSet<SessionPlace>,
     /// A new partition's first turn is also its number.
     next_turn: u64,
 }
@@ -120,7 +120,7 @@ impl SessionPartitions {
         let cached = CachedPartition {
             partition: partition.clone(),
             request,
-            place: Place { turn, number },
+            place: SessionPlace { turn, number },
             told,
             is_parked: false,
         };

@@ -14,7 +14,7 @@ use crate::log::{LogError, TopicPartition};
 use crate::replica::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
 use crate::replica::partition::{PartitionRead, ReadLimits};
 use crate::replica::sessions::fetch_session::{SessionPartition, SessionResponse};
-use crate::replica::sessions::session_partitions::Place;
+use crate::replica::sessions::session_partitions::SessionPlace;
 use crate::replica::waiting::purgatory::{Waiter, WatchGuard};
 use crate::replica::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
 
@@ -56,7 +56,7 @@ pub(in crate::replica) struct FetchedPartition {
     /// Its data is that of the latest read.
     pub answer: SessionResponse,
     /// Only the partitions of an incremental fetch have one.
-    pub place: Option<Place>,
+    pub place: Option<SessionPlace>,
     /// `None` unless the latest read has succeeded.
     read: Option<LatestRead>,
 }
@@ -76,7 +76,7 @@ struct LatestRead {
 }
 
 impl FetchedPartition {
-    pub fn unread(partition: SessionPartition, request: FetchPartition, place: Option<Place>) -> Self {
+    pub fn unread(partition: SessionPartition, request: FetchPartition, place: Option<SessionPlace>) -> Self {
         let data = FetchPartitionData::failed(ReplicaError::RequestTimedOut);
         Self {
             answer: SessionResponse {

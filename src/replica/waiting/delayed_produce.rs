@@ -162,7 +162,7 @@ struct Written {
 }
 
 /// The batches of a request. Most have only one.
-pub(crate) type Batches = SmallVec<[(TopicIdPartition, Bytes); 1]>;
+pub(crate) type SentBatches = SmallVec<[(TopicIdPartition, Bytes); 1]>;
 type Results = SmallVec<[(TopicIdPartition, AppendResult); 1]>;
 
 /// A produce whose records are in the leader's log, but not necessarily synced or replicated.
@@ -297,7 +297,7 @@ impl ReplicaManager {
         timeout_ms: u64,
         required_acks: i16,
         internal_topics_allowed: bool,
-        entries: Batches,
+        entries: SentBatches,
         guards: &VerificationGuards,
     ) -> Appended {
         if !matches!(required_acks, -1..=1) {
@@ -345,7 +345,7 @@ impl ReplicaManager {
         &self,
         timeout_ms: u64,
         required_acks: i16,
-        entries: Batches,
+        entries: SentBatches,
         admit: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
     ) -> Appended {
         let mut appended = Appended::done(Results::with_capacity(entries.len()));
