@@ -4,6 +4,7 @@ import contextlib
 import json
 import math
 import re
+import shutil
 import subprocess
 import tempfile
 import threading
@@ -24,6 +25,13 @@ PARTITIONS = 6
 # What Grafana puts into the queries while the menus are at their defaults.
 MENUS = {"job": "kavka", "node": ".*", "topic": ".*", "group": ".*", "request": "Produce", "quantile": "0.99"}
 DATA_SECONDS = 20
+FREE_SHARE = "kavka_log_disk_usablebytes / kavka_log_disk_totalbytes"
+
+
+def is_free_share_of_disk(share: float) -> bool:
+    """Other tests write to the same disk, so a node's last measurement is a little out of date."""
+    usage = shutil.disk_usage(tempfile.gettempdir())
+    return abs(usage.free - share * usage.total) < 2 * 2**30
 
 
 class Prometheus:
@@ -67,7 +75,11 @@ class Prometheus:
         for rule in rules:
             for name in re.findall(r"\b(?:kafka|kavka|process)_\w+", rule["query"]):
                 self.expect_data(f'{name}{{job="kavka"}}')
-            expect(self.values(rule["query"]), [], f"{rule['name']} on a healthy cluster")
+            firing = self.values(rule["query"])
+            if rule["name"] == "KavkaDiskNearlyFull":
+                # The nodes use this machine's disk. If that is nearly full, the alert is right to fire.
+                firing = [share for share in firing if share >= 0.15 or not is_free_share_of_disk(share)]
+            expect(firing, [], f"{rule['name']} on a healthy cluster")
 
     def lag(self) -> None:
         """Each partition has 4 records, and the offsets are 0, 1, 2, 3, 4 and 5."""
@@ -83,6 +95,8 @@ class Prometheus:
             'kafka_network_requestmetrics_errors_total{request="Metadata", error="INVALID_TOPIC_EXCEPTION"}'
         )
         self.expect_values(errors, [2])
+        self.expect_data(FREE_SHARE)
+        wait_for(FREE_SHARE, lambda: all(map(is_free_share_of_disk, self.values(FREE_SHARE))), DATA_SECONDS)
         for query in (
             'kafka_network_requestmetrics_remotetimems{request="Produce", quantile="0.50"}',
             'kafka_server_socket_server_metrics_connections{clientSoftwareName="kavka"}',
