@@ -1,12 +1,13 @@
 //! One timer for all deadlines of a task.
 //!
-//! Nearly every request that waits has a deadline and ends long before it. A timer of its own would take the
-//! lock of all timers twice. So a task that waits again and again keeps one timer, its *alarm*. During a
-//! poll, each [`until`] that has to wait names its deadline, and afterwards the alarm is set to the earliest.
+//! Nearly every request that waits has a deadline and ends long before it. A tokio timer for each would take
+//! the lock of all timers twice, to start and to cancel it. So a task that waits again and again keeps one
+//! timer, its *alarm*. While the task is polled, each [`until`] that has to wait reports its deadline in a
+//! thread-local. After the poll, the alarm is set to the earliest of them.
 //!
-//! The alarm is never put off. If it rings too early, the task is polled, and its waits name their deadlines
-//! again. Say that a fetch may wait until second 0.5 and ends at 0.1, and the next may wait until 0.6. The
-//! alarm stays at 0.5, and only then is it set to 0.6.
+//! The alarm is never postponed. If it rings too early, the task is polled, and its waits report their
+//! deadlines again. Say that a fetch may wait until second 0.5 and ends at 0.1, and the next may wait until
+//! 0.6. The alarm stays at 0.5, and only then is it set to 0.6.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -23,7 +24,7 @@ fn waker_id(context: &Context<'_>) -> WakerId {
     context.waker().data().addr()
 }
 
-/// The poll of a task with an alarm, and the earliest deadline that was named in it.
+/// The poll of a task with an alarm, and the earliest deadline that was reported in it.
 #[derive(Clone, Copy)]
 struct RunningPoll {
     waker: WakerId,
@@ -31,6 +32,7 @@ struct RunningPoll {
 }
 
 thread_local! {
+    /// The poll that this thread is running, if its task has an alarm.
     static POLL: Cell<Option<RunningPoll>> = const { Cell::new(None) };
 }
 
@@ -57,6 +59,7 @@ pub(crate) fn with_alarm<F: Future>(future: F) -> WithAlarm<F> {
 }
 
 impl<F> WithAlarm<F> {
+    /// Sets the alarm to `deadline`, unless it will already wake this task by then.
     fn ring_by(&mut self, deadline: Instant, context: &mut Context<'_>) {
         if let Some((timer, waker)) = &self.alarm
             && *waker == waker_id(context)
@@ -66,7 +69,8 @@ impl<F> WithAlarm<F> {
             return;
         }
         let mut timer = Box::pin(sleep_until(deadline));
-        // If the task has used up its budget, a plain poll would return without setting the timer.
+        // The first poll registers the timer. Without `unconstrained`, tokio would skip that for a task that
+        // has used up its cooperative budget.
         if pin!(unconstrained(&mut timer)).poll(context).is_ready() {
             context.waker().wake_by_ref();
         }
@@ -90,9 +94,11 @@ impl<F: Future> Future for WithAlarm<F> {
     }
 }
 
+/// Has the task's alarm ring by `deadline`.
+///
 /// Returns false if no alarm would wake this caller: its task has none, or it has a waker of its own within
 /// the task, as in a `FuturesUnordered`.
-fn name_deadline(deadline: Instant, context: &Context<'_>) -> bool {
+fn report_deadline(deadline: Instant, context: &Context<'_>) -> bool {
     let Some(mut poll) = POLL.get().filter(|poll| poll.waker == waker_id(context)) else {
         return false;
     };
@@ -115,7 +121,7 @@ pub(crate) fn until<F: Future>(
         if Instant::now() >= deadline {
             return Poll::Ready(None);
         }
-        if name_deadline(deadline, context) {
+        if report_deadline(deadline, context) {
             return Poll::Pending;
         }
         let timer = own_timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));

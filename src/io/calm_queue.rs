@@ -1,18 +1,20 @@
 //! Lets the connections and fetchers of a node take turns on one worker, while one processor is enough.
 //!
 //! tokio wakes a second worker whenever two tasks are ready, and that worker wakes a third. One append makes
-//! the fetches of two followers ready, and waking a thread costs more than answering them. So while the node
-//! is calm, only the first task that wakes is reported to tokio. That begins a *round*. The others wait in
-//! this queue, and each is reported when the one before it has been polled. tokio then runs it next on the
-//! same worker, up to four in a row.
+//! the fetches of two followers ready, and waking a thread costs more than answering them.
 //!
-//! The *lookout* is a thread that watches the workers, and tells this queue whether the node is calm.
+//! The node is *calm* while one processor is enough. A thread that watches the workers, the *lookout*, tells
+//! this queue whether it is. To *report* a task means to pass its wake-up on to tokio.
 //!
-//! A task is reported at once if the lookout finds the node busy or is asleep, if the queue is full, or if
-//! the round is older than [`ROUND_MAX`], for instance because a disk stalls. All that wait in an old round
-//! are reported when the current poll ends, or by the lookout. A wake-up must not report them: it may come
-//! from the middle of a poll, and tokio keeps the last of them for that worker alone, however long the poll
-//! lasts.
+//! While the node is calm, only the first task that wakes is reported. That begins a *round*. The others wait
+//! in this queue, and each gets its *turn* and is reported when the one before it has been polled. tokio then
+//! runs it next on the same worker, up to four in a row.
+//!
+//! A task is reported at once if the node is not calm, if the queue is full, or if the round is older than
+//! [`ROUND_MAX`], for instance because a disk stalls. The tasks that already wait in such an old round are
+//! reported when the current poll ends, or by the lookout. They must not be reported along with a new
+//! wake-up. That may come from the middle of a poll, and tokio would reserve the last reported task for the
+//! polling worker, however long its poll lasts.
 //!
 //! The gain depends on how tokio schedules, and was measured with its version 1.54. `kavka.calm.queue.enable`
 //! switches the queue off.
@@ -30,7 +32,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures_util::task::{ArcWake, AtomicWaker, waker_ref};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 /// After this time, the tasks that still wait are better served by other workers.
 pub(super) const ROUND_MAX: Duration = Duration::from_millis(2);
@@ -50,7 +52,7 @@ pub(super) struct CalmQueue {
 
 #[derive(Default)]
 struct Round {
-    /// It is `None` between rounds.
+    /// When the round began, or `None` between rounds.
     began: Option<Instant>,
     waiting: VecDeque<Arc<Task>>,
 }
@@ -96,22 +98,36 @@ impl CalmQueue {
         }
     }
 
+    fn lock_if_calm(&self) -> Option<MutexGuard<'_, Round>> {
+        // This first check keeps the workers of a busy node from contending for the lock.
+        if !self.is_calm.load(SeqCst) {
+            return None;
+        }
+        let round = self.round.lock();
+        // `set_calm(false)` may have come in between.
+        if !self.is_calm.load(SeqCst) {
+            return None;
+        }
+        Some(round)
+    }
+
+    /// Queues the task if a round is running and can take it. Otherwise it reports the task.
     fn on_woken(&self, task: &Arc<Task>) {
-        // The workers of a busy node must not share a lock, so the flag is read before it, too.
-        let locked = self.is_calm.load(SeqCst).then(|| self.round.lock());
-        if let Some(mut round) = locked.filter(|_| self.is_calm.load(SeqCst)) {
+        if let Some(mut round) = self.lock_if_calm() {
             if round.began.is_none() {
                 round.began = Some(Instant::now());
                 task.has_turn.store(true, SeqCst);
             } else if round.waiting.len() < WAITING_MAX && !round.is_older_than(self.round_max) {
-                return round.waiting.push_back(task.clone());
+                round.waiting.push_back(task.clone());
+                return;
             }
         }
         task.waker.wake();
     }
 
-    /// Reports the next waiting task to tokio, or ends the round if none waits or the round is old. If the
-    /// caller's round has been ended meanwhile, a task of the next one merely gets its turn early.
+    /// Reports the next waiting task to tokio, or ends the round if none waits or the round is old. The
+    /// caller's round may have been ended meanwhile and a new one begun. That is harmless: a task of the new
+    /// round then gets its turn early.
     fn pass_turn(&self) {
         let mut round = self.round.lock();
         round.waiting.retain(|task| !task.has_ended.load(SeqCst));
@@ -120,17 +136,20 @@ impl CalmQueue {
         {
             drop(round);
             next.has_turn.store(true, SeqCst);
-            return next.waker.wake();
+            next.waker.wake();
+            return;
         }
         round.end();
     }
 }
 
-/// It stands between a task's sockets, timers and channels and its waker in tokio.
+/// The waker that a queued future gives to its sockets, timers and channels. It sends their wake-ups through
+/// the queue.
 struct Task {
     queue: Arc<CalmQueue>,
+    /// tokio's waker for the task.
     waker: AtomicWaker,
-    /// Further wake-ups before the next poll change nothing.
+    /// True from a wake-up until the next poll. Further wake-ups in that time are ignored.
     is_woken: AtomicBool,
     /// This task was reported as part of a round, so the end of its next poll reports the next one.
     has_turn: AtomicBool,
@@ -197,7 +216,8 @@ impl<F: Future> Future for Queued<F> {
             return future.as_mut().poll(context);
         };
         task.waker.register(context.waker());
-        // A swap, unlike a store, shows this thread all that happened before a wake-up that changed nothing.
+        // This is a swap and not a store, because only a read synchronizes with the wake-ups that were
+        // ignored. The poll must see what their senders wrote before them.
         task.is_woken.swap(false, SeqCst);
         let _turn = task.take_turn();
         future.as_mut().poll(&mut Context::from_waker(&waker_ref(task)))
@@ -209,6 +229,7 @@ impl<F: Future> Future for Queued<F> {
 impl<F> Drop for Queued<F> {
     fn drop(&mut self) {
         if let Some(task) = &self.task {
+            // From now on, every wake-up is ignored.
             task.is_woken.store(true, SeqCst);
             task.has_ended.store(true, SeqCst);
             drop(task.take_turn());

@@ -42,7 +42,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// A request reads the clock a dozen times, and the arithmetic of `std::time` costs more than the reading.
+/// This avoids `std::time`, whose arithmetic costs more than the reading itself. A request reads the clock a
+/// dozen times.
 pub(super) fn read_ms(clock: ClockId) -> i64 {
     let time = clock_gettime(clock);
     time.tv_sec * 1_000 + time.tv_nsec / 1_000_000

@@ -64,7 +64,7 @@ pub trait DiskFile: Send + Sync + Debug {
         let file = self.as_file().ok_or(io::ErrorKind::Unsupported)?;
         file.set_modified(UNIX_EPOCH + Duration::from_millis(modified_ms.max(0).unsigned_abs()))
     }
-    /// False if [`Self::is_cached_at`] cannot tell, so that any read may wait.
+    /// True if [`Self::is_cached_at`] is reliable for this file. If not, any read may wait for the device.
     fn foretells_waits(&self) -> bool {
         true
     }
@@ -76,7 +76,8 @@ pub trait DiskFile: Send + Sync + Debug {
     fn read_cached(&self, _buffer: &mut [u8], _position: u64) -> bool {
         false
     }
-    /// If the file lies in memory, some of its bytes from `position` on, which are sent without a copy.
+    /// For a file that lies in memory, returns bytes from `position` on, so that they can be sent without a
+    /// copy. They need not reach to the end of the file.
     fn memory_at(&self, _position: u64) -> Option<&[u8]> {
         None
     }
@@ -168,24 +169,33 @@ pub struct FileSlice {
 /// Tells whether a log was truncated after a [`FileSlice`] of it was made. Other records, which may be
 /// uncommitted, can then lie at the same positions. The default guard is for files that never change.
 #[derive(Debug, Clone, Default)]
-pub struct TruncationGuard(Option<(Arc<AtomicU64>, u64)>);
+pub struct TruncationGuard(Option<TruncationCount>);
+
+#[derive(Debug, Clone)]
+struct TruncationCount {
+    current: Arc<AtomicU64>,
+    /// The count when the slice was made.
+    seen: u64,
+}
 
 impl TruncationGuard {
     /// The log raises `truncations` before it changes any file.
     pub fn new(truncations: &Arc<AtomicU64>) -> Self {
-        Self(Some((
-            Arc::clone(truncations),
-            truncations.load(Ordering::Acquire),
-        )))
+        Self(Some(TruncationCount {
+            current: Arc::clone(truncations),
+            seen: truncations.load(Ordering::Acquire),
+        }))
     }
 
     pub fn check(&self) -> io::Result<()> {
-        match &self.0 {
-            Some((count, seen)) if count.load(Ordering::Acquire) != *seen => Err(io::Error::other(
+        if let Some(count) = &self.0
+            && count.current.load(Ordering::Acquire) != count.seen
+        {
+            return Err(io::Error::other(
                 "the log was truncated while its records were being sent",
-            )),
-            _ => Ok(()),
+            ));
         }
+        Ok(())
     }
 }
 
@@ -202,7 +212,8 @@ impl SystemDisk {
 #[derive(Debug)]
 struct SystemFile {
     file: File,
-    /// It is asked for at once, because asking a stalled network file system waits.
+    /// This is read when the file is opened, because a later `stat` would hang on a stalled network file
+    /// system.
     device: u64,
     foretells_waits: OnceLock<bool>,
 }
@@ -230,6 +241,7 @@ impl DiskFile for SystemFile {
 
     fn write_all_vectored_at(&self, parts: &[&[u8]], mut position: u64) -> io::Result<()> {
         for chunk in parts.chunks(VECTORED_PARTS_MAX) {
+            // The array is filled up with empty slices, which `rest` leaves out.
             let mut slices: [IoSlice<'_>; VECTORED_PARTS_MAX] =
                 std::array::from_fn(|index| IoSlice::new(chunk.get(index).copied().unwrap_or_default()));
             let mut rest = &mut slices[..chunk.len()];
@@ -278,7 +290,8 @@ impl DiskFile for SystemFile {
 
     fn is_cached_at(&self, position: u64) -> bool {
         let read = platform::read_without_waiting(&self.file, &mut [0], position);
-        !read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        let would_wait = read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+        !would_wait
     }
 
     fn read_cached(&self, buffer: &mut [u8], position: u64) -> bool {
@@ -301,8 +314,11 @@ fn temporary_path(path: &Path) -> PathBuf {
 }
 
 /// A temporary file that could not be completed must not take space on a full disk.
-fn remove_temporary(temporary: &Path) {
-    let _ = fs::remove_file(temporary);
+fn remove_if_failed(temporary: &Path, result: io::Result<()>) -> io::Result<()> {
+    if result.is_err() {
+        let _ = fs::remove_file(temporary);
+    }
+    result
 }
 
 impl Disk for SystemDisk {
@@ -341,18 +357,18 @@ impl Disk for SystemDisk {
     fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let temporary = temporary_path(path);
         let file = File::create(&temporary)?;
-        file.write_all_at(content, 0)
+        let renamed = file
+            .write_all_at(content, 0)
             .and_then(|()| file.sync_data())
-            .and_then(|()| fs::rename(&temporary, path))
-            .inspect_err(|_| remove_temporary(&temporary))?;
+            .and_then(|()| fs::rename(&temporary, path));
+        remove_if_failed(&temporary, renamed)?;
         path.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let temporary = temporary_path(path);
-        fs::write(&temporary, content)
-            .and_then(|()| fs::rename(&temporary, path))
-            .inspect_err(|_| remove_temporary(&temporary))
+        let renamed = fs::write(&temporary, content).and_then(|()| fs::rename(&temporary, path));
+        remove_if_failed(&temporary, renamed)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -377,7 +393,7 @@ impl Disk for SystemDisk {
             let entry = entry?;
             let mut kind = entry.file_type()?;
             if kind.is_symlink() {
-                // The link may lead to records on a disk that is not mounted, so it must not be skipped.
+                // A broken link is an error and is not skipped: it may lead to a log on an unmounted disk.
                 let target = fs::metadata(entry.path()).map_err(|error| {
                     io::Error::other(format!(
                         "the link {} cannot be followed: {error}",

@@ -1,7 +1,10 @@
-//! Serves routes over HTTP/1.1, with or without TLS. Only a port for programs keeps its connections open.
+//! Serves the caller's routes over HTTP/1.1, with or without TLS.
 //!
-//! This file knows no route. It bounds what a peer can hold: at the limit of connections, the address that
-//! has the most gives one up, the oldest without an open request. So no peer locks the others out.
+//! There are three kinds of port. A plain one, as for metrics, closes each connection after one request. A
+//! port *for browsers* does so too, but accepts larger request heads. A port *for programs*, as for the
+//! schema registry, keeps its connections open and allows more of them.
+//!
+//! No peer can lock the others out: at the limit of connections, the address that has the most gives one up.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
@@ -27,21 +30,26 @@ use tokio_rustls::TlsAcceptor;
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// A browser sends the cookies of all programs on a host, whatever their ports.
 const BROWSER_HEAD_BYTES_MAX: usize = 64 * 1024;
-const PROGRAM_BUFFER_BYTES: usize = 16 * 1024;
+const PROGRAM_HEAD_BYTES_MAX: usize = 16 * 1024;
+/// This holds for plain ports and ports for browsers.
 const CONNECTIONS_MAX: usize = 64;
-/// It covers the TLS handshake and the head of the request.
+/// Below a port's limit, ended connections are looked for whenever the count is a multiple of this.
+const CONNECTIONS_PER_SEARCH: usize = 64;
+/// The time for the TLS handshake and the head of the first request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// It covers making and writing the response. An idle connection is closed after once or twice this time.
+/// The time to make and write a response. Progress is checked at this interval, so a connection without any
+/// is closed after one to two intervals.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(50);
 /// The pause after a failed `accept`, which mostly means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A port for programs takes a quarter of the descriptors that the process may open, and no more than this.
+/// A port for programs takes a quarter of the descriptors that the process may open, and at most 4096.
+/// `None` means that the process has no limit.
 pub(crate) fn program_connections_max(descriptors: Option<u64>) -> usize {
     descriptors.map_or(u64::MAX, |all| all / 4).min(4096) as usize
 }
 
-/// It is asked for each connection, so that certificates can be renewed.
+/// The server calls this for each connection, so that certificates can be renewed.
 pub(crate) type TlsSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 /// The two ends of a connection. Each request has them among its extensions.
@@ -58,7 +66,7 @@ pub(crate) struct ConnectionPulse(Arc<Activity>);
 impl ConnectionPulse {
     /// Says that the response has advanced, which gives it as much time as a new request has.
     pub(crate) fn beat(&self) {
-        self.0.requests.fetch_add(1, Ordering::Relaxed);
+        self.0.progress.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -82,7 +90,7 @@ impl HttpServer {
         routes: Router,
         runtime: &Handle,
     ) -> io::Result<Self> {
-        Self::of(listener, tls, Routes::new(routes, HEAD_BYTES_MAX), runtime)
+        Self::spawn(listener, tls, PortSettings::new(routes, HEAD_BYTES_MAX), runtime)
     }
 
     pub(crate) fn start_for_browsers(
@@ -91,10 +99,10 @@ impl HttpServer {
         routes: Router,
         runtime: &Handle,
     ) -> io::Result<Self> {
-        Self::of(
+        Self::spawn(
             listener,
             tls,
-            Routes::new(routes, BROWSER_HEAD_BYTES_MAX),
+            PortSettings::new(routes, BROWSER_HEAD_BYTES_MAX),
             runtime,
         )
     }
@@ -106,37 +114,37 @@ impl HttpServer {
         connections_max: usize,
         runtime: &Handle,
     ) -> io::Result<Self> {
-        let routes = Routes {
+        let port = PortSettings {
             connections_max,
             keeps_alive: true,
-            ..Routes::new(routes, PROGRAM_BUFFER_BYTES)
+            ..PortSettings::new(routes, PROGRAM_HEAD_BYTES_MAX)
         };
-        Self::of(listener, tls, routes, runtime)
+        Self::spawn(listener, tls, port, runtime)
     }
 
-    fn of(
+    fn spawn(
         listener: TcpListener,
         tls: Option<TlsSource>,
-        routes: Routes,
+        port: PortSettings,
         runtime: &Handle,
     ) -> io::Result<Self> {
         let _entered = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let accepting = runtime.spawn(accept(listener, tls, routes));
+        let accepting = runtime.spawn(accept(listener, tls, port));
         Ok(Self { accepting })
     }
 }
 
-/// The routes, with the limits of their port.
+/// The routes of a port, with its limits.
 #[derive(Clone)]
-struct Routes {
+struct PortSettings {
     router: Router,
     head_bytes_max: usize,
     connections_max: usize,
     keeps_alive: bool,
 }
 
-impl Routes {
+impl PortSettings {
     fn new(router: Router, head_bytes_max: usize) -> Self {
         Self {
             router,
@@ -150,22 +158,22 @@ impl Routes {
 /// What has happened on a connection.
 #[derive(Default)]
 struct Activity {
-    /// It counts the heads of requests that have arrived, and the beats of a `ConnectionPulse`.
-    requests: AtomicU64,
+    /// Counts the heads of requests that have arrived, and the beats of a `ConnectionPulse`.
+    progress: AtomicU64,
     has_open_request: AtomicBool,
 }
 
-async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, routes: Routes) {
+async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, port: PortSettings) {
     let mut connections = HttpConnections::default();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        connections.make_room(routes.connections_max);
+        connections.make_room(port.connections_max);
         let activity = Arc::<Activity>::default();
         let tls = tls.as_ref().map(|source| TlsAcceptor::from(source()));
-        let serving = serve(stream, tls, routes.clone(), activity.clone());
+        let serving = serve(stream, tls, port.clone(), activity.clone());
         let overdue = until_overdue(activity.clone());
         let task = tokio::spawn(async {
             tokio::select! {
@@ -181,7 +189,8 @@ async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, route
             peer: machine_of(peer),
             activity,
         });
-        // A flood of connections must not push out one whose request has arrived but is still unread.
+        // This lets the new connection read its request. Otherwise it would still look idle, and a flood of
+        // further connections could push it out.
         tokio::task::yield_now().await;
     }
 }
@@ -194,10 +203,17 @@ fn machine_of(peer: SocketAddr) -> IpAddr {
     }
 }
 
+/// Returns when no request has arrived within `REQUEST_TIMEOUT`, or later when a whole `RESPONSE_TIMEOUT`
+/// between two checks has brought no progress.
 async fn until_overdue(activity: Arc<Activity>) {
     sleep(REQUEST_TIMEOUT).await;
     let mut seen = 0;
-    while std::mem::replace(&mut seen, activity.requests.load(Ordering::Relaxed)) != seen {
+    loop {
+        let progress = activity.progress.load(Ordering::Relaxed);
+        if progress == seen {
+            return;
+        }
+        seen = progress;
         sleep(RESPONSE_TIMEOUT).await;
     }
 }
@@ -222,34 +238,37 @@ struct HttpConnections {
 
 impl HttpConnections {
     fn make_room(&mut self, connections_max: usize) {
-        // A port for programs has many, so it looks for those that have ended only now and then.
-        if self.open.len() >= connections_max || self.open.len().is_multiple_of(CONNECTIONS_MAX) {
+        // The search for ended connections visits them all, so below the limit it runs only now and then.
+        let is_search_due = self.open.len().is_multiple_of(CONNECTIONS_PER_SEARCH);
+        if self.open.len() >= connections_max || is_search_due {
             self.open.retain(|connection| !connection.task.is_finished());
         }
-        if self.open.len() >= connections_max {
-            let mut counts = HashMap::<IpAddr, usize>::new();
-            self.open
-                .iter()
-                .for_each(|connection| *counts.entry(connection.peer).or_default() += 1);
-            // The lowest rank is closed: a connection of the peer that has the most, if possible one without
-            // a request, and of those the oldest.
-            let rank = |index: &usize| {
-                let HttpConnection { peer, activity, .. } = &self.open[*index];
-                (
-                    Reverse(counts[peer]),
-                    activity.has_open_request.load(Ordering::Relaxed),
-                )
-            };
-            let first = (0..self.open.len()).min_by_key(rank);
-            self.open.remove(first.unwrap_or(0));
+        if self.open.len() >= connections_max
+            && let Some(index) = self.index_to_close()
+        {
+            self.open.remove(index);
         }
+    }
+
+    /// Picks a connection of the peer that has the most: if possible one without an open request, and of
+    /// those the oldest.
+    fn index_to_close(&self) -> Option<usize> {
+        let mut counts = HashMap::<IpAddr, usize>::new();
+        for connection in &self.open {
+            *counts.entry(connection.peer).or_default() += 1;
+        }
+        (0..self.open.len()).min_by_key(|index| {
+            let HttpConnection { peer, activity, .. } = &self.open[*index];
+            let has_open_request = activity.has_open_request.load(Ordering::Relaxed);
+            (Reverse(counts[peer]), has_open_request)
+        })
     }
 }
 
 async fn serve(
     stream: TcpStream,
     tls: Option<TlsAcceptor>,
-    routes: Routes,
+    port: PortSettings,
     activity: Arc<Activity>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
@@ -258,31 +277,33 @@ async fn serve(
         peer: stream.peer_addr()?,
     };
     match tls {
-        Some(tls) => answer(tls.accept(stream).await?, ends, routes, activity).await,
-        None => answer(stream, ends, routes, activity).await,
+        Some(tls) => answer(tls.accept(stream).await?, ends, port, activity).await,
+        None => answer(stream, ends, port, activity).await,
     }
 }
 
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     ends: ConnectionEnds,
-    Routes {
+    PortSettings {
         router,
         head_bytes_max,
         keeps_alive,
         ..
-    }: Routes,
+    }: PortSettings,
     activity: Arc<Activity>,
 ) -> io::Result<()> {
     let routes = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        activity.requests.fetch_add(1, Ordering::Relaxed);
+        activity.progress.fetch_add(1, Ordering::Relaxed);
         activity.has_open_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(ends);
         request.extensions_mut().insert(ConnectionPulse(activity.clone()));
         let (responding, activity) = (routes.call(request), activity.clone());
         async move {
             let response = responding.await;
+            // Without keep-alive, the one request counts as open until its response is written and the
+            // connection ends.
             activity.has_open_request.store(!keeps_alive, Ordering::Relaxed);
             response
         }

@@ -1,15 +1,16 @@
-//! Sees to it that a runtime's sockets and timers are polled while one of its workers is busy.
+//! The *lookout*, a thread that keeps a runtime's sockets and timers polled while one of its workers is busy.
 //!
-//! In tokio, one idle worker waits for sockets and timers, and the others sleep until a task wakes them. When
-//! that worker gets a task, no other takes over its job, so a long task would stop all connections. The
-//! lookout notices that and spawns an empty task. The worker that wakes for it then finds the job vacant.
+//! In tokio, one idle worker polls the sockets and timers, and the others sleep until a task wakes them. When
+//! the polling worker gets a task, no other takes over the polling, so a long task would stop all
+//! connections. The lookout then spawns an empty task. A second worker wakes to run it, and polls afterwards.
 //!
 //! Waking a second worker for every request would cost more than a small request does. The lookout instead
 //! looks every 10 ms, and sleeps while all workers do.
 //!
-//! It also serves the runtime's [`CalmQueue`]. While the process is *calm*, which means that one processor is
-//! enough, tasks wait in that queue to take turns on one worker. Such a series of turns is a *round*. The
-//! lookout tells the queue whether the process is calm, and ends a round that has lasted too long.
+//! The lookout also serves the runtime's [`CalmQueue`]. While the process is *calm*, which means that one
+//! processor is enough, tasks wait in that queue to take turns on one worker. Such a series of turns is a
+//! *round*. The lookout tells the queue whether the process is calm, and ends a round that has lasted too
+//! long.
 
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;
@@ -28,7 +29,8 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const LOAD_INTERVAL: Duration = Duration::from_millis(50);
 /// A process that uses less of one processor is calm.
 const CALM_PERCENT_MAX: u32 = 80;
-/// A single timer or request ends with one park. With more, the lookout would soon be woken again, which
+/// The lookout goes to sleep only after an `INTERVAL` in which workers went idle (*parked*) at most this
+/// often. A single timer or request causes one park. After more, the lookout would soon be woken again, which
 /// costs more than staying awake.
 const PARKS_OF_A_QUIET_INTERVAL_MAX: u64 = 1;
 
@@ -36,7 +38,7 @@ const PARKS_OF_A_QUIET_INTERVAL_MAX: u64 = 1;
 #[derive(Default)]
 struct Activity {
     parked_workers: AtomicUsize,
-    /// Counts how often a worker went idle. Each such worker polls, unless another one does.
+    /// Counts how often a worker went idle. Such a worker polls the sockets, unless another one does.
     parks: AtomicU64,
     is_lookout_asleep: AtomicBool,
     has_runtime_ended: AtomicBool,
@@ -51,6 +53,7 @@ impl Activity {
 
     fn on_unpark(&self) {
         self.parked_workers.fetch_sub(1, SeqCst);
+        // The load spares most calls the write to a shared flag. The swap lets only one worker do the waking.
         if self.is_lookout_asleep.load(SeqCst) && self.is_lookout_asleep.swap(false, SeqCst) {
             self.wake_lookout();
         }
@@ -111,18 +114,22 @@ impl Load {
         }
     }
 
-    /// Once in each [`LOAD_INTERVAL`], this says whether the process was calm in it.
-    fn judge(&mut self) -> Option<bool> {
-        let elapsed = Some(self.since.elapsed()).filter(|elapsed| *elapsed >= LOAD_INTERVAL)?;
-        let before = std::mem::replace(self, Self::from_now(self.cpu_time));
-        Some(is_calm(
-            self.used_before.saturating_sub(before.used_before),
-            elapsed,
-        ))
+    /// Returns `None` until [`LOAD_INTERVAL`] has passed. Then it says whether the process was calm in that
+    /// time, and begins the next measurement.
+    fn finish_interval(&mut self) -> Option<bool> {
+        let elapsed = self.since.elapsed();
+        if elapsed < LOAD_INTERVAL {
+            return None;
+        }
+        let next = Self::from_now(self.cpu_time);
+        let used = next.used_before.saturating_sub(self.used_before);
+        *self = next;
+        Some(is_calm(used, elapsed))
     }
 }
 
-/// Builds a runtime of `workers` threads, and starts its lookout.
+/// Builds a runtime of `workers` threads, and starts its lookout. Without `uses_calm_queue`, the lookout
+/// still gets a queue, but no thread adopts that queue, so no task ever waits in it.
 pub(crate) fn watched_runtime(
     builder: &mut Builder,
     workers: usize,
@@ -174,17 +181,19 @@ fn keep_watch(
         let parks = activity.parks.load(SeqCst);
         thread::sleep(INTERVAL);
         queue.end_old_round();
-        if let Some(is_calm) = load.judge() {
+        if let Some(is_calm) = load.finish_interval() {
             queue.set_calm(is_calm);
         }
         let new_parks = activity.parks.load(SeqCst) - parks;
         if new_parks == 0 && !activity.is_idle(workers) {
-            // No worker has turned to the sockets since the last look. One that wakes for this will.
+            // A worker is busy, and none has gone back to the sockets since the last look. This task wakes
+            // another worker, which then polls them.
             runtime.spawn(async {});
         } else if new_parks <= PARKS_OF_A_QUIET_INTERVAL_MAX && activity.is_idle(workers) {
             // No task may wait in the queue while nobody watches it.
             queue.set_calm(false);
             activity.sleep_while_idle(workers);
+            // All workers were idle, so the process counts as calm until the next measurement ends.
             queue.set_calm(true);
             load = Load::from_now(cpu_time);
         }

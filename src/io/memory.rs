@@ -7,6 +7,7 @@ use super::platform;
 
 /// The machine's memory, or the limit of the process's control group if that is lower.
 pub(crate) fn usable_bytes() -> u64 {
+    // Without that file, the process is taken to be in the root group of cgroup v2.
     let membership = platform::read_proc("self/cgroup").unwrap_or_else(|| "0::/".to_owned());
     let limits = cgroup_limits(Path::new("/sys/fs/cgroup"), &membership);
     limits
@@ -18,28 +19,28 @@ pub(crate) fn usable_bytes() -> u64 {
 /// `membership` has lines like `4:memory:/docker/1`. The line of cgroup v2 names no controller.
 fn cgroup_limits(root: &Path, membership: &str) -> Vec<u64> {
     let mut limits = Vec::new();
-    for (controllers, group) in membership
-        .lines()
-        .filter_map(|line| line.split_once(':')?.1.split_once(":/"))
-    {
+    for line in membership.lines() {
+        let Some((_hierarchy_id, rest)) = line.split_once(':') else {
+            continue;
+        };
+        let Some((controllers, group)) = rest.split_once(":/") else {
+            continue;
+        };
         let files: &[&str] = match controllers {
             "" => &["memory.max", "memory.high"],
             _ => &["memory.limit_in_bytes"],
         };
         for group in Path::new(group).ancestors() {
             let dir = root.join(controllers).join(group);
-            // A group without a limit has the word "max" here.
-            let read = |file| {
-                fs::read_to_string(dir.join(file))
-                    .ok()?
-                    .trim()
-                    .parse::<u64>()
-                    .ok()
-            };
-            limits.extend(files.iter().filter_map(read));
+            limits.extend(files.iter().filter_map(|file| read_limit(&dir.join(file))));
         }
     }
     limits
+}
+
+/// Returns `None` if the file is missing, or has the word "max", which means no limit.
+fn read_limit(path: &Path) -> Option<u64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]

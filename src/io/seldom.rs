@@ -1,4 +1,4 @@
-//! Spares a busy task the polls of a future that seldom gets ahead, such as the wait for a shutdown.
+//! Spares a busy task the polls of a future that is seldom ready, such as the wait for a shutdown.
 //!
 //! `select!` polls all its branches whenever one of them wakes the task. A future in a [`Seldom`] has a waker
 //! of its own, and is polled only after that one was woken.
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+/// The future's own waker. It notes the wake-up, and passes it on to the task.
 struct Relay {
     is_woken: AtomicBool,
     task: Waker,
@@ -35,16 +36,24 @@ impl<F: Future> Future for Seldom<'_, F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (Self { future, relay }, task) = (self.get_mut(), context.waker());
-        // `will_wake` also compares the functions of two wakers, of which the compiler may have made copies.
-        relay.take_if(|relay| relay.task.data() != task.data());
+        let Self { future, relay } = self.get_mut();
+        let task = context.waker();
+        // A relay that wakes another task is replaced. `Waker::will_wake` is not used, because it also
+        // compares vtables, which the compiler may have duplicated.
+        if relay
+            .as_ref()
+            .is_some_and(|relay| relay.task.data() != task.data())
+        {
+            *relay = None;
+        }
         let relay = relay.get_or_insert_with(|| {
             Arc::new(Relay {
                 is_woken: AtomicBool::new(true),
                 task: task.clone(),
             })
         });
-        if !relay.is_woken.swap(false, Ordering::SeqCst) {
+        let was_woken = relay.is_woken.swap(false, Ordering::SeqCst);
+        if !was_woken {
             return Poll::Pending;
         }
         future

@@ -1,4 +1,4 @@
-//! The signals that stop a node in order, and those that it survives.
+//! The signals that shut a node down cleanly, and those that it ignores.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,8 +18,8 @@ impl StopSignals {
         if let Some(kept) = KEPT.lock().take() {
             return Ok(kept);
         }
-        // Scripts send these to get a JVM's thread dump or to rotate logs. Tokio's handler outlives the
-        // listener, so from now on they have no effect.
+        // Scripts send these to get a JVM's thread dump or to rotate logs, and by default they would end the
+        // process. Listening installs tokio's handler, which stays after the drop, so they are ignored.
         for harmless in [
             SignalKind::quit(),
             SignalKind::user_defined1(),
@@ -34,8 +34,8 @@ impl StopSignals {
         Ok(Self(signals))
     }
 
-    /// Tokio's handlers stay installed, so a signal between two listeners would be lost. The next
-    /// [`Self::listen`] continues this one.
+    /// Hands this listener to the next [`Self::listen`]. If it were dropped instead, tokio's handlers would
+    /// stay installed and swallow a signal that arrives before that call.
     pub(crate) fn keep_for_the_node(self) {
         *KEPT.lock() = Some(self);
     }

@@ -49,6 +49,25 @@ struct PlannedFailure {
     torn_percent: usize,
 }
 
+impl PlannedFailure {
+    /// Fails one call, after `remaining` successful ones.
+    fn once(operation: SimOperation, remaining: u64, kind: io::ErrorKind) -> Self {
+        Self {
+            operation,
+            remaining,
+            forever: false,
+            kind,
+            torn_percent: 0,
+        }
+    }
+}
+
+struct FailedCall {
+    error: io::Error,
+    /// The percentage of its bytes that a write still gets through.
+    torn_percent: usize,
+}
+
 #[derive(Debug, Default, Clone)]
 struct FileContent {
     bytes: Vec<u8>,
@@ -89,7 +108,8 @@ struct SimFileSystem {
     failures: Vec<PlannedFailure>,
     /// The directories that fail, each with true if it can still be read.
     broken: BTreeMap<PathBuf, bool>,
-    /// The file of each `fail_write_back`, in order. An open file or a lock reports only the later ones.
+    /// The file of each `fail_write_back`, in order. An open file or a lock reports only the failures that
+    /// were added after it was opened.
     failed_write_backs: Vec<Inode>,
     now_ms: i64,
     writes: u64,
@@ -113,14 +133,17 @@ fn not_found(path: &Path) -> io::Error {
 }
 
 impl SimFileSystem {
-    /// Counts a call. If it must fail, this returns the error and the percentage of a write that gets
-    /// through.
-    fn count_call(&mut self, operation: SimOperation, path: &Path) -> Result<(), (io::Error, usize)> {
+    /// Counts a call, and fails it if its directory is broken or a planned failure is due.
+    fn count_call(&mut self, operation: SimOperation, path: &Path) -> Result<(), FailedCall> {
         let is_change = !matches!(operation, SimOperation::Open | SimOperation::Read);
         self.changes += u64::from(is_change);
         for (directory, can_be_read) in &self.broken {
-            if path.starts_with(directory) && !(*can_be_read && operation == SimOperation::Read) {
-                return Err((io::Error::other("simulated failure of a device"), 0));
+            let is_allowed = *can_be_read && operation == SimOperation::Read;
+            if path.starts_with(directory) && !is_allowed {
+                return Err(FailedCall {
+                    error: io::Error::other("simulated failure of a device"),
+                    torn_percent: 0,
+                });
             }
         }
         for index in 0..self.failures.len() {
@@ -139,13 +162,14 @@ impl SimFileSystem {
             if !failure.forever {
                 self.failures.remove(index);
             }
-            return Err((error, torn_percent));
+            return Err(FailedCall { error, torn_percent });
         }
         Ok(())
     }
 
-    fn check(&mut self, operation: SimOperation, path: &Path) -> io::Result<()> {
-        self.count_call(operation, path).map_err(|(error, _)| error)
+    /// `count_call` for the calls that cannot be torn.
+    fn begin_call(&mut self, operation: SimOperation, path: &Path) -> io::Result<()> {
+        self.count_call(operation, path).map_err(|failed| failed.error)
     }
 
     fn inode(&self, path: &Path) -> io::Result<Inode> {
@@ -188,8 +212,8 @@ impl SimFileSystem {
         let free = usize::try_from(capacity.saturating_sub(self.used())).unwrap_or(usize::MAX);
         let end = self.content(inode).bytes.len();
         // Bytes that overwrite the file's content need no space.
-        let grows_from = end.max(position) - position;
-        length.min(grows_from.saturating_add(free))
+        let overwritable = end.saturating_sub(position);
+        length.min(overwritable.saturating_add(free))
     }
 
     fn write(&mut self, inode: Inode, data: &[u8], position: usize) {
@@ -202,6 +226,7 @@ impl SimFileSystem {
         content.modified_ms = now_ms;
     }
 
+    /// Makes the files that are directly in the directory, and its subdirectories, durable by name.
     fn sync_names_of(&mut self, directory: &Path) {
         let removed = files_in(&self.durable_names, directory).filter(|path| !self.names.contains_key(*path));
         for path in Vec::from_iter(removed.cloned()) {
@@ -228,25 +253,33 @@ impl SimFileSystem {
                 to.display().to_string(),
             ));
         }
-        let moved = |path: &Path| path.strip_prefix(from).ok().map(|rest| join(to, rest));
-        self.names = std::mem::take(&mut self.names)
-            .into_iter()
-            .map(|(path, inode)| (moved(&path).unwrap_or(path), inode))
-            .collect();
-        self.directories = std::mem::take(&mut self.directories)
-            .into_iter()
-            .map(|path| moved(&path).unwrap_or(path))
-            .collect();
-        // The simulation treats the rename of a folder as durable at once.
-        self.durable_names = std::mem::take(&mut self.durable_names)
-            .into_iter()
-            .map(|(path, inode)| (moved(&path).unwrap_or(path), inode))
-            .collect();
-        self.durable_directories = std::mem::take(&mut self.durable_directories)
-            .into_iter()
-            .map(|path| moved(&path).unwrap_or(path))
-            .collect();
+        // The simulation treats the rename of a directory as durable at once.
+        let moved = |path: PathBuf| path_after_rename(path, from, to);
+        for names in [&mut self.names, &mut self.durable_names] {
+            let before = std::mem::take(names).into_iter();
+            *names = before.map(|(path, inode)| (moved(path), inode)).collect();
+        }
+        for directories in [&mut self.directories, &mut self.durable_directories] {
+            *directories = std::mem::take(directories).into_iter().map(moved).collect();
+        }
         Ok(())
+    }
+
+    /// The synced names survive. An unsynced one may survive too, even if the file's bytes do not.
+    fn names_after_power_loss(&self, random: &mut fastrand::Rng) -> BTreeMap<PathBuf, Inode> {
+        let mut names = self.durable_names.clone();
+        for (path, inode) in &self.names {
+            let parent_is_durable = self.durable_directories.contains(path.parent().unwrap_or(path));
+            if !names.contains_key(path) && parent_is_durable && random.bool() {
+                names.insert(path.clone(), *inode);
+            }
+        }
+        // A directory that is lost takes its files along.
+        names.retain(|path, _| {
+            path.parent()
+                .is_none_or(|parent| self.durable_directories.contains(parent))
+        });
+        names
     }
 
     /// The synced bytes survive, and the seed decides about the others.
@@ -257,37 +290,30 @@ impl SimFileSystem {
         }
         match random.u8(0..4) {
             // No unsynced byte reached the device.
-            0 | 1 => result,
+            0 | 1 => {}
             // A prefix of any length reached the device.
             2 => {
                 let length = random.usize(0..=content.bytes.len());
-                for (index, byte) in content.bytes.iter().take(length).enumerate() {
-                    if index < result.len() {
-                        result[index] = *byte;
-                    } else {
-                        result.push(*byte);
-                    }
-                }
-                result
+                result.resize(length.max(content.durable.len()), 0);
+                result[..length].copy_from_slice(&content.bytes[..length]);
             }
             // The new length reached the device, but some sectors are still old or zero.
             _ => {
-                let durable_length = result.len();
-                result.resize(content.bytes.len().max(durable_length), 0);
-                result.truncate(content.bytes.len().max(durable_length));
+                result.resize(content.bytes.len().max(content.durable.len()), 0);
                 for start in (0..content.bytes.len()).step_by(SECTOR_BYTES) {
                     if random.bool() {
                         let end = (start + SECTOR_BYTES).min(content.bytes.len());
                         result[start..end].copy_from_slice(&content.bytes[start..end]);
                     }
                 }
-                result
             }
         }
+        result
     }
 }
 
-/// `sorted` begins at `directory`, and all that is within a directory follows it without a gap.
+/// The paths directly in `directory`. `sorted` must begin at `directory`. Everything within a directory sorts
+/// right after it, so the search ends at the first path outside.
 fn children_of<'a>(
     directory: &'a Path,
     sorted: impl Iterator<Item = &'a PathBuf>,
@@ -306,12 +332,22 @@ fn files_in<'a>(
     )
 }
 
-fn join(base: &Path, rest: &Path) -> PathBuf {
+/// The new path of a file or directory after the directory `from` was renamed to `to`.
+fn path_after_rename(path: PathBuf, from: &Path, to: &Path) -> PathBuf {
+    let Ok(rest) = path.strip_prefix(from) else {
+        return path;
+    };
     if rest.as_os_str().is_empty() {
-        base.to_path_buf()
+        to.to_path_buf()
     } else {
-        base.join(rest)
+        to.join(rest)
     }
+}
+
+fn temporary_path(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".tmp");
+    PathBuf::from(name)
 }
 
 impl SimDisk {
@@ -321,17 +357,23 @@ impl SimDisk {
 
     /// Lets `n` more calls of this kind succeed, and makes the next one fail.
     pub fn fail_nth(&self, operation: SimOperation, n: u64, kind: io::ErrorKind) {
-        self.push_failure(operation, n, false, kind, 0);
+        self.plan(PlannedFailure::once(operation, n, kind));
     }
 
     /// Lets `n` more calls of this kind succeed, and makes all later ones fail.
     pub fn fail_from(&self, operation: SimOperation, n: u64, kind: io::ErrorKind) {
-        self.push_failure(operation, n, true, kind, 0);
+        self.plan(PlannedFailure {
+            forever: true,
+            ..PlannedFailure::once(operation, n, kind)
+        });
     }
 
     /// Lets `n` more writes succeed, and makes the next one fail after `percent` of its bytes.
     pub fn tear_write(&self, n: u64, percent: usize, kind: io::ErrorKind) {
-        self.push_failure(SimOperation::Write, n, false, kind, percent.min(100));
+        self.plan(PlannedFailure {
+            torn_percent: percent.min(100),
+            ..PlannedFailure::once(SimOperation::Write, n, kind)
+        });
     }
 
     /// Makes the calls within these directories fail. Reads still work in one whose value is true.
@@ -355,57 +397,20 @@ impl SimDisk {
         self.state.lock().failures.clear();
     }
 
-    fn push_failure(
-        &self,
-        operation: SimOperation,
-        remaining: u64,
-        forever: bool,
-        kind: io::ErrorKind,
-        torn_percent: usize,
-    ) {
-        self.state.lock().failures.push(PlannedFailure {
-            operation,
-            remaining,
-            forever,
-            kind,
-            torn_percent,
-        });
+    fn plan(&self, failure: PlannedFailure) {
+        self.state.lock().failures.push(failure);
     }
 
     /// Simulates a power loss, and releases all locks. Files that are still open must not be used afterwards.
     pub fn lose_power(&self, seed: u64) {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut state = self.state.lock();
-        // An unsynced name may survive even if the file's bytes do not.
-        let mut names = state.durable_names.clone();
-        for (path, inode) in &state.names {
-            let parent_is_durable = state.durable_directories.contains(path.parent().unwrap_or(path));
-            if !names.contains_key(path) && parent_is_durable && random.bool() {
-                names.insert(path.clone(), *inode);
-            }
+        let names = state.names_after_power_loss(&mut random);
+        for content in state.files.values_mut() {
+            content.bytes = SimFileSystem::bytes_after_power_loss(content, &mut random);
+            content.durable = content.bytes.clone();
+            content.lost = 0..0;
         }
-        // A folder that is lost takes its files along.
-        names.retain(|path, _| {
-            path.parent()
-                .is_none_or(|parent| state.durable_directories.contains(parent))
-        });
-        let files = state
-            .files
-            .iter()
-            .map(|(inode, content)| {
-                let bytes = SimFileSystem::bytes_after_power_loss(content, &mut random);
-                (
-                    *inode,
-                    FileContent {
-                        durable: bytes.clone(),
-                        bytes,
-                        modified_ms: content.modified_ms,
-                        lost: 0..0,
-                    },
-                )
-            })
-            .collect();
-        state.files = files;
         state.power_losses += 1;
         state.directories = state.durable_directories.clone();
         state.names = names.clone();
@@ -445,7 +450,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Makes a file one of another user: it cannot be opened, but it can be renamed and removed.
+    /// Treats a file as if another user owned it: it cannot be opened, but it can be renamed and removed.
     pub fn deny_access(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         let inode = state.inode(path)?;
@@ -473,13 +478,16 @@ impl SimDisk {
         self.state.lock().writes
     }
 
-    fn remove_temporary(&self, temporary: &Path) {
-        let _ = self.remove_file(temporary);
-    }
-
     /// The number of calls so far that match `SimOperation::AnyChange`.
     pub fn changes(&self) -> u64 {
         self.state.lock().changes
+    }
+
+    fn remove_if_failed(&self, temporary: &Path, result: io::Result<()>) -> io::Result<()> {
+        if result.is_err() {
+            let _ = self.remove_file(temporary);
+        }
+        result
     }
 
     /// Copies a real directory onto this disk, durably.
@@ -510,7 +518,7 @@ impl Disk for SimDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Open, path)?;
+        state.begin_call(SimOperation::Open, path)?;
         let inode = match (state.names.get(path).copied(), mode) {
             (Some(inode), _) if state.denied.contains(&inode) => {
                 return Err(io::ErrorKind::PermissionDenied.into());
@@ -534,42 +542,40 @@ impl Disk for SimDisk {
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Read, path)?;
+        state.begin_call(SimOperation::Read, path)?;
         let inode = state.inode(path)?;
         Ok(state.content(inode).bytes.clone())
     }
 
     fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".tmp");
-        let temporary = PathBuf::from(temporary);
+        let temporary = temporary_path(path);
         let file = self.open(&temporary, OpenMode::CreateTruncate)?;
-        file.write_all_at(content, 0)
+        let renamed = file
+            .write_all_at(content, 0)
             .and_then(|()| file.sync_data())
-            .and_then(|()| self.rename(&temporary, path))
-            .inspect_err(|_| self.remove_temporary(&temporary))?;
+            .and_then(|()| self.rename(&temporary, path));
+        self.remove_if_failed(&temporary, renamed)?;
         path.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".tmp");
-        let temporary = PathBuf::from(temporary);
+        let temporary = temporary_path(path);
         let file = self.open(&temporary, OpenMode::CreateTruncate)?;
-        file.write_all_at(content, 0)
-            .and_then(|()| self.rename(&temporary, path))
-            .inspect_err(|_| self.remove_temporary(&temporary))
+        let renamed = file
+            .write_all_at(content, 0)
+            .and_then(|()| self.rename(&temporary, path));
+        self.remove_if_failed(&temporary, renamed)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Rename, from)?;
+        state.begin_call(SimOperation::Rename, from)?;
         state.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Remove, path)?;
+        state.begin_call(SimOperation::Remove, path)?;
         state
             .names
             .remove(path)
@@ -579,12 +585,13 @@ impl Disk for SimDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Remove, path)?;
+        state.begin_call(SimOperation::Remove, path)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
         state.names.retain(|name, _| !name.starts_with(path));
         state.directories.retain(|name| !name.starts_with(path));
+        // Like the rename of a directory, its removal is durable at once.
         state.durable_names.retain(|name, _| !name.starts_with(path));
         state.durable_directories.retain(|name| !name.starts_with(path));
         Ok(())
@@ -592,7 +599,8 @@ impl Disk for SimDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::AnyChange, path)?;
+        // This call has no kind of its own, so of the planned failures only those of any change hit it.
+        state.begin_call(SimOperation::AnyChange, path)?;
         for ancestor in path.ancestors() {
             state.directories.insert(ancestor.to_path_buf());
         }
@@ -605,7 +613,7 @@ impl Disk for SimDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Read, path)?;
+        state.begin_call(SimOperation::Read, path)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -624,14 +632,14 @@ impl Disk for SimDisk {
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Open, path)?;
+        state.begin_call(SimOperation::Open, path)?;
         let inode = state.inode(path)?;
         Ok(state.content(inode).bytes.len() as u64)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Sync, path)?;
+        state.begin_call(SimOperation::Sync, path)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -651,8 +659,8 @@ impl Disk for SimDisk {
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.open(path, OpenMode::Create)?;
-        let taken = !self.state.lock().locked.insert(path.to_path_buf());
-        if taken {
+        let is_held_already = !self.state.lock().locked.insert(path.to_path_buf());
+        if is_held_already {
             return Ok(None);
         }
         Ok(Some(Box::new(SimLock {
@@ -674,7 +682,7 @@ struct SimLock {
 impl DiskLock for SimLock {
     fn sync_file_system(&self) -> io::Result<bool> {
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::Sync, &self.path)?;
+        state.begin_call(SimOperation::Sync, &self.path)?;
         if state.failed_write_backs.len() > self.earlier_failures {
             return Err(io::Error::other("simulated failure of a write-back"));
         }
@@ -704,7 +712,7 @@ struct SimFile {
 }
 
 impl SimFile {
-    fn changeable(&self) -> io::Result<()> {
+    fn check_writable(&self) -> io::Result<()> {
         if self.writable {
             Ok(())
         } else {
@@ -716,7 +724,7 @@ impl SimFile {
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::Read, &self.path)?;
+        state.begin_call(SimOperation::Read, &self.path)?;
         let bytes = &state.content(self.inode).bytes;
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
@@ -729,11 +737,11 @@ impl DiskFile for SimFile {
     }
 
     fn write_all_at(&self, data: &[u8], position: u64) -> io::Result<()> {
-        self.changeable()?;
+        self.check_writable()?;
         let mut state = self.disk.state.lock();
         state.writes += 1;
         let position = position as usize;
-        if let Err((error, torn_percent)) = state.count_call(SimOperation::Write, &self.path) {
+        if let Err(FailedCall { error, torn_percent }) = state.count_call(SimOperation::Write, &self.path) {
             let written = data.len() * torn_percent / 100;
             state.write(self.inode, &data[..written], position);
             return Err(error);
@@ -755,16 +763,16 @@ impl DiskFile for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.changeable()?;
+        self.check_writable()?;
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::SetLen, &self.path)?;
+        state.begin_call(SimOperation::SetLen, &self.path)?;
         state.content(self.inode).bytes.resize(len as usize, 0);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::Sync, &self.path)?;
+        state.begin_call(SimOperation::Sync, &self.path)?;
         state.syncs += 1;
         if state.failed_write_backs[self.earlier_failures..].contains(&self.inode) {
             return Err(io::Error::other("simulated failure of a write-back"));
@@ -776,6 +784,7 @@ impl DiskFile for SimFile {
     fn drop_cache_from(&self, position: u64) -> io::Result<()> {
         let mut state = self.disk.state.lock();
         let content = state.content(self.inode);
+        // Only the cache held the lost bytes. Once it is dropped, reads show zeros in their place.
         if position <= content.lost.start as u64 {
             content.bytes = content.without_lost_bytes();
             content.lost = 0..0;

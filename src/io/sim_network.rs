@@ -27,9 +27,16 @@ thread_local! {
 /// The number of a machine, which is also the last byte of its address.
 pub(crate) type HostId = i32;
 
-/// The client's end of a connection has the id `2n`, and the server's has `2n + 1`. So `id ^ 1` is the other
-/// end.
+/// The client's end of a connection has the id `2n`, and the server's has `2n + 1`.
 type EndId = u64;
+
+fn is_server_end(id: EndId) -> bool {
+    id & 1 == 1
+}
+
+fn other_end(id: EndId) -> EndId {
+    id ^ 1
+}
 
 /// Gets the client's machine, a request and its response, and returns the response to send. With `None`, the
 /// connection is closed instead.
@@ -58,12 +65,17 @@ enum Payload {
 struct Packet {
     from: HostId,
     to: HostId,
+    /// The end that receives the packet.
     end: EndId,
     payload: Payload,
 }
 
-/// A packet's time of arrival, and a number that keeps the order of packets with the same time.
-type Arrival = (i64, u64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Arrival {
+    at_ms: i64,
+    /// Keeps packets that arrive at the same time in the order in which they were posted.
+    number: u64,
+}
 
 #[derive(Default)]
 struct End {
@@ -73,7 +85,7 @@ struct End {
     is_closed: bool,
     received: VecDeque<Bytes>,
     last_received: Bytes,
-    /// A packet never overtakes an earlier one of its connection.
+    /// When the last packet that this end has sent arrives. A later packet never overtakes it.
     last_arrival_ms: i64,
     reader: Option<Waker>,
 }
@@ -95,6 +107,7 @@ struct NetworkState {
     powerless: BTreeSet<HostId>,
     ports: BTreeMap<(HostId, u16), Port>,
     ends: BTreeMap<EndId, End>,
+    /// The packets on their way to each machine.
     travelling: BTreeMap<HostId, BTreeMap<Arrival, Packet>>,
     /// The packets that met a cut or a machine without power.
     held: Vec<(Arrival, Packet)>,
@@ -103,30 +116,30 @@ struct NetworkState {
 }
 
 impl NetworkState {
-    fn number(&mut self) -> u64 {
+    fn take_number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
     }
 
     fn send(&mut self, own: EndId, payload: Payload) {
         let is_late = fastrand::u32(..1000) < self.delays.late_per_mille;
-        let delay_ms = 1 + fastrand::i64(
-            0..=if is_late {
-                LATE_MS_MAX
-            } else {
-                self.delays.jitter_ms
-            },
-        );
+        let jitter_ms = if is_late {
+            LATE_MS_MAX
+        } else {
+            self.delays.jitter_ms
+        };
+        let delay_ms = 1 + fastrand::i64(0..=jitter_ms);
         let Some(end) = self.ends.get_mut(&own).filter(|end| !end.is_closed) else {
             return;
         };
         end.last_arrival_ms = end.last_arrival_ms.max(self.now_ms + delay_ms);
         let (at_ms, from, to) = (end.last_arrival_ms, end.host, end.other_host);
-        self.post(at_ms, from, to, own ^ 1, payload);
+        self.post(at_ms, from, to, other_end(own), payload);
     }
 
     fn post(&mut self, at_ms: i64, from: HostId, to: HostId, end: EndId, payload: Payload) {
-        let arrival = (at_ms, self.number());
+        let number = self.take_number();
+        let arrival = Arrival { at_ms, number };
         let packet = Packet {
             from,
             to,
@@ -145,21 +158,24 @@ impl NetworkState {
             && let Some(port) = self.ports.get_mut(&(to, port)).filter(|port| port.is_listening)
         {
             port.backlog.push_back(end);
-            port.acceptor.take().into_iter().for_each(Waker::wake);
+            wake(&mut port.acceptor);
             self.add_end(end, to, from);
             return self.send(end, Payload::Accepted);
         }
         match (self.ends.get_mut(&end), packet.payload) {
             (None, Payload::Close) => {}
             // A packet for an end that does not exist is answered with a reset, as in TCP.
-            (None, _) => self.post(self.now_ms + 1, to, from, end ^ 1, Payload::Close),
+            (None, _) => self.post(self.now_ms + 1, to, from, other_end(end), Payload::Close),
             (Some(end), payload) => {
                 match payload {
                     Payload::Accepted => end.is_accepted = true,
                     Payload::Frame(frame) if !end.is_closed => end.received.push_back(frame),
-                    _ => end.is_closed = true,
+                    // A frame for a closed end is dropped.
+                    Payload::Frame(_) => {}
+                    // `Connect` does not occur here, because a server's end exists only after its `Connect`.
+                    Payload::Connect { .. } | Payload::Close => end.is_closed = true,
                 }
-                end.reader.take().into_iter().for_each(Waker::wake);
+                wake(&mut end.reader);
             }
         }
     }
@@ -195,6 +211,12 @@ impl NetworkState {
     }
 }
 
+fn wake(waiter: &mut Option<Waker>) {
+    if let Some(waker) = waiter.take() {
+        waker.wake();
+    }
+}
+
 /// The network as the simulation controls it. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct SimNetwork(Arc<Mutex<NetworkState>>);
@@ -213,7 +235,7 @@ impl SimNetwork {
         state.now_ms = now_ms;
         let due = state.travelling.iter().filter(|(_, packets)| {
             let first = packets.first_key_value();
-            first.is_some_and(|(arrival, _)| arrival.0 <= now_ms)
+            first.is_some_and(|(arrival, _)| arrival.at_ms <= now_ms)
         });
         due.map(|(host, _)| *host).collect()
     }
@@ -222,7 +244,7 @@ impl SimNetwork {
     pub(crate) fn deliver(&self, host: HostId) {
         let state = &mut *self.0.lock();
         while let Some(first) = state.travelling.get_mut(&host).and_then(BTreeMap::first_entry)
-            && first.key().0 <= state.now_ms
+            && first.key().at_ms <= state.now_ms
         {
             let (arrival, packet) = first.remove_entry();
             state.arrive(arrival, packet);
@@ -258,14 +280,15 @@ impl SimNetwork {
     /// Breaks the connections that `chosen` picks by their client and their server, as a firewall does.
     pub(crate) fn reset(&self, mut chosen: impl FnMut(HostId, HostId) -> bool) {
         let mut state = self.0.lock();
-        let clients = state.ends.iter().filter(|(id, _)| *id & 1 == 0);
+        let clients = state.ends.iter().filter(|(id, _)| !is_server_end(**id));
         let clients = clients.map(|(id, end)| (*id, end.host, end.other_host));
         let at_ms = state.now_ms + 1;
-        for (id, client, server) in Vec::from_iter(clients) {
+        for (client_end, client, server) in Vec::from_iter(clients) {
             if chosen(client, server) {
-                state.drop_packets(|packet| packet.end & !1 == id);
-                state.post(at_ms, client, server, id + 1, Payload::Close);
-                state.post(at_ms, server, client, id, Payload::Close);
+                let server_end = other_end(client_end);
+                state.drop_packets(|packet| packet.end == client_end || packet.end == server_end);
+                state.post(at_ms, client, server, server_end, Payload::Close);
+                state.post(at_ms, server, client, client_end, Payload::Close);
             }
         }
     }
@@ -334,7 +357,7 @@ impl SimHost {
         let other_host = ip.parse::<Ipv4Addr>().map_err(io::Error::other)?.octets()[3].into();
         let stream = {
             let mut state = self.network.0.lock();
-            let id = 2 * state.number();
+            let id = 2 * state.take_number();
             state.add_end(id, self.id, other_host);
             state.send(id, Payload::Connect { port });
             self.stream(id, other_host)
@@ -349,6 +372,7 @@ impl SimHost {
         SimStream {
             network: self.network.clone(),
             id,
+            // The id of this end stands in for the peer's port.
             peer: SocketAddr::from((Self::ip_of(other_host), id as u16)),
         }
     }
@@ -416,21 +440,19 @@ impl SimStream {
     pub(crate) fn send(&self, mut frame: Bytes) {
         let state = &mut *self.network.0.lock();
         // Only the server's end sends responses, which the filter and the observers see.
-        if self.id & 1 == 1
-            && let (Some(filter), Some(end)) = (&mut state.filter, state.ends.get(&self.id))
-        {
-            match filter(end.other_host, &end.last_received, frame) {
-                Some(response) => frame = response,
-                None => return state.close(self.id),
+        if is_server_end(self.id) {
+            if let (Some(filter), Some(end)) = (&mut state.filter, state.ends.get(&self.id)) {
+                match filter(end.other_host, &end.last_received, frame) {
+                    Some(response) => frame = response,
+                    None => return state.close(self.id),
+                }
             }
-        }
-        if let Some(end) = state
-            .ends
-            .get(&self.id)
-            .filter(|end| self.id & 1 == 1 && !end.is_closed)
-        {
-            for observer in &mut state.observers {
-                observer(&end.last_received, &frame);
+            if let Some(end) = state.ends.get(&self.id)
+                && !end.is_closed
+            {
+                for observer in &mut state.observers {
+                    observer(&end.last_received, &frame);
+                }
             }
         }
         state.send(self.id, Payload::Frame(frame));
@@ -470,6 +492,7 @@ impl SimStream {
         self.wait_for(|_| None::<()>).await;
     }
 
+    /// Waits until `found` returns something for this end. Returns `None` if the connection closes first.
     async fn wait_for<T>(&self, mut found: impl FnMut(&mut End) -> Option<T>) -> Option<T> {
         poll_fn(|context| {
             let mut state = self.network.0.lock();

@@ -1,8 +1,8 @@
 //! The threads of one simulated process. Each is a task of the process's runtime, and works in *turns*, which
 //! nothing interrupts. A *worker* alternates turns and waits. A *job* is a closure with a single turn.
 //!
-//! The queues of threads wake no task. The runtime therefore calls [`SimThreads::look_for_work`] whenever it
-//! has nothing else to do.
+//! Work reaches a worker through a blocking queue, which cannot wake a task. The runtime therefore calls
+//! [`SimThreads::look_for_work`] whenever it has nothing else to do.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -33,7 +33,9 @@ pub(crate) struct SimThreads(Arc<Mutex<Vec<Arc<SimThread>>>>);
 pub(crate) struct SimThread {
     name: String,
     is_job: bool,
+    /// This is `None` during a turn, and once the thread has ended or was killed.
     worker: Mutex<Option<Box<dyn Worker>>>,
+    /// True from the start, or from the arrival of work, until the next turn begins.
     has_work: AtomicBool,
     is_finished: AtomicBool,
     stalled_until: Mutex<Option<Instant>>,
@@ -51,11 +53,13 @@ impl SimThreads {
     }
 
     pub(super) fn spawn_worker(&self, name: &str, worker: Box<dyn Worker>) -> Arc<SimThread> {
-        self.start(name, false, worker)
+        let is_job = false;
+        self.start(name, is_job, worker)
     }
 
     pub(super) fn spawn(&self, name: &str, work: Box<dyn FnOnce() + Send>) -> Arc<SimThread> {
-        self.start(name, true, Box::new(Job(Some(work))))
+        let is_job = true;
+        self.start(name, is_job, Box::new(Job(Some(work))))
     }
 
     pub(super) fn spawn_blocking<T: Send + 'static>(
@@ -93,7 +97,8 @@ impl SimThreads {
         }
     }
 
-    /// Stands in for blocking until a job signals: no other task could run meanwhile, so the job runs here.
+    /// A real thread would block until a job signals it. That would stop the simulation, which has only one
+    /// thread, so the caller runs the oldest waiting job itself.
     pub(super) fn finish_oldest_job(&self) {
         let is_waiting = |thread: &&Arc<SimThread>| thread.is_job && thread.has_work.load(Relaxed);
         let job = self.0.lock().iter().find(is_waiting).cloned();
@@ -110,15 +115,16 @@ impl SimThreads {
     /// Drops the state of all threads, wherever they stand.
     pub(crate) fn kill(&self) {
         let threads = std::mem::take(&mut *self.0.lock());
-        threads
-            .iter()
-            .for_each(|thread| drop(thread.worker.lock().take()));
+        for thread in &threads {
+            drop(thread.worker.lock().take());
+        }
     }
 }
 
 /// Most work starts at once, but some is overtaken by what happens in the next milliseconds.
 fn start_delay() -> Duration {
-    TICK * [0, 0, 0, 1, 2, 5, 20][fastrand::usize(..7)]
+    const DELAY_TICKS: [u32; 7] = [0, 0, 0, 1, 2, 5, 20];
+    TICK * DELAY_TICKS[fastrand::usize(..DELAY_TICKS.len())]
 }
 
 impl SimThread {
@@ -147,7 +153,10 @@ impl SimThread {
         let mut worker = self.worker.lock().take()?;
         self.has_work.store(false, Relaxed);
         let wait = worker.turn();
-        *self.worker.lock() = wait.map(|_| worker);
+        match wait {
+            Some(_) => *self.worker.lock() = Some(worker),
+            None => drop(worker),
+        }
         self.is_finished.store(wait.is_none(), Relaxed);
         wait
     }
@@ -186,7 +195,8 @@ struct Job(Option<Box<dyn FnOnce() + Send>>);
 
 impl Worker for Job {
     fn turn(&mut self) -> Option<Duration> {
-        self.0.take()?();
+        let work = self.0.take()?;
+        work();
         None
     }
 

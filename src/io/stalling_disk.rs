@@ -20,6 +20,7 @@ pub enum StallingCall {
 
 #[derive(Debug, Default)]
 struct StallState {
+    /// The calls that hang: those of this kind on files under this path.
     stalled: Option<(PathBuf, StallingCall)>,
     hanging: usize,
     syncs: usize,
@@ -32,15 +33,15 @@ struct Stall {
 }
 
 impl StallState {
-    fn hangs(&self, path: &Path, call: StallingCall) -> bool {
+    fn is_stalled(&self, path: &Path, call: StallingCall) -> bool {
         let stalled = self.stalled.as_ref();
-        stalled.is_some_and(|(prefix, stalls)| *stalls == call && path.starts_with(prefix))
+        stalled.is_some_and(|(prefix, stalled_call)| *stalled_call == call && path.starts_with(prefix))
     }
 }
 
 impl Stall {
-    fn stalls(&self, path: &Path, call: StallingCall) -> bool {
-        self.state.lock().hangs(path, call)
+    fn is_stalled(&self, path: &Path, call: StallingCall) -> bool {
+        self.state.lock().is_stalled(path, call)
     }
 
     /// Blocks for as long as this call is stalled, and counts it if it is a sync.
@@ -48,7 +49,7 @@ impl Stall {
         let mut state = self.state.lock();
         state.syncs += usize::from(call == StallingCall::Sync);
         state.hanging += 1;
-        while state.hangs(path, call) {
+        while state.is_stalled(path, call) {
             self.changed.wait(&mut state);
         }
         state.hanging -= 1;
@@ -144,11 +145,11 @@ impl DiskFile for StallingFile {
     }
 
     fn is_cached_at(&self, position: u64) -> bool {
-        !self.stall.stalls(&self.path, StallingCall::Read) && self.file.is_cached_at(position)
+        !self.stall.is_stalled(&self.path, StallingCall::Read) && self.file.is_cached_at(position)
     }
 
     fn read_cached(&self, buffer: &mut [u8], position: u64) -> bool {
-        !self.stall.stalls(&self.path, StallingCall::Read) && self.file.read_cached(buffer, position)
+        !self.stall.is_stalled(&self.path, StallingCall::Read) && self.file.read_cached(buffer, position)
     }
 
     fn device(&self) -> u64 {

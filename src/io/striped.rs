@@ -8,7 +8,7 @@ thread_local! {
     static THREAD_NUMBER: usize = THREADS_SO_FAR.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Processors fetch cache lines in pairs.
+/// One copy of the value. Processors fetch cache lines of 64 bytes in pairs, so it has a pair to itself.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Stripe<T>(T);
@@ -23,7 +23,7 @@ impl<T: Default> Striped<T> {
     }
 }
 
-/// It has enough stripes for the workers of a large machine.
+/// The default has enough stripes for the workers of a large machine.
 impl<T: Default> Default for Striped<T> {
     fn default() -> Self {
         Self::new(64)
@@ -35,7 +35,7 @@ impl<T> Striped<T> {
         THREAD_NUMBER.with(|number| number % self.0.len().max(1))
     }
 
-    /// There must be a stripe.
+    /// This thread's stripe. Panics if the value was made with no stripes.
     pub(crate) fn own(&self) -> &T {
         &self.0[self.own_index()].0
     }
@@ -63,7 +63,10 @@ mod striped_test {
             }
         });
         assert_eq!(
-            counts.iter().map(|it| it.load(Ordering::Relaxed)).sum::<usize>(),
+            counts
+                .iter()
+                .map(|count| count.load(Ordering::Relaxed))
+                .sum::<usize>(),
             10
         );
         assert_eq!(Striped::<AtomicUsize>::new(0).iter().count(), 0);

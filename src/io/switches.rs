@@ -1,14 +1,15 @@
-//! Lets a simulation switch one rule of fail-over off, to show that it then notices a lost record. Outside of
-//! tests, every rule is always on.
+//! Lets a test switch one safety rule off, to show that the simulation notices the harm that follows. Outside
+//! of tests, every rule is always on.
 
-/// The rules that keep acknowledged records when a partition has lost its leader.
+/// The rules that can be switched off. The first six keep acknowledged records when a partition changes its
+/// leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// A broker that misses records registers as unclean.
     UncleanWithoutRecords,
-    /// With an empty ISR and ELR, the logs are compared.
+    /// With an empty ISR and ELR, the replicas' logs are compared to elect a leader.
     CompareLogs,
-    /// Only a log that continues the last leader's log may win.
+    /// Only a log that continues the last leader's log may win that comparison.
     ContinueLastLeader,
     /// The comparison waits for all replicas, unless the last leader is intact.
     AwaitAllReplicas,

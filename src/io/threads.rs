@@ -13,7 +13,7 @@
 //! | control: three | controller listeners, the controller, heartbeats, raft's requests |
 //! | one each | raft, the metadata loader, log lines, HTTP, the console, each page or look-up |
 //! | with their features | the schema registry; under Strimzi, the watchers of its files |
-//! | one for each `lookout.rs` | has a runtime's sockets polled while a worker is busy |
+//! | lookouts (`lookout.rs`) | each wakes an idle tokio worker to poll sockets while another one is busy |
 //! | background | retention, checkpoints, the cleaner, the scrub, log moves, heap trimming, key stores |
 
 use std::io;
@@ -24,12 +24,13 @@ use parking_lot::{Condvar, MutexGuard};
 #[cfg(test)]
 use super::sim_threads::{SimThread, SimThreads};
 
-/// The body of a thread that waits and works in turns. It begins with a turn.
+/// The body of a thread that alternates between a *turn*, in which it works, and a wait. A turn comes first.
 pub(crate) trait Worker: Send + 'static {
     /// Does the work that is due, and returns the longest wait before the next turn. `None` ends the thread.
     fn turn(&mut self) -> Option<Duration>;
-    /// Returns true as soon as work has arrived, and false after `timeout`, which may be zero. After true, a
-    /// turn comes before the next wait.
+    /// Returns true as soon as work has arrived, and false after `timeout`, which may be zero. A real thread
+    /// takes a turn after each wait. Only the simulation reads the result, when it polls with a timeout of
+    /// zero. After true, it too lets a turn come before the next wait.
     fn wait(&mut self, timeout: Duration) -> bool;
 }
 

@@ -87,10 +87,10 @@ pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, CheckpointError> {
         let topic = words.next()?;
         let partition = words.next()?.parse().ok()?;
         let offset = words.next()?.parse().ok()?;
-        words
-            .next()
-            .is_none()
-            .then(|| (TopicPartition::new(topic, partition), offset))
+        if words.next().is_some() {
+            return None;
+        }
+        Some((TopicPartition::new(topic, partition), offset))
     })?;
     Ok(entries.into_iter().collect())
 }
@@ -107,7 +107,9 @@ pub fn format_offsets(offsets: &PartitionOffsets) -> String {
 /// Each entry is `<epoch> <start offset>`. The file is not always synced, so its last line must be complete:
 /// a number that a power loss cut short would otherwise pass for a smaller one.
 pub fn parse_epochs(text: &str) -> Result<Vec<EpochEntry>, CheckpointError> {
-    let is_cut = !text.ends_with('\n') || text.lines().nth(1).is_none();
+    // A file that ends after its version was cut too, although `parse_entries` would accept it.
+    let has_count_line = text.lines().nth(1).is_some();
+    let is_cut = !text.ends_with('\n') || !has_count_line;
     if !text.is_empty() && is_cut {
         return Err(malformed(text.lines().last().unwrap_or_default()));
     }
@@ -115,10 +117,10 @@ pub fn parse_epochs(text: &str) -> Result<Vec<EpochEntry>, CheckpointError> {
         let mut words = line.split_whitespace();
         let epoch = words.next()?.parse().ok()?;
         let start_offset = words.next()?.parse().ok()?;
-        words
-            .next()
-            .is_none()
-            .then_some(EpochEntry { epoch, start_offset })
+        if words.next().is_some() {
+            return None;
+        }
+        Some(EpochEntry { epoch, start_offset })
     })
 }
 
@@ -139,7 +141,7 @@ pub fn format_partition_metadata(topic_id: Uuid) -> String {
     )
 }
 
-/// Returns `None` for a file that a power loss left empty.
+/// Returns `None` for a file that a power loss left empty or filled with zeros.
 pub fn parse_partition_metadata(text: &str) -> Result<Option<Uuid>, CheckpointError> {
     let text = text.trim_matches(['\0', '\n', '\r', ' ']);
     if text.is_empty() {
@@ -147,17 +149,15 @@ pub fn parse_partition_metadata(text: &str) -> Result<Option<Uuid>, CheckpointEr
     }
     let mut topic_id = None;
     for line in text.lines() {
-        match line
-            .split_once(':')
-            .map(|(name, value)| (name.trim(), value.trim()))
-        {
-            Some(("version", version)) => {
+        let (name, value) = line.split_once(':').ok_or_else(|| malformed(line))?;
+        match (name.trim(), value.trim()) {
+            ("version", version) => {
                 let version: i32 = version.parse().map_err(|_| malformed(line))?;
                 if version != CURRENT_VERSION {
                     return Err(CheckpointError::Version { version });
                 }
             }
-            Some(("topic_id", id)) => {
+            ("topic_id", id) => {
                 let bytes = URL_SAFE_NO_PAD.decode(id).map_err(|_| malformed(line))?;
                 topic_id = Some(Uuid::from_slice(&bytes).map_err(|_| malformed(line))?);
             }

@@ -46,17 +46,15 @@ impl LeaderEpochCache {
         if self.epoch_for_offset(start_offset - 1) == Some(epoch) {
             return self.truncate_from_end(start_offset);
         }
+        // The epoch is the latest one already, and does not start later than this.
         if let Some(last) = self.entries.last()
             && last.epoch == epoch
             && start_offset >= last.start_offset
         {
             return false;
         }
-        while self
-            .entries
-            .last()
-            .is_some_and(|last| last.epoch >= epoch || last.start_offset >= start_offset)
-        {
+        let contradicts = |entry: &EpochEntry| entry.epoch >= epoch || entry.start_offset >= start_offset;
+        while self.entries.last().is_some_and(contradicts) {
             self.entries.pop();
         }
         self.entries.push(EpochEntry { epoch, start_offset });
@@ -74,7 +72,8 @@ impl LeaderEpochCache {
         let higher = self.entries.partition_point(|entry| entry.epoch <= requested);
         let next = self.entries.get(higher)?;
         match higher.checked_sub(1) {
-            // The records of that epoch are deleted, so the follower goes on where the log starts.
+            // The requested epoch is older than all entries. Its records are deleted, so the follower goes on
+            // where the log starts.
             None => Some((requested, next.start_offset)),
             Some(floor) => Some((self.entries[floor].epoch, next.start_offset)),
         }

@@ -75,6 +75,15 @@ pub enum MetaPropertiesError {
     UnexpectedMetadataLocation { found: PathBuf, configured: PathBuf },
 }
 
+/// The directories of `log.dirs`, and then the metadata log's if it is not among them.
+fn all_dirs(log_dirs: &[PathBuf], metadata_log_dir: &Path) -> Vec<PathBuf> {
+    let mut dirs = log_dirs.to_vec();
+    if !log_dirs.iter().any(|dir| dir == metadata_log_dir) {
+        dirs.push(metadata_log_dir.to_owned());
+    }
+    dirs
+}
+
 /// A node's log directories, sorted into formatted, unformatted and unreadable ones.
 #[derive(Debug, Default)]
 pub struct MetaPropertiesEnsemble {
@@ -82,6 +91,7 @@ pub struct MetaPropertiesEnsemble {
     pub formatted: BTreeMap<PathBuf, MetaProperties>,
     /// These have no `meta.properties`, or do not exist.
     pub unformatted: Vec<PathBuf>,
+    /// The directories whose file cannot be read or parsed, with the reason.
     pub failed: BTreeMap<PathBuf, String>,
 }
 
@@ -91,8 +101,7 @@ impl MetaPropertiesEnsemble {
             metadata_log_dir: metadata_log_dir.to_owned(),
             ..Self::default()
         };
-        let metadata_log_dir = std::iter::once(metadata_log_dir.to_owned());
-        for dir in log_dirs.iter().cloned().chain(metadata_log_dir) {
+        for dir in all_dirs(log_dirs, metadata_log_dir) {
             if ensemble.contains(&dir) {
                 continue;
             }
@@ -112,7 +121,8 @@ impl MetaPropertiesEnsemble {
         self.formatted.contains_key(dir) || self.unformatted.contains(dir) || self.failed.contains_key(dir)
     }
 
-    /// Checks that the formatted directories agree with each other and with the given ids.
+    /// Checks that the formatted directories agree with each other and with the given ids. Without
+    /// `cluster_id`, that of the first directory is expected.
     pub fn verify(&self, cluster_id: Option<&str>, node_id: i32) -> Result<(), MetaPropertiesError> {
         let mut expected_cluster = cluster_id.map(str::to_owned);
         let mut seen: BTreeMap<Uuid, &PathBuf> = BTreeMap::new();
@@ -161,7 +171,8 @@ impl MetaPropertiesEnsemble {
         };
         self.verify(None, node_id)?;
         check_metadata_log_dir(disk, self)?;
-        // It may be a disk that is not mounted. Its partitions would be created again, empty.
+        // An unformatted directory may be a disk that is not mounted. Its partitions would be created again,
+        // empty.
         if let Some(path) = self.unformatted.first().cloned() {
             return Err(MetaPropertiesError::NotFormatted { path, cluster_id });
         }
@@ -216,6 +227,7 @@ pub fn open(
 
     let mut identities = LogDirIdentities {
         cluster_id: cluster_id.clone(),
+        // The loop below fills in these two.
         metadata_directory_id: Uuid::nil(),
         directory_ids: Vec::new(),
         failed: ensemble
@@ -224,13 +236,10 @@ pub fn open(
             .map(|(dir, reason)| (dir.clone(), reason.clone()))
             .collect(),
     };
-    let others = (!log_dirs.iter().any(|dir| dir == metadata_log_dir)).then(|| metadata_log_dir.to_owned());
-    for dir in log_dirs
-        .iter()
-        .cloned()
-        .chain(others)
-        .filter(|dir| !ensemble.failed.contains_key(dir))
-    {
+    for dir in all_dirs(log_dirs, metadata_log_dir) {
+        if ensemble.failed.contains_key(&dir) {
+            continue;
+        }
         let stored = ensemble
             .formatted
             .get(&dir)
@@ -239,16 +248,12 @@ pub fn open(
             Some(directory_id) => directory_id,
             None => {
                 let directory_id = generate_directory_id(&mut random);
-                let cluster_id = cluster_id.clone();
-                write(
-                    disk,
-                    &dir,
-                    &MetaProperties {
-                        cluster_id,
-                        node_id,
-                        directory_id: Some(directory_id),
-                    },
-                )?;
+                let properties = MetaProperties {
+                    cluster_id: cluster_id.clone(),
+                    node_id,
+                    directory_id: Some(directory_id),
+                };
+                write(disk, &dir, &properties)?;
                 directory_id
             }
         };

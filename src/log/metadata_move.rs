@@ -9,9 +9,11 @@
 //! 4. rename   OLD.metadata-log          ->  OLD.metadata-scrap, and delete that
 //! ```
 //!
-//! Each step is synced before the next. So after a crash, a folder with the suffix `scrap` is worthless, any
-//! other is whole, and there is a whole one. Apache Kafka refuses a second metadata log and unknown folders
-//! in a log directory. That is why step 2 comes before step 3, and why the others lie beside the directories.
+//! Each step is synced before the next. So after a crash, a `.metadata-scrap` folder is worthless, any other
+//! folder is whole, and there is a whole one. The log in `.metadata-log` is said to be *set aside*.
+//!
+//! Apache Kafka refuses a second metadata log, which is why step 2 comes before step 3. It also refuses
+//! unknown folders in a log directory, which is why the two temporary folders lie beside the directories.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,6 +44,7 @@ pub(crate) enum MetadataMoveError {
 
 type MoveResult<T = ()> = Result<T, MetadataMoveError>;
 
+/// For `map_err`: adds the path to an I/O error.
 fn at(path: &Path) -> impl FnOnce(io::Error) -> MetadataMoveError {
     |source| MetadataMoveError::Io {
         path: path.to_owned(),
@@ -70,61 +73,74 @@ impl<'a> MetadataMove<'a> {
 
     /// Returns the directory and the folder. A log that was set aside counts only if there is no other.
     fn find(&self) -> MoveResult<Option<(&'a Path, PathBuf)>> {
-        for folder_of in [log_in, |dir: &Path| beside(dir, SET_ASIDE)] {
-            let all = self.dirs.iter().map(|dir| (*dir, folder_of(dir)));
-            let mut found = all.filter(|(_, folder)| self.disk.exists(folder));
-            match (found.next(), found.next()) {
-                (Some((_, one)), Some((_, other))) => return Err(MetadataMoveError::TwoLogs(one, other)),
-                (None, _) => {}
-                (only, None) => return Ok(only),
-            }
+        match self.find_only(log_in)? {
+            Some(found) => Ok(Some(found)),
+            None => self.find_only(|dir| beside(dir, SET_ASIDE)),
         }
-        Ok(None)
+    }
+
+    /// Finds the directory for which `folder_of(directory)` exists. It is an error if two have one.
+    fn find_only(&self, folder_of: impl Fn(&Path) -> PathBuf) -> MoveResult<Option<(&'a Path, PathBuf)>> {
+        let all = self.dirs.iter().map(|dir| (*dir, folder_of(dir)));
+        let mut found = all.filter(|(_, folder)| self.disk.exists(folder));
+        match (found.next(), found.next()) {
+            (Some((_, one)), Some((_, other))) => Err(MetadataMoveError::TwoLogs(one, other)),
+            (only, _) => Ok(only),
+        }
+    }
+
+    /// True if the directory has the remains of a move beside it, or a metadata log that has to leave it.
+    fn has_work(&self, dir: &Path) -> bool {
+        let has_remains = self.disk.exists(&beside(dir, SCRAP)) || self.disk.exists(&beside(dir, SET_ASIDE));
+        has_remains || (dir != self.target && self.disk.exists(&log_in(dir)))
     }
 
     /// Makes the move or finishes it, if there is one. The target must be formatted.
     pub(crate) fn run(&self) -> MoveResult {
-        let has_remains = |dir: &Path| {
-            [SCRAP, SET_ASIDE]
-                .iter()
-                .any(|it| self.disk.exists(&beside(dir, it)))
-        };
-        let has_work =
-            |dir: &Path| has_remains(dir) || (dir != self.target && self.disk.exists(&log_in(dir)));
-        if !self.dirs.iter().any(|dir| has_work(dir)) {
+        if !self.dirs.iter().any(|dir| self.has_work(dir)) {
             return Ok(());
         }
-        // The pod before this one may still be running, if it was deleted by force.
+        // The locks keep out this node's previous Kubernetes pod, which may still run if it was deleted by
+        // force.
         let involved = self
             .dirs
             .iter()
-            .filter(|dir| **dir == self.target || has_work(dir));
+            .filter(|dir| **dir == self.target || self.has_work(dir));
         let _locks: Vec<_> = involved.map(|dir| self.lock(dir)).collect::<MoveResult<_>>()?;
         let Some((dir, folder)) = self.find()? else {
             return Ok(());
         };
         self.clear_remains(dir, &folder)?;
-        let destination = log_in(self.target);
-        if folder == destination {
+        if folder == log_in(self.target) {
             return Ok(());
         }
+        self.move_to_target(dir, folder)
+    }
+
+    /// Takes steps 1 to 4. `folder` is the metadata log: it lies in `dir`, or is set aside beside it already.
+    fn move_to_target(&self, dir: &Path, folder: PathBuf) -> MoveResult {
+        let destination = log_in(self.target);
         tracing::info!(
             "Moving the metadata log from {} to {}.",
             folder.display(),
             destination.display()
         );
         let (copy, set_aside) = (beside(self.target, SCRAP), beside(dir, SET_ASIDE));
-        if folder != set_aside && self.disk.exists(&set_aside) {
+        let is_set_aside = folder == set_aside;
+        if !is_set_aside && self.disk.exists(&set_aside) {
             return Err(MetadataMoveError::TwoLogs(folder, set_aside));
         }
-        // A part of the copy must not keep a full volume full.
-        self.copy(&folder, &copy)
-            .inspect_err(|_| drop(self.disk.remove_dir_all(&copy)))?;
+        if let Err(error) = self.copy(&folder, &copy) {
+            // If the volume has filled up, a partial copy must not keep it full.
+            let _ = self.disk.remove_dir_all(&copy);
+            return Err(error);
+        }
         if dir != self.target {
+            // This file holds disk space for the metadata log, which the old directory no longer needs.
             let reserve = dir.join(reserve::FILE_NAME);
             remove_if_exists(self.disk, &reserve).map_err(at(&reserve))?;
         }
-        if folder != set_aside {
+        if !is_set_aside {
             self.rename(&folder, &set_aside)?;
         }
         self.rename(&copy, &destination)?;
@@ -140,14 +156,15 @@ impl<'a> MetadataMove<'a> {
     /// Deletes what a move has left, given that `log`, which belongs to `log_dir`, is the metadata log.
     fn clear_remains(&self, log_dir: &Path, log: &Path) -> MoveResult {
         // A process that was killed may not have synced its last rename.
-        self.sync_around(log_dir)?;
+        self.sync_with_parent(log_dir)?;
         for dir in &self.dirs {
             let (scrap, set_aside) = (beside(dir, SCRAP), beside(dir, SET_ASIDE));
             self.delete_scrap(dir, &scrap)?;
             if set_aside == log || !self.disk.exists(&set_aside) {
                 continue;
             }
-            // They differ if Apache Kafka has started between steps 2 and 3, and so with an empty log.
+            // The set-aside log is deleted only if `log` is its copy. The two differ if Apache Kafka has
+            // started between steps 2 and 3: it then found no metadata log, and began an empty one.
             if self.lengths_in(&set_aside)? != self.lengths_in(log)? {
                 tracing::warn!(
                     "An interrupted move has left a metadata log in {}, and the node has begun another since. \
@@ -167,7 +184,7 @@ impl<'a> MetadataMove<'a> {
             return Ok(());
         }
         // Otherwise a power loss could give the half-deleted folder its former name back.
-        self.sync_around(dir)?;
+        self.sync_with_parent(dir)?;
         self.disk.remove_dir_all(scrap).map_err(at(scrap))
     }
 
@@ -180,7 +197,7 @@ impl<'a> MetadataMove<'a> {
         names.into_iter().map(measure).collect()
     }
 
-    /// It syncs the original too, so that a power loss cannot make the two differ.
+    /// Copies a folder durably. The original is synced too, so that a power loss cannot make the two differ.
     fn copy(&self, from: &Path, to: &Path) -> MoveResult {
         self.disk.create_dir_all(to).map_err(at(to))?;
         let mut chunk = vec![0; CHUNK_BYTES];
@@ -196,20 +213,19 @@ impl<'a> MetadataMove<'a> {
             original.sync_data().map_err(at(&from))?;
             copy.sync_data().map_err(at(&to))?;
         }
-        [from, to].into_iter().try_for_each(|folder| self.sync(folder))
+        self.sync(from)?;
+        self.sync(to)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> MoveResult {
         self.disk.rename(from, to).map_err(at(to))?;
-        [to, from]
-            .into_iter()
-            .try_for_each(|path| self.sync(parent_of(path)))
+        self.sync(parent_of(to))?;
+        self.sync(parent_of(from))
     }
 
-    fn sync_around(&self, dir: &Path) -> MoveResult {
-        [dir, parent_of(dir)]
-            .into_iter()
-            .try_for_each(|folder| self.sync(folder))
+    fn sync_with_parent(&self, dir: &Path) -> MoveResult {
+        self.sync(dir)?;
+        self.sync(parent_of(dir))
     }
 
     fn sync(&self, folder: &Path) -> MoveResult {
@@ -221,6 +237,7 @@ fn log_in(dir: &Path) -> PathBuf {
     dir.join(CLUSTER_METADATA_DIR_NAME)
 }
 
+/// The path of `dir` with `suffix` added to its last name, which makes it a sibling of `dir`.
 fn beside(dir: &Path, suffix: &str) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(suffix);

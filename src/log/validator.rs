@@ -78,6 +78,7 @@ impl ValidatedRecords {
 
     /// Moves the batch to other offsets. Its checksum does not cover them.
     pub fn assign_first_offset(&mut self, first_offset: i64) {
+        // Each record takes one offset. The base offset is set so that the header gives this last offset.
         let last_offset = first_offset + i64::from(self.header.records_count) - 1;
         self.header.base_offset = last_offset.wrapping_sub(i64::from(self.header.last_offset_delta));
         if self.shallow_offset_of_max_timestamp >= 0 {
@@ -87,8 +88,8 @@ impl ValidatedRecords {
 
     /// Moves a LogAppendTime forward, so that a long validation does not make the log's times go back.
     pub(crate) fn raise_log_append_time(&mut self, now_ms: i64) {
-        // The range leaves out -1, which a batch with CreateTime has.
-        if (0..now_ms).contains(&self.log_append_time_ms) {
+        let has_log_append_time = self.log_append_time_ms >= 0;
+        if has_log_append_time && self.log_append_time_ms < now_ms {
             (self.log_append_time_ms, self.max_timestamp) = (now_ms, now_ms);
             self.header.max_timestamp = now_ms;
             self.records = with_header(std::mem::take(&mut self.records), &mut self.header);
@@ -202,14 +203,32 @@ pub(crate) fn validate_within(
     // The batch keeps its payload unless the topic demands another codec. Control records are never
     // compressed.
     let in_place = source == target || (source == Compression::None && header.is_control());
-    let mut checker = RecordChecker::new(&header, config, now_ms);
-    let payload = &batch[RECORD_BATCH_OVERHEAD..];
+    let checker = RecordChecker::new(&header, config, now_ms);
     let meter = EffortMeter::for_reading(allowance, source);
     if !in_place {
         let meter = meter.and_writing(target, config.compression_level);
         let reader = RecordReader::limited(&batch, Some(meter), config.max_decompressed_message_bytes)?;
         return rewrite(checker, reader, first_offset, target);
     }
+    let max_timestamp = check_in_place(checker, &batch[RECORD_BATCH_OVERHEAD..], source, meter)?;
+    Ok(assign(
+        &header,
+        batch,
+        first_offset,
+        config,
+        now_ms,
+        max_timestamp,
+    ))
+}
+
+/// Checks the records of a batch that keeps its payload, and returns their largest timestamp.
+fn check_in_place<'a>(
+    mut checker: RecordChecker<'_>,
+    payload: &'a [u8],
+    source: Compression,
+    meter: EffortMeter<'a>,
+) -> Result<i64, ValidationError> {
+    let (header, config) = (checker.header, checker.config);
     if header.records_count < 0 {
         return Err(RecordError::from(InvalidRecord::Count(header.records_count)).into());
     }
@@ -224,72 +243,38 @@ pub(crate) fn validate_within(
             checker.check_partial(shape)
         })?;
     }
-    // Kafka tries to rebuild a compressed batch whose offsets are not 0, 1, 2 and so on. That fails, because
-    // it has skipped the keys and values. It ignores the offsets of an uncompressed batch.
+    // The records of a compressed batch must have the offsets 0, 1, 2 and so on. Otherwise Kafka tries to
+    // rebuild the batch and fails with this error, because it has skipped the keys and values. It ignores the
+    // offsets in an uncompressed batch.
     let compressed = source != Compression::None;
     if compressed && checker.offsets_out_of_order && checker.errors.is_empty() {
         return Err(ValidationError::Unexpected(
             "key is skipped in PartialDefaultRecord".to_string(),
         ));
     }
-    let max_timestamp = checker.finish()?;
-    Ok(assign(
-        &header,
-        batch,
-        first_offset,
-        config,
-        now_ms,
-        max_timestamp,
-    ))
+    checker.finish()
 }
 
-/// Checks size and checksum, and that there is exactly one batch. As in Kafka, an incomplete batch at the end
-/// is ignored.
+/// Checks each batch, and that there is exactly one. As in Kafka, an incomplete batch at the end is ignored.
 fn single_batch_of(
     records: &Bytes,
     config: &ValidatorConfig,
     origin: AppendOrigin,
 ) -> Result<(BatchHeader, Bytes), ValidationError> {
-    let partition = &config.topic_partition;
     let mut first = None;
-    let mut more = false;
+    let mut has_more = false;
     for batch in Batches::of_bytes(records) {
         let (header, batch) = match batch {
             Ok(batch) => batch,
             Err(RecordError::Torn { .. }) => break,
             Err(error) => return Err(error.into()),
         };
-        if origin == AppendOrigin::RaftLeader
-            && header.partition_leader_epoch != config.partition_leader_epoch
-        {
-            return Err(ValidationError::invalid_record(format!(
-                "Append from Raft leader did not set the batch epoch correctly, expected {} but the batch has {}",
-                config.partition_leader_epoch, header.partition_leader_epoch
-            )));
+        check_batch(&header, &batch, config, origin)?;
+        if first.is_none() {
+            first = Some((header, batch));
+        } else {
+            has_more = true;
         }
-        if header.magic >= 2 && origin == AppendOrigin::Client && header.base_offset != 0 {
-            return Err(ValidationError::invalid_record(format!(
-                "The baseOffset of the record batch in the append to {partition} should be 0, but it is {}",
-                header.base_offset
-            )));
-        }
-        if header.size_in_bytes() > config.max_message_bytes.max(0) as usize {
-            return Err(ValidationError::RecordTooLarge(format!(
-                "The record batch size in the append to {partition} is {} bytes which exceeds the maximum configured \
-                 value of {}).",
-                header.size_in_bytes(),
-                config.max_message_bytes
-            )));
-        }
-        if !crc_is_valid(&batch) {
-            return Err(ValidationError::CorruptRecord(format!(
-                "Record is corrupt (stored crc = {}) in topic partition {partition}.",
-                header.crc
-            )));
-        }
-        header.compression()?;
-        more |= first.is_some();
-        first.get_or_insert((header, batch));
     }
     let Some((header, batch)) = first else {
         return Err(ValidationError::invalid_record(
@@ -302,12 +287,50 @@ fn single_batch_of(
             "Produce requests are only allowed to contain record batches with magic version 2",
         ));
     }
-    if more {
+    if has_more {
         return Err(ValidationError::invalid_record(
             "Compressed outer record has more than one batch",
         ));
     }
     Ok((header, batch))
+}
+
+/// Checks a batch's epoch, base offset, size, checksum and codec.
+fn check_batch(
+    header: &BatchHeader,
+    batch: &[u8],
+    config: &ValidatorConfig,
+    origin: AppendOrigin,
+) -> Result<(), ValidationError> {
+    let partition = &config.topic_partition;
+    if origin == AppendOrigin::RaftLeader && header.partition_leader_epoch != config.partition_leader_epoch {
+        return Err(ValidationError::invalid_record(format!(
+            "Append from Raft leader did not set the batch epoch correctly, expected {} but the batch has {}",
+            config.partition_leader_epoch, header.partition_leader_epoch
+        )));
+    }
+    if header.magic >= 2 && origin == AppendOrigin::Client && header.base_offset != 0 {
+        return Err(ValidationError::invalid_record(format!(
+            "The baseOffset of the record batch in the append to {partition} should be 0, but it is {}",
+            header.base_offset
+        )));
+    }
+    if header.size_in_bytes() > config.max_message_bytes.max(0) as usize {
+        return Err(ValidationError::RecordTooLarge(format!(
+            "The record batch size in the append to {partition} is {} bytes which exceeds the maximum configured \
+             value of {}).",
+            header.size_in_bytes(),
+            config.max_message_bytes
+        )));
+    }
+    if !crc_is_valid(batch) {
+        return Err(ValidationError::CorruptRecord(format!(
+            "Record is corrupt (stored crc = {}) in topic partition {partition}.",
+            header.crc
+        )));
+    }
+    header.compression()?;
+    Ok(())
 }
 
 /// Checks the header of a client's batch.
@@ -393,10 +416,13 @@ impl<'a> RecordChecker<'a> {
         self.check(shape, "PartialDefaultRecord", -1);
     }
 
-    /// Kafka's error text contains the `name` of its record class, which prints a null as `null_size` bytes.
+    /// `name` and `null_size` serve only to reproduce an error text of Kafka. It has the name of the Java
+    /// class of the record, and each class prints its own size for a null key or value.
     #[inline]
     fn check(&mut self, shape: &RecordShape, name: &str, null_size: i32) {
         let timestamp = record_timestamp(&self.header, shape.timestamp_delta);
+        // Only the first branch that fits is taken. So a batch marked as LogAppendTime is not refused for
+        // that in a CreateTime topic, if its records have timestamps. It is stored with the topic's type.
         if self.config.compacted && shape.key_size < 0 {
             let partition = &self.config.topic_partition;
             self.refuse(format_args!(
@@ -515,16 +541,18 @@ fn assign(
     };
     let mut records = batch;
     if header.timestamp_type() != config.timestamp_type || header.max_timestamp != max_timestamp {
+        // The timestamp type becomes the topic's. The other known attributes stay, and unknown bits go.
         let kept = COMPRESSION_CODEC_MASK | TRANSACTIONAL_MASK | CONTROL_MASK | DELETE_HORIZON_MASK;
-        assigned.attributes =
-            header.attributes & kept | if log_append_time { TIMESTAMP_TYPE_MASK } else { 0 };
+        let timestamp_type = if log_append_time { TIMESTAMP_TYPE_MASK } else { 0 };
+        assigned.attributes = (header.attributes & kept) | timestamp_type;
         assigned.max_timestamp = max_timestamp;
         records = with_header(records, &mut assigned);
     }
-    validated(records, assigned, log_append_time.then_some(now_ms), false)
+    let rewritten = false;
+    validated(records, assigned, log_append_time.then_some(now_ms), rewritten)
 }
 
-/// Gives the batch this header, and both their new checksum. A batch that others share is copied.
+/// Writes `header` into the batch, and puts the new checksum into both. A batch that others share is copied.
 fn with_header(batch: Bytes, header: &mut BatchHeader) -> Bytes {
     let mut batch = BytesMut::from(batch);
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
@@ -581,6 +609,7 @@ fn rewrite(
     };
     let mut writer = BatchWriter::new(options, config.max_message_bytes.max(0) as usize);
     while let Some(record) = reader.next_record()? {
+        // After a refused record the batch will not be used, so the rest is only read and checked.
         let shape = match checker.errors.is_empty() {
             true => writer.copy(writer.next_offset(), record)?,
             false => record.visit(|_| {})?,
@@ -599,11 +628,12 @@ fn rewrite(
         }
     };
     let header = BatchHeader::parse(&records)?;
+    let rewritten = true;
     Ok(validated(
         records,
         header,
         log_append_time.then_some(now_ms),
-        true,
+        rewritten,
     ))
 }
 

@@ -60,14 +60,18 @@ impl Default for BatchOptions {
 impl BatchOptions {
     fn attributes(&self) -> i16 {
         let mut attributes = i16::from(self.compression.id());
-        let mut set = |mask: i16, on: bool| attributes |= if on { mask } else { 0 };
-        set(
-            TIMESTAMP_TYPE_MASK,
-            self.timestamp_type == TimestampType::LogAppendTime,
-        );
-        set(TRANSACTIONAL_MASK, self.is_transactional);
-        set(CONTROL_MASK, self.is_control);
-        set(DELETE_HORIZON_MASK, self.delete_horizon_ms.is_some());
+        if self.timestamp_type == TimestampType::LogAppendTime {
+            attributes |= TIMESTAMP_TYPE_MASK;
+        }
+        if self.is_transactional {
+            attributes |= TRANSACTIONAL_MASK;
+        }
+        if self.is_control {
+            attributes |= CONTROL_MASK;
+        }
+        if self.delete_horizon_ms.is_some() {
+            attributes |= DELETE_HORIZON_MASK;
+        }
         attributes
     }
 
@@ -89,6 +93,7 @@ impl BatchOptions {
         Ok(())
     }
 
+    /// The fields that follow from the records have placeholders.
     fn header(&self) -> BatchHeader {
         BatchHeader {
             base_offset: self.base_offset,
@@ -136,7 +141,7 @@ fn offset_delta(options: &BatchOptions, offset: i64) -> Result<i32, RecordError>
     delta.ok_or(RecordError::InvalidBatch("an offset is out of the batch's range"))
 }
 
-/// Writes the header into the first 61 bytes of `batch`.
+/// Writes the header, with the length and the CRC, into the space that `batch` has for it at its start.
 pub(crate) fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD);
     header.batch_length = length.map_err(|_| RecordError::InvalidBatch("it would be larger than 2 GiB"))?;
@@ -155,6 +160,7 @@ pub struct BatchBuilder {
     base_timestamp: Option<i64>,
     max_timestamp: i64,
     last_offset: Option<i64>,
+    /// Why a record was refused. Later records are ignored, and `build` returns this error.
     failure: Option<RecordError>,
 }
 
@@ -218,11 +224,9 @@ impl BatchBuilder {
         header_count: usize,
         headers: &[u8],
     ) {
-        if self.begin_record(
-            offset,
-            timestamp,
-            fields_size(key, value, header_count, headers.len()),
-        ) {
+        let size = fields_size(key, value, header_count, headers.len());
+        let has_begun = self.begin_record(offset, timestamp, size);
+        if has_begun {
             put_sized(&mut self.batch, key);
             put_sized(&mut self.batch, value);
             put_varint(&mut self.batch, header_count as i32);
@@ -230,30 +234,41 @@ impl BatchBuilder {
         }
     }
 
-    /// Writes a record up to its key. The caller adds the other `fields_size` bytes, unless this returns
-    /// false because the batch has failed.
+    /// Writes the start of a record: its size, attributes, timestamp and offset. The caller must then add the
+    /// key, the value and the headers, which take `fields_size` bytes. If the batch has failed, this writes
+    /// nothing and returns false.
     pub(super) fn begin_record(&mut self, offset: i64, timestamp: i64, fields_size: usize) -> bool {
         if self.failure.is_some() {
             return false;
         }
-        let in_order = self.last_offset.is_none_or(|last_offset| offset > last_offset);
-        let delta = offset_delta(&self.options, offset).ok().filter(|_| in_order);
-        let (Some(delta), Some(count)) = (delta, self.count.checked_add(1)) else {
-            self.failure = Some(RecordError::InvalidBatch(
-                "an offset is out of the batch's range or order",
-            ));
-            return false;
-        };
-        if timestamp < NO_TIMESTAMP {
-            self.failure = Some(RecordError::InvalidBatch("a time stamp is negative"));
+        if let Err(reason) = self.try_begin_record(offset, timestamp, fields_size) {
+            self.failure = Some(RecordError::InvalidBatch(reason));
             return false;
         }
-        let timestamp_delta = timestamp.wrapping_sub(*self.base_timestamp.get_or_insert(timestamp));
+        true
+    }
+
+    fn try_begin_record(
+        &mut self,
+        offset: i64,
+        timestamp: i64,
+        fields_size: usize,
+    ) -> Result<(), &'static str> {
+        const BAD_OFFSET: &str = "an offset is out of the batch's range or order";
+        if self.last_offset.is_some_and(|last_offset| offset <= last_offset) {
+            return Err(BAD_OFFSET);
+        }
+        let delta = offset_delta(&self.options, offset).map_err(|_| BAD_OFFSET)?;
+        let count = self.count.checked_add(1).ok_or(BAD_OFFSET)?;
+        if timestamp < NO_TIMESTAMP {
+            return Err("a time stamp is negative");
+        }
+        let base_timestamp = *self.base_timestamp.get_or_insert(timestamp);
+        let timestamp_delta = timestamp.wrapping_sub(base_timestamp);
         let size = body_size(delta, timestamp_delta, fields_size);
-        // The margin leaves room for the varint of the record's size.
+        // The margin of 16 bytes leaves room for the varint of the record's size.
         if self.batch.len() + size > i32::MAX as usize - 16 {
-            self.failure = Some(RecordError::InvalidBatch("it would be larger than 2 GiB"));
-            return false;
+            return Err("it would be larger than 2 GiB");
         }
         put_varint(&mut self.batch, size as i32);
         // The attributes of a record are unused.
@@ -263,7 +278,7 @@ impl BatchBuilder {
         self.count = count;
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.last_offset = Some(offset);
-        true
+        Ok(())
     }
 
     /// Space for the header, followed by the encoded records.
@@ -328,8 +343,9 @@ impl BatchBuilder {
             return Err(failure.clone());
         }
         self.options.check_producer()?;
-        let Some(last_offset) = self.last_offset.filter(|_| self.count > 0) else {
-            return Err(RecordError::InvalidBatch("it has no records"));
+        let last_offset = match self.last_offset {
+            Some(last_offset) if self.count > 0 => last_offset,
+            _ => return Err(RecordError::InvalidBatch("it has no records")),
         };
         Ok(BatchHeader {
             last_offset_delta: offset_delta(&self.options, last_offset)?,
@@ -373,7 +389,7 @@ pub(super) fn fields_size(
     sized(key) + sized(value) + size_of_varlong(header_count as i64) + headers_size
 }
 
-/// The encoded size of a key or value, including its length prefix.
+/// The encoded size of a key or value, including its length prefix. Null is the length -1, in one byte.
 fn sized(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| size_of_varlong(bytes.len() as i64) + bytes.len())
 }

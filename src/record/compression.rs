@@ -25,11 +25,12 @@ const LZ4_BLOCK_DESCRIPTOR: u8 = 0x40;
 const LZ4_BLOCK_SIZE: usize = 64 * 1024;
 /// Kafka uses the fast compressor at this level, and the high compressor at all others.
 pub(super) const LZ4_DEFAULT_LEVEL: i32 = 9;
+/// This bit in a block's size marks a block that is stored without compression.
 pub(crate) const LZ4_UNCOMPRESSED_BLOCK: u32 = 0x8000_0000;
 
 /// Above this level, zstd would give a stream of unknown size tables of up to 700 MiB.
 const ZSTD_SMALL_LEVEL_MAX: i32 = 9;
-/// These keep it at about 20 MiB.
+/// These limits keep the memory of such a stream at about 20 MiB.
 const ZSTD_STREAM_LIMITS: [CParameter; 3] = [
     CParameter::WindowLog(22),
     CParameter::HashLog(21),
@@ -115,11 +116,13 @@ fn failed<E: fmt::Display>(compression: Compression) -> impl Fn(E) -> RecordErro
     }
 }
 
-/// Compresses a payload that comes in pieces. They should be large, because each ends a block.
+/// Compresses a payload that comes in pieces. With snappy and LZ4 each piece ends a block, so the pieces
+/// should be large.
 pub(super) enum Deflater {
     Stored(Vec<u8>),
     Gzip(Box<GzEncoder<Vec<u8>>>),
     Snappy(Vec<u8>),
+    /// The output, and the compression level.
     Lz4(Vec<u8>, Option<i32>),
     Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
 }
@@ -142,6 +145,7 @@ impl Deflater {
             Compression::Snappy => {
                 out.extend_from_slice(&SNAPPY_MAGIC);
                 out.extend_from_slice(&SNAPPY_VERSION.to_be_bytes());
+                // The lowest compatible version is the same.
                 out.extend_from_slice(&SNAPPY_VERSION.to_be_bytes());
                 Self::Snappy(out)
             }
@@ -243,7 +247,8 @@ pub(crate) fn lz4_header_checksum(descriptor: &[u8]) -> u8 {
 
 /// Inflates a whole payload of a magic 2 batch; fails as soon as it becomes larger than `limit`.
 pub fn decompress(compression: Compression, payload: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
-    let mut inflater = Inflater::new(compression, payload, 2)?;
+    let magic = 2;
+    let mut inflater = Inflater::new(compression, payload, magic)?;
     let mut out = Vec::new();
     while inflater.next_chunk()? {
         if out.len() + inflater.chunk().len() > limit {

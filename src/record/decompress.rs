@@ -8,8 +8,9 @@
 //! It accepts what Kafka accepts: snappy-java streams and raw snappy, LZ4 frames of independent blocks (with
 //! the wrong header checksum of magic 0), and concatenated gzip members and zstd frames.
 //!
-//! An `Inflater` makes the chunks, and an `InflatedReader` reads numbers and bytes across them. With an
-//! `EffortMeter`, the reader fails once it has taken more work or memory than the meter's allowance grants.
+//! An `Inflater` makes the chunks, and an `InflatedReader` reads numbers and bytes across them. A caller can
+//! give the reader an `EffortMeter`, whose *allowance* limits work and memory. The reader fails once it has
+//! taken more than that.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -31,7 +32,8 @@ const CHUNK_SIZE: usize = 64 * 1024;
 /// A thread keeps nothing larger than these limits between batches.
 const KEPT_BUFFER_SIZE_MAX: usize = 1024 * 1024;
 const KEPT_CONTEXT_SIZE_MAX: usize = 4 * 1024 * 1024;
-/// Three bytes of snappy yield at most 64, so a block that declares more is damaged.
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Three bytes of snappy yield at most 64, so a block that declares more than 22 times its size is damaged.
 const SNAPPY_EXPANSION_MAX: usize = 22;
 const SNAPPY_HEADER_SIZE: usize = 16;
 /// A snappy block up to this size is inflated at once.
@@ -39,7 +41,18 @@ const SNAPPY_WHOLE_BLOCK_MAX: usize = 4 * 1024 * 1024;
 /// A payload is assumed to inflate to this many times its size. If even that is too much work, none is begun.
 const EXPECTED_RATIO: u64 = 3;
 
+// The flags of an LZ4 frame. Their top two bits are the version.
+const LZ4_INDEPENDENT_BLOCKS: u8 = 0x20;
+const LZ4_HAS_BLOCK_CHECKSUMS: u8 = 0x10;
+const LZ4_HAS_CONTENT_SIZE: u8 = 0x08;
+const LZ4_HAS_CONTENT_CHECKSUM: u8 = 0x04;
+const LZ4_RESERVED_FLAGS: u8 = 0x03;
+/// The other three bits of the block descriptor give the largest size of a block.
+const LZ4_RESERVED_DESCRIPTOR_BITS: u8 = 0x8f;
+const LZ4_CUT_OFF: &str = "Stream ended prematurely";
+
 thread_local! {
+    /// An `Inflater` takes these buffers when it is made, and puts them back when it is dropped.
     static KEPT: RefCell<Buffers> = RefCell::new(Buffers::default());
 }
 
@@ -51,25 +64,33 @@ struct Buffers {
 
 enum Codec<'a> {
     Stored,
-    Gzip(Option<Box<GzDecoder<&'a [u8]>>>),
+    /// The decoder of the current gzip member.
+    Gzip(Box<GzDecoder<&'a [u8]>>),
     /// If `framed`, each block has a length prefix. Otherwise the payload is one raw block.
     Snappy {
         framed: bool,
     },
-    Lz4 {
-        block_size_max: usize,
-        block_checksums: bool,
-        content_checksum: bool,
-        finished: bool,
-    },
+    Lz4(Lz4Frame),
     Zstd {
         frame_finished: bool,
     },
+    /// The last gzip member or the LZ4 frame has ended. Any bytes that follow it are ignored.
+    Finished,
+}
+
+/// What the header of an LZ4 frame says.
+#[derive(Clone, Copy)]
+struct Lz4Frame {
+    block_size_max: usize,
+    has_block_checksums: bool,
+    has_content_checksum: bool,
 }
 
 /// Where the current chunk lies.
 enum Chunk<'a> {
+    /// In this many bytes at the start of `Buffers::output`.
     Output(usize),
+    /// In the payload itself, because these bytes are not compressed.
     Input(&'a [u8]),
     LargeSnappy(Box<LargeSnappyBlock<'a>>),
 }
@@ -89,16 +110,18 @@ impl<'a> Inflater<'a> {
         let mut input = payload;
         let codec = match compression {
             Compression::None => Codec::Stored,
-            Compression::Gzip => Codec::Gzip(Some(Box::new(GzDecoder::new(payload)))),
+            Compression::Gzip => Codec::Gzip(Box::new(GzDecoder::new(payload))),
             Compression::Snappy => {
                 let framed = read_snappy_header(&mut input);
                 Codec::Snappy { framed }
             }
-            Compression::Lz4 => read_lz4_header(&mut input, magic == 0)?,
+            Compression::Lz4 => Codec::Lz4(read_lz4_header(&mut input, magic == 0)?),
             Compression::Zstd => Codec::Zstd { frame_finished: true },
         };
-        let mut buffers = KEPT.with(|kept| kept.try_borrow_mut().map(|mut kept| std::mem::take(&mut *kept)));
-        let buffers = buffers.as_mut().map(std::mem::take).unwrap_or_default();
+        let buffers = KEPT.with(|kept| match kept.try_borrow_mut() {
+            Ok(mut kept) => std::mem::take(&mut *kept),
+            Err(_) => Buffers::default(),
+        });
         let mut inflater = Inflater {
             compression,
             codec,
@@ -122,7 +145,8 @@ impl<'a> Inflater<'a> {
         }
     }
 
-    /// The size of the window in which the codec keeps earlier bytes, if that can be large.
+    /// The size of the window in which the codec keeps earlier bytes. Only zstd and a large snappy block can
+    /// have a large window, so all others count as 0.
     fn window_size(&self) -> usize {
         match (&self.chunk, &self.codec, &self.buffers.zstd) {
             (Chunk::LargeSnappy(block), _, _) => block.held_bytes(),
@@ -133,7 +157,7 @@ impl<'a> Inflater<'a> {
 
     /// Moves to the next chunk that is not empty. Returns false at the end of the data.
     pub fn next_chunk(&mut self) -> Result<bool, RecordError> {
-        // A block may inflate to nothing.
+        // This loops because a block may inflate to nothing.
         loop {
             if let Chunk::LargeSnappy(block) = &mut self.chunk
                 && block.next_chunk()
@@ -141,21 +165,23 @@ impl<'a> Inflater<'a> {
                 return Ok(true);
             }
             self.chunk = Chunk::Output(0);
-            // Each of these sets `chunk`, and returns false if no more data follows.
-            let more = match self.codec {
+            // Each arm sets `chunk` if it finds bytes. The `next_` methods return false if no more data
+            // follows. True promises no bytes: they may have consumed only a header or an empty block.
+            let more_may_follow = match self.codec {
                 Codec::Stored => {
                     self.chunk = Chunk::Input(std::mem::take(&mut self.input));
                     false
                 }
                 Codec::Gzip(_) => self.next_gzip_chunk()?,
                 Codec::Snappy { framed } => self.next_snappy_block(framed)?,
-                Codec::Lz4 { .. } => self.next_lz4_block()?,
-                Codec::Zstd { .. } => self.next_zstd_chunk()?,
+                Codec::Lz4(frame) => self.next_lz4_block(frame)?,
+                Codec::Zstd { frame_finished } => self.next_zstd_chunk(frame_finished)?,
+                Codec::Finished => false,
             };
             if !self.chunk().is_empty() {
                 return Ok(true);
             }
-            if !more {
+            if !more_may_follow {
                 return Ok(false);
             }
         }
@@ -177,10 +203,9 @@ impl<'a> Inflater<'a> {
 
     fn next_gzip_chunk(&mut self) -> Result<bool, RecordError> {
         self.reserve_output(CHUNK_SIZE);
-        let Codec::Gzip(decoder) = &mut self.codec else {
+        let Codec::Gzip(member) = &mut self.codec else {
             return Ok(false);
         };
-        let Some(member) = decoder else { return Ok(false) };
         let mut size = 0;
         while size < CHUNK_SIZE {
             match member.read(&mut self.buffers.output[size..CHUNK_SIZE]) {
@@ -188,13 +213,16 @@ impl<'a> Inflater<'a> {
                 Ok(0) => {
                     // Like java.util.zip, this reads another member if one follows, and ignores other bytes.
                     let rest = *member.get_ref();
-                    *decoder = rest
-                        .starts_with(&[0x1f, 0x8b])
-                        .then(|| Box::new(GzDecoder::new(rest)));
-                    return Ok(decoder.is_some());
+                    if !rest.starts_with(&GZIP_MAGIC) {
+                        self.codec = Codec::Finished;
+                        return Ok(false);
+                    }
+                    self.codec = Codec::Gzip(Box::new(GzDecoder::new(rest)));
+                    return Ok(true);
                 }
                 Ok(read) => size += read,
-                // As in java.util.zip, the data before a missing end counts. The next read fails.
+                // The member is cut off. As in java.util.zip, the bytes so far are still returned, and only
+                // the next call fails.
                 Err(error) if size > 0 && error.kind() == ErrorKind::UnexpectedEof => break,
                 Err(error) => return Err(self.damaged(error)),
             }
@@ -210,26 +238,32 @@ impl<'a> Inflater<'a> {
                 self.input = &[];
                 return Ok(false);
             };
-            // Streams may be concatenated.
+            // Streams may be concatenated, so those bytes may be the start of another header instead.
             if read_snappy_header(&mut self.input) {
                 return Ok(true);
             }
-            match usize::try_from(size)
-                .ok()
-                .and_then(|size| self.input.get(4..4 + size))
-            {
-                Some(block) => {
-                    self.input = &self.input[4 + block.len()..];
-                    block
-                }
-                None => return Err(self.damaged(format_args!("block of {size} bytes is cut off"))),
-            }
+            self.take_snappy_block(size)?
         } else {
             std::mem::take(&mut self.input)
         };
         if block.is_empty() {
+            // A stream goes on after an empty block, but a raw payload is used up.
             return Ok(framed);
         }
+        self.inflate_snappy_block(block)?;
+        Ok(true)
+    }
+
+    /// Consumes a block of a snappy-java stream, together with the 4 bytes before it that declare its `size`.
+    fn take_snappy_block(&mut self, size: i32) -> Result<&'a [u8], RecordError> {
+        let cut_off = || self.damaged(format_args!("block of {size} bytes is cut off"));
+        let size = usize::try_from(size).map_err(|_| cut_off())?;
+        let (block, rest) = self.input[4..].split_at_checked(size).ok_or_else(cut_off)?;
+        self.input = rest;
+        Ok(block)
+    }
+
+    fn inflate_snappy_block(&mut self, block: &'a [u8]) -> Result<(), RecordError> {
         let size = snap::raw::decompress_len(block).map_err(|error| self.damaged(error))?;
         if size > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
             return Err(self.damaged(format_args!("block of {} bytes declares {size}", block.len())));
@@ -237,63 +271,47 @@ impl<'a> Inflater<'a> {
         if size > SNAPPY_WHOLE_BLOCK_MAX {
             let large = LargeSnappyBlock::new(block, size).map_err(|reason| self.damaged(reason))?;
             self.chunk = Chunk::LargeSnappy(Box::new(large));
-            return Ok(true);
+            return Ok(());
         }
         self.reserve_output(size);
         let inflated = snap::raw::Decoder::new().decompress(block, &mut self.buffers.output);
         let size = inflated.map_err(|error| self.damaged(error))?;
         self.chunk = Chunk::Output(size);
-        Ok(true)
+        Ok(())
     }
 
-    fn next_lz4_block(&mut self) -> Result<bool, RecordError> {
-        let Codec::Lz4 {
-            block_size_max,
-            block_checksums,
-            content_checksum,
-            finished,
-        } = self.codec
-        else {
-            return Ok(false);
-        };
-        if finished {
-            return Ok(false);
-        }
-        let ended = "Stream ended prematurely";
-        // The numbers of LZ4 are little-endian. A block size of 0 ends the frame.
-        let word = read_i32(self.input, 0)
-            .ok_or_else(|| self.damaged(ended))?
-            .swap_bytes() as u32;
-        let stored = word & LZ4_UNCOMPRESSED_BLOCK != 0;
-        let size = (word & !LZ4_UNCOMPRESSED_BLOCK) as usize;
+    fn take_lz4_number(&mut self) -> Result<u32, RecordError> {
+        let number = read_u32_le(self.input).ok_or_else(|| self.damaged(LZ4_CUT_OFF))?;
         self.input = &self.input[4..];
+        Ok(number)
+    }
+
+    /// A block has its size, whose top bit says that it is not compressed, its bytes, and maybe a checksum.
+    fn next_lz4_block(&mut self, frame: Lz4Frame) -> Result<bool, RecordError> {
+        let block_size_max = frame.block_size_max;
+        let flag_and_size = self.take_lz4_number()?;
+        let is_uncompressed = flag_and_size & LZ4_UNCOMPRESSED_BLOCK != 0;
+        let size = (flag_and_size & !LZ4_UNCOMPRESSED_BLOCK) as usize;
         if size == 0 {
-            if content_checksum && self.input.len() < 4 {
-                return Err(self.damaged(ended));
+            // This ends the frame. The checksum of the content must be there, but is not verified.
+            if frame.has_content_checksum && self.input.len() < 4 {
+                return Err(self.damaged(LZ4_CUT_OFF));
             }
-            self.codec = Codec::Lz4 {
-                block_size_max,
-                block_checksums,
-                content_checksum,
-                finished: true,
-            };
+            self.codec = Codec::Finished;
             return Ok(false);
         }
         if size > block_size_max {
             return Err(self.damaged(format_args!("Block size {size} exceeded max: {block_size_max}")));
         }
-        let block = self.input.get(..size).ok_or_else(|| self.damaged(ended))?;
+        let block = self.input.get(..size).ok_or_else(|| self.damaged(LZ4_CUT_OFF))?;
         self.input = &self.input[size..];
-        if block_checksums {
-            let stored_sum = read_i32(self.input, 0)
-                .ok_or_else(|| self.damaged(ended))?
-                .swap_bytes() as u32;
-            self.input = &self.input[4..];
-            if stored_sum != twox_hash::XxHash32::oneshot(0, block) {
+        if frame.has_block_checksums {
+            let checksum = self.take_lz4_number()?;
+            if checksum != twox_hash::XxHash32::oneshot(0, block) {
                 return Err(self.damaged("Block checksum mismatch"));
             }
         }
-        if stored {
+        if is_uncompressed {
             self.chunk = Chunk::Input(block);
             return Ok(true);
         }
@@ -320,11 +338,8 @@ impl<'a> Inflater<'a> {
         }
     }
 
-    fn next_zstd_chunk(&mut self) -> Result<bool, RecordError> {
+    fn next_zstd_chunk(&mut self, frame_finished: bool) -> Result<bool, RecordError> {
         self.reserve_output(CHUNK_SIZE);
-        let Codec::Zstd { frame_finished } = self.codec else {
-            return Ok(false);
-        };
         if self.input.is_empty() && frame_finished {
             return Ok(false);
         }
@@ -333,7 +348,7 @@ impl<'a> Inflater<'a> {
         };
         let mut input = zstd_safe::InBuffer::around(self.input);
         let mut output = zstd_safe::OutBuffer::around(&mut self.buffers.output[..]);
-        // zstd returns 0 when a frame is complete.
+        // zstd returns a hint of how much more input the frame needs, which is 0 once it is complete.
         let hint = context.decompress_stream(&mut output, &mut input);
         let (read, written) = (input.pos, output.pos());
         let hint = hint.map_err(|code| self.damaged(zstd_safe::get_error_name(code)))?;
@@ -383,59 +398,66 @@ fn read_snappy_header(input: &mut &[u8]) -> bool {
     framed
 }
 
-/// Consumes a frame's header: 4 magic bytes, the flags, the block descriptor, an optional content size of 8
-/// bytes, and a checksum of one byte.
-///
-/// The flags are, from the top: two bits of version, independent blocks (0x20), block checksums (0x10),
-/// content size (0x08), content checksum (0x04), and two reserved bits.
-fn read_lz4_header<'a>(input: &mut &[u8], ignore_checksum: bool) -> Result<Codec<'a>, RecordError> {
+/// The numbers of LZ4 are little-endian.
+fn read_u32_le(bytes: &[u8]) -> Option<u32> {
+    bytes.first_chunk::<4>().copied().map(u32::from_le_bytes)
+}
+
+/// Consumes a frame's header: 4 magic bytes, a byte of flags, a byte of block descriptor, an optional content
+/// size of 8 bytes, and a byte of checksum. The checksum covers what lies between the magic bytes and itself.
+fn read_lz4_header(input: &mut &[u8], ignore_checksum: bool) -> Result<Lz4Frame, RecordError> {
     let damaged = |reason: &str| RecordError::Decompression {
         compression: Compression::Lz4,
         reason: reason.to_string(),
     };
-    let ended = || damaged("Stream ended prematurely");
-    if read_i32(input, 0).ok_or_else(ended)?.swap_bytes() as u32 != LZ4_MAGIC {
+    let ended = || damaged(LZ4_CUT_OFF);
+    if read_u32_le(input).ok_or_else(ended)? != LZ4_MAGIC {
         return Err(damaged("Stream unsupported (invalid magic bytes)"));
     }
-    let (&flags, &block_descriptor) = (input.get(4).ok_or_else(ended)?, input.get(5).ok_or_else(ended)?);
+    let &flags = input.get(4).ok_or_else(ended)?;
+    let &block_descriptor = input.get(5).ok_or_else(ended)?;
     if flags >> 6 != 1 {
         return Err(damaged("Version must be 1"));
     }
-    if flags & 0x03 != 0 {
+    if flags & LZ4_RESERVED_FLAGS != 0 {
         return Err(damaged("Reserved bits must be 0"));
     }
-    if flags & 0x20 == 0 {
+    if flags & LZ4_INDEPENDENT_BLOCKS == 0 {
         return Err(damaged("Dependent block stream is unsupported"));
     }
-    if block_descriptor & 0x8f != 0 {
+    if block_descriptor & LZ4_RESERVED_DESCRIPTOR_BITS != 0 {
         return Err(damaged("Reserved bits must be 0"));
     }
     let block_size_max = match block_descriptor >> 4 {
-        // These stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
-        code @ 4..=7 => 1 << (2 * code + 8),
+        4 => 64 << 10,
+        5 => 256 << 10,
+        6 => 1 << 20,
+        7 => 4 << 20,
         _ => return Err(damaged("Block size value must be between 4 and 7")),
     };
-    let content_size = if flags & 0x08 != 0 { 8 } else { 0 };
-    let descriptor = input.get(4..6 + content_size).ok_or_else(ended)?;
-    let &checksum = input.get(6 + content_size).ok_or_else(ended)?;
-    if !ignore_checksum && checksum != lz4_header_checksum(descriptor) {
+    let content_size_bytes = if flags & LZ4_HAS_CONTENT_SIZE != 0 { 8 } else { 0 };
+    let checksum_position = 6 + content_size_bytes;
+    let covered = input.get(4..checksum_position).ok_or_else(ended)?;
+    let &checksum = input.get(checksum_position).ok_or_else(ended)?;
+    if !ignore_checksum && checksum != lz4_header_checksum(covered) {
         return Err(damaged("Stream frame descriptor corrupted"));
     }
-    *input = &input[7 + content_size..];
-    Ok(Codec::Lz4 {
+    *input = &input[checksum_position + 1..];
+    Ok(Lz4Frame {
         block_size_max,
-        block_checksums: flags & 0x10 != 0,
-        content_checksum: flags & 0x04 != 0,
-        finished: false,
+        has_block_checksums: flags & LZ4_HAS_BLOCK_CHECKSUMS != 0,
+        has_content_checksum: flags & LZ4_HAS_CONTENT_CHECKSUM != 0,
     })
 }
 
 /// Reads the fields of records from an inflater, across its chunks.
 pub(crate) struct InflatedReader<'a> {
     inflater: Inflater<'a>,
+    /// How much of the current chunk has been read.
     position: usize,
     ended: bool,
     meter: Option<EffortMeter<'a>>,
+    /// The size of all chunks so far.
     inflated: usize,
 }
 
@@ -446,7 +468,9 @@ impl<'a> InflatedReader<'a> {
         magic: i8,
         meter: Option<EffortMeter<'a>>,
     ) -> Result<InflatedReader<'a>, RecordError> {
-        if let Some(meter) = meter.filter(|_| compression != Compression::None) {
+        if compression != Compression::None
+            && let Some(meter) = meter
+        {
             let expected = payload.len() as u64 * EXPECTED_RATIO;
             // This only checks that the expected work would be allowed. `refill` spends it.
             meter.allowance.foresee(expected * meter.work_per_byte)?;
@@ -460,7 +484,8 @@ impl<'a> InflatedReader<'a> {
         })
     }
 
-    /// The unread part of the current chunk; empty only at the end.
+    /// Returns the unread part of the current chunk, after inflating the next chunk if this one is used up.
+    /// The result is empty only at the end of the data.
     #[inline(always)]
     pub(crate) fn available(&mut self) -> Result<&[u8], RecordError> {
         if self.position >= self.inflater.chunk().len() {
@@ -478,18 +503,18 @@ impl<'a> InflatedReader<'a> {
 
     #[inline(never)]
     fn refill(&mut self) -> Result<(), RecordError> {
-        if !self.ended {
-            self.position = 0;
-            self.ended = !self.inflater.next_chunk()?;
-            let size = self.inflater.chunk().len();
-            self.inflated = self.inflated.saturating_add(size);
-            // The chunk costs work, and the codec's window holds as much memory as has been inflated into it.
-            if let Some(meter) = self.meter {
-                meter.allowance.spend(size as u64 * meter.work_per_byte)?;
-                meter
-                    .allowance
-                    .hold(self.inflated.min(self.inflater.window_size()))?;
-            }
+        if self.ended {
+            return Ok(());
+        }
+        self.position = 0;
+        self.ended = !self.inflater.next_chunk()?;
+        let size = self.inflater.chunk().len();
+        self.inflated = self.inflated.saturating_add(size);
+        if let Some(meter) = self.meter {
+            meter.allowance.spend(size as u64 * meter.work_per_byte)?;
+            // The codec's window takes memory only as it fills.
+            let held_bytes = self.inflated.min(self.inflater.window_size());
+            meter.allowance.hold(held_bytes)?;
         }
         Ok(())
     }
@@ -530,7 +555,8 @@ impl<'a> InflatedReader<'a> {
         Ok(read_varlong(&bytes[..size]).map(|(value, _)| value))
     }
 
-    /// Collects the bytes of a number that spans two chunks.
+    /// Collects the bytes of a number that spans two chunks, and returns them with their count. The last
+    /// byte of a number is the first one below 0x80.
     #[cold]
     fn gather_varint<const SIZE: usize>(&mut self) -> Result<([u8; SIZE], usize), RecordError> {
         let mut bytes = [0; SIZE];

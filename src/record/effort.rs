@@ -10,7 +10,8 @@ use crate::record::{Compression, RecordError};
 
 /// Brief work takes a few milliseconds at most.
 pub(crate) const BRIEF_WORK_MAX: u64 = 16 << 20;
-/// This covers the zstd windows of the levels up to 19, whose largest has 8 MiB.
+/// The memory that `Brief` and `Long` allow. It covers the zstd windows of the levels up to 19, whose largest
+/// has 8 MiB.
 const HELD_BYTES_MAX: usize = 12 << 20;
 
 /// How much an attempt may take.
@@ -25,11 +26,16 @@ pub(crate) enum Effort {
 }
 
 impl Effort {
-    /// Returns `None` if `work` needs more than this effort. `work` must change nothing before it knows.
+    /// Returns `None` if `work` needs more than this effort. The caller may then run it again with a higher
+    /// effort, so `work` must have no side effects until it has passed its last check of the allowance.
     pub(crate) fn attempt<T>(self, work: impl FnOnce(&Allowance) -> T) -> Option<T> {
         let allowance = Allowance::of(self);
         let result = work(&allowance);
-        (!allowance.is_exceeded.get()).then_some(result)
+        if allowance.is_exceeded.get() {
+            None
+        } else {
+            Some(result)
+        }
     }
 }
 
@@ -64,26 +70,27 @@ impl Allowance {
         Ok(())
     }
 
-    /// Fails if so much more work would not be allowed.
+    /// Spends nothing, but ends the attempt if so much more work would not be allowed.
     pub(crate) fn foresee(&self, work: u64) -> Result<(), RecordError> {
         match self.effort {
             Effort::Brief if self.spent.get().saturating_add(work) > BRIEF_WORK_MAX => {
-                Err(self.exceeded(BRIEF_WORK_MAX as usize))
+                Err(self.mark_exceeded(BRIEF_WORK_MAX as usize))
             }
             _ => Ok(()),
         }
     }
 
-    /// Fails if so many bytes may not be in memory at once.
+    /// Ends the attempt if so many bytes may not be in memory at once.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), RecordError> {
         match self.effort {
-            Effort::Brief | Effort::Long if bytes > HELD_BYTES_MAX => Err(self.exceeded(HELD_BYTES_MAX)),
+            Effort::Brief | Effort::Long if bytes > HELD_BYTES_MAX => Err(self.mark_exceeded(HELD_BYTES_MAX)),
             _ => Ok(()),
         }
     }
 
-    /// No client sees this error, because [`Effort::attempt`] drops the result.
-    fn exceeded(&self, limit: usize) -> RecordError {
+    /// Returns an error that only serves to stop the work. No client sees it, because [`Effort::attempt`]
+    /// drops the result.
+    fn mark_exceeded(&self, limit: usize) -> RecordError {
         self.is_exceeded.set(true);
         RecordError::InflatedTooLarge { limit }
     }

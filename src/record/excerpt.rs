@@ -1,4 +1,5 @@
-//! Cuts batches with a few of its records out of a large batch, for readers that may have only those.
+//! Makes an *excerpt* of a large batch: a new batch with only some of its records, for a reader that is to
+//! get only those.
 //!
 //! An excerpt keeps the header's offsets, timestamps and producer, and is not compressed. To a client it
 //! looks like the batch after compaction.
@@ -8,23 +9,30 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use crate::record::batch_builder::finish;
+use crate::record::decompress::InflatedReader;
 use crate::record::effort::{Allowance, EffortMeter};
-use crate::record::inflate::InflatedReader;
 use crate::record::record::parse_record;
 use crate::record::record_batch::COMPRESSION_CODEC_MASK;
 use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
+/// A batch whose records are decompressed and indexed, so that excerpts can be cut from it.
 #[derive(Debug)]
 pub(crate) struct InflatedBatch {
     header: BatchHeader,
     records: Bytes,
-    /// The offset delta of each record, and its position in `records`.
-    index: Vec<(i32, u32)>,
+    index: Vec<RecordPlace>,
+}
+
+#[derive(Debug)]
+struct RecordPlace {
+    offset_delta: i32,
+    /// Where the record starts in `InflatedBatch::records`.
+    position: u32,
 }
 
 impl InflatedBatch {
-    /// Returns `None` if the batch is not of magic 2, or inflates beyond `size_max`. So it does if the batch
-    /// is damaged, since an excerpt gets a new checksum that would hide the damage.
+    /// Returns `None` if the batch is not of magic 2, or inflates beyond `size_max` or the `allowance`. A
+    /// damaged batch gives `None` too, since an excerpt gets a new checksum that would hide the damage.
     pub(crate) fn new(batch: Bytes, size_max: usize, allowance: &Allowance) -> Option<Self> {
         let header = BatchHeader::parse(&batch).ok()?;
         if header.magic != 2 || !crc_is_valid(&batch) {
@@ -32,22 +40,19 @@ impl InflatedBatch {
         }
         let mut records = batch.slice(RECORD_BATCH_OVERHEAD..header.size_in_bytes());
         if header.is_compressed() {
-            let compression = header.compression().ok()?;
-            let meter = EffortMeter::for_reading(allowance, compression);
-            let mut reader = InflatedReader::new(compression, &records, header.magic, Some(meter)).ok()?;
-            let mut inflated = BytesMut::new();
-            reader.read_into(&mut inflated, size_max).ok()?;
-            reader.is_at_end().ok().filter(|is_at_end| *is_at_end)?;
-            drop(reader);
-            records = Bytes::copy_from_slice(&inflated);
+            records = inflate_at_most(&header, &records, size_max, allowance)?;
         }
         let (mut index, mut position) = (Vec::new(), 0);
         while position < records.len() {
             let (record, size) = parse_record(&records[position..]).ok()?;
-            index.push((record.offset_delta, u32::try_from(position).ok()?));
+            index.push(RecordPlace {
+                offset_delta: record.offset_delta,
+                position: u32::try_from(position).ok()?,
+            });
             position += size;
         }
-        let is_sound = index.len() == header.records_count as usize && index.is_sorted();
+        let is_sound = index.len() == header.records_count as usize
+            && index.is_sorted_by_key(|place| place.offset_delta);
         is_sound.then_some(Self {
             header,
             records,
@@ -56,7 +61,7 @@ impl InflatedBatch {
     }
 
     pub(crate) fn size_in_memory(&self) -> usize {
-        self.records.len() + self.index.capacity() * size_of::<(i32, u32)>()
+        self.records.len() + self.index.capacity() * size_of::<RecordPlace>()
     }
 
     /// The ranges must ascend. Returns `None` if they hold no record, or more than `size_max` bytes.
@@ -65,18 +70,20 @@ impl InflatedBatch {
         offsets: impl Iterator<Item = Range<i64>>,
         size_max: usize,
     ) -> Option<Bytes> {
+        // The number of the first record at or after `offset`.
         let index_of = |offset: i64| {
             let delta = offset.saturating_sub(self.header.base_offset);
-            self.index.partition_point(|(other, _)| i64::from(*other) < delta)
-        };
-        let position_of = |index: usize| {
             self.index
-                .get(index)
-                .map_or(self.records.len(), |entry| entry.1 as usize)
+                .partition_point(|place| i64::from(place.offset_delta) < delta)
         };
+        let position_of = |index: usize| match self.index.get(index) {
+            Some(place) => place.position as usize,
+            None => self.records.len(),
+        };
+        // `finish` writes the header over these zeros, with the new length and checksum.
         let (mut batch, mut count) = (BytesMut::zeroed(RECORD_BATCH_OVERHEAD), 0);
-        for offsets in offsets {
-            let (first, end) = (index_of(offsets.start), index_of(offsets.end));
+        for range in offsets {
+            let (first, end) = (index_of(range.start), index_of(range.end));
             let records = self.records.get(position_of(first)..position_of(end))?;
             if batch.len() + records.len() > size_max {
                 return None;
@@ -84,13 +91,35 @@ impl InflatedBatch {
             batch.extend_from_slice(records);
             count += end - first;
         }
+        if count == 0 {
+            return None;
+        }
         let header = BatchHeader {
             attributes: self.header.attributes & !COMPRESSION_CODEC_MASK,
-            records_count: i32::try_from(count).ok().filter(|count| *count > 0)?,
+            records_count: i32::try_from(count).ok()?,
             ..self.header
         };
         finish(header, batch).ok()
     }
+}
+
+fn inflate_at_most(
+    header: &BatchHeader,
+    payload: &[u8],
+    size_max: usize,
+    allowance: &Allowance,
+) -> Option<Bytes> {
+    let compression = header.compression().ok()?;
+    let meter = EffortMeter::for_reading(allowance, compression);
+    let mut reader = InflatedReader::new(compression, payload, header.magic, Some(meter)).ok()?;
+    let mut inflated = BytesMut::new();
+    reader.read_into(&mut inflated, size_max).ok()?;
+    if !reader.is_at_end().ok()? {
+        return None;
+    }
+    drop(reader);
+    // The copy has no spare capacity, which `size_in_memory` would not count.
+    Some(Bytes::copy_from_slice(&inflated))
 }
 
 #[cfg(test)]

@@ -13,6 +13,13 @@ enum Element<'a> {
     Copy { distance: usize, length: usize },
 }
 
+fn little_endian(bytes: &[u8]) -> usize {
+    bytes
+        .iter()
+        .rev()
+        .fold(0, |sum, byte| sum << 8 | usize::from(*byte))
+}
+
 /// Takes the next element off `input`. Returns `None` if none is left, or only a part of one.
 fn next_element<'a>(input: &mut &'a [u8]) -> Option<Element<'a>> {
     let mut take = |count: usize| {
@@ -20,26 +27,26 @@ fn next_element<'a>(input: &mut &'a [u8]) -> Option<Element<'a>> {
         *input = rest;
         Some(taken)
     };
-    let number = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .rev()
-            .fold(0, |sum, byte| sum << 8 | usize::from(*byte))
-    };
-    // The tag's low two bits give the kind: 0 is a literal, and 1, 2 and 3 are copies with 1, 2 and 4 bytes
-    // of distance. The other six bits hold the length minus 1. For a literal, 60 to 63 mean that this number
-    // follows in 1 to 4 bytes. Kind 1 splits them into three high bits of the distance and the length minus
-    // 4.
-    let tag = number(take(1)?);
-    let (distance, length) = match (tag & 3, tag >> 2) {
-        (0, short @ ..60) => return take(short + 1).map(Element::Literal),
-        (0, long) => {
-            let length = number(take(long - 59)?).checked_add(1)?;
+    // An element starts with a tag byte, whose low two bits give its kind.
+    let tag = little_endian(take(1)?);
+    let (kind, high_bits) = (tag & 3, tag >> 2);
+    let (distance, length) = match kind {
+        // A short literal. The high bits are its length minus 1.
+        0 if high_bits < 60 => return take(high_bits + 1).map(Element::Literal),
+        // A long literal. The high bits 60 to 63 mean that its length minus 1 follows in 1 to 4 bytes.
+        0 => {
+            let length = little_endian(take(high_bits - 59)?).checked_add(1)?;
             return take(length).map(Element::Literal);
         }
-        (1, rest) => ((rest >> 3) << 8 | number(take(1)?), 4 + (rest & 7)),
-        (2, rest) => (number(take(2)?), rest + 1),
-        (_, rest) => (number(take(4)?), rest + 1),
+        // A short copy. The high bits are the top three bits of the distance, and then three bits of the
+        // length minus 4. The low byte of the distance follows.
+        1 => (
+            (high_bits >> 3) << 8 | little_endian(take(1)?),
+            4 + (high_bits & 7),
+        ),
+        // Copies whose distance follows in 2 or 4 bytes. The high bits are the length minus 1.
+        2 => (little_endian(take(2)?), high_bits + 1),
+        _ => (little_endian(take(4)?), high_bits + 1),
     };
     Some(Element::Copy { distance, length })
 }
@@ -48,6 +55,7 @@ pub(super) struct LargeSnappyBlock<'a> {
     input: &'a [u8],
     /// The rest of a literal that did not fit into the last chunk.
     literal: &'a [u8],
+    /// The largest distance of any copy in the block.
     reach: usize,
     /// The bytes that copies can still refer to, followed by the current chunk.
     output: Vec<u8>,
@@ -96,8 +104,10 @@ impl<'a> LargeSnappyBlock<'a> {
 
     /// Returns false at the end of the block.
     pub(super) fn next_chunk(&mut self) -> bool {
-        // The surplus makes it rare that the kept bytes have to move.
-        if self.output.len() > self.reach + self.reach / 4 + CHUNK_SIZE {
+        // Only the last `reach` bytes are still needed. Dropping the others moves these, so that is done only
+        // once a surplus has built up.
+        let surplus_max = self.reach / 4 + CHUNK_SIZE;
+        if self.output.len() > self.reach + surplus_max {
             self.output.drain(..self.output.len() - self.reach);
         }
         self.chunk_start = self.output.len();
@@ -111,17 +121,20 @@ impl<'a> LargeSnappyBlock<'a> {
             match next_element(&mut self.input) {
                 None => break,
                 Some(Element::Literal(bytes)) => self.literal = bytes,
-                Some(Element::Copy { distance, length }) => {
-                    // A copy that is longer than its distance repeats its own output.
-                    let (from, end) = (self.output.len() - distance, self.output.len() + length);
-                    while self.output.len() < end {
-                        let step = (self.output.len() - from).min(end - self.output.len());
-                        self.output.extend_from_within(from..from + step);
-                    }
-                }
+                Some(Element::Copy { distance, length }) => self.append_copy(distance, length),
             }
         }
         !self.chunk().is_empty()
+    }
+
+    /// A copy that is longer than its distance repeats its own output: after `ab`, a copy of distance 2 and
+    /// length 5 appends `ababa`. Each step therefore copies only the bytes that exist already.
+    fn append_copy(&mut self, distance: usize, length: usize) {
+        let (from, end) = (self.output.len() - distance, self.output.len() + length);
+        while self.output.len() < end {
+            let step = (self.output.len() - from).min(end - self.output.len());
+            self.output.extend_from_within(from..from + step);
+        }
     }
 }
 

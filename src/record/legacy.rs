@@ -15,9 +15,14 @@ use crate::record::effort::EffortMeter;
 use crate::record::reader::{Fields, RecordReader, StreamedRecord};
 use crate::record::record_batch::{read_i32, read_i64};
 use crate::record::{
-    BatchHeader, Compression, LOG_OVERHEAD, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
-    NO_SEQUENCE, NO_TIMESTAMP, RawRecord, Record, RecordError, TimestampType,
+    BatchHeader, Compression, LOG_OVERHEAD, MAGIC_OFFSET, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH,
+    NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, RawRecord, Record, RecordError, TimestampType,
 };
+
+const SIZE_OFFSET: usize = 8;
+const CRC_OFFSET: usize = 12;
+const ATTRIBUTES_OFFSET: usize = 17;
+const TIMESTAMP_OFFSET: usize = 18;
 
 /// The bytes for CRC, magic, attributes, key size and value size.
 pub const RECORD_OVERHEAD_V0: usize = 14;
@@ -36,27 +41,29 @@ pub(crate) fn record_overhead(magic: i8) -> usize {
 
 /// The caller has checked that the magic byte is 0 or 1.
 pub(crate) fn parse_header(bytes: &[u8]) -> Option<BatchHeader> {
-    // The positions are those of the layout above: size 8, CRC 12, magic 16, attributes 17, timestamp 18.
-    let magic = *bytes.get(16)? as i8;
-    bytes.get(..LOG_OVERHEAD + record_overhead(magic))?;
+    let magic = *bytes.get(MAGIC_OFFSET)? as i8;
+    if bytes.len() < LOG_OVERHEAD + record_overhead(magic) {
+        return None;
+    }
     let max_timestamp = if magic == 0 {
         NO_TIMESTAMP
     } else {
-        read_i64(bytes, 18)?
+        read_i64(bytes, TIMESTAMP_OFFSET)?
     };
     Some(BatchHeader {
         base_offset: read_i64(bytes, 0)?,
-        batch_length: read_i32(bytes, 8)?,
+        batch_length: read_i32(bytes, SIZE_OFFSET)?,
         partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
         magic,
-        crc: read_i32(bytes, 12)? as u32,
-        attributes: i16::from(*bytes.get(17)?),
+        crc: read_i32(bytes, CRC_OFFSET)? as u32,
+        attributes: i16::from(*bytes.get(ATTRIBUTES_OFFSET)?),
         last_offset_delta: 0,
         base_timestamp: max_timestamp,
         max_timestamp,
         producer_id: NO_PRODUCER_ID,
         producer_epoch: NO_PRODUCER_EPOCH,
         base_sequence: NO_SEQUENCE,
+        // Unknown: the header does not tell how many messages a wrapper holds.
         records_count: -1,
     })
 }
@@ -64,7 +71,7 @@ pub(crate) fn parse_header(bytes: &[u8]) -> Option<BatchHeader> {
 /// CRC-32 of a whole message.
 pub(crate) fn compute_crc(message: &[u8]) -> u32 {
     let mut crc = flate2::Crc::new();
-    crc.update(message.get(16..).unwrap_or_default());
+    crc.update(message.get(MAGIC_OFFSET..).unwrap_or_default());
     crc.sum()
 }
 
@@ -101,16 +108,18 @@ pub(super) struct Messages<'a> {
     /// `None` for a plain message.
     inner: Option<InflatedReader<'a>>,
     meter: Option<EffortMeter<'a>>,
+    /// The number of records that are still to be read.
     remaining: usize,
     pub(super) inflated_size: usize,
-    /// The offsets of the inner messages count from this one.
-    first_offset: i64,
+    /// This is added to the offset of each message. It is 0 where those offsets are absolute already.
+    offset_shift: i64,
     /// The inner message that is being read, copied together from the inflated chunks.
     gathered: BytesMut,
 }
 
 impl<'a> Messages<'a> {
-    /// A wrapper is inflated twice, because its first offset follows from its last message.
+    /// A wrapper is inflated twice: once here, because the absolute offsets follow from that of its last
+    /// inner message, and again as the records are read.
     pub(super) fn new(
         message: &'a [u8],
         outer: BatchHeader,
@@ -124,7 +133,7 @@ impl<'a> Messages<'a> {
             meter,
             remaining: 1,
             inflated_size: 0,
-            first_offset: 0,
+            offset_shift: 0,
             gathered: BytesMut::new(),
         };
         let value = parse_message(message, &outer)?.value;
@@ -135,23 +144,14 @@ impl<'a> Messages<'a> {
         };
         let value = value.ok_or(invalid("a wrapper without a value"))?;
         let open = || InflatedReader::new(compression, value, outer.magic, meter);
-        let (mut input, mut last_offset) = (open()?, None);
-        messages.remaining = 0;
-        // Like Kafka, this treats an incomplete message as the end.
-        while let Some((offset, size)) = read_prefix(&mut input, &mut messages.gathered)?
-            && input.skip(size)? == 0
-        {
-            last_offset = Some(offset);
-            messages.remaining += 1;
-            messages.inflated_size = messages.inflated_size.saturating_add(LOG_OVERHEAD + size);
-        }
-        drop(input);
+        let last_offset = messages.count_inner_messages(open()?)?;
         let last_offset = last_offset.ok_or(invalid("a wrapper without inner messages"))?;
-        // In magic 1 the inner offsets count from 0, and the wrapper has the last absolute offset. Old
-        // versions of librdkafka leave it at 0.
+        // In magic 1 the inner offsets count from 0, and the wrapper has the absolute offset of the last one.
+        // Old versions of librdkafka leave the wrapper's offset at 0, and then the inner offsets stay as they
+        // are.
         if outer.magic == 1 && outer.base_offset != 0 {
-            messages.first_offset = outer.base_offset.wrapping_sub(last_offset);
-            if messages.first_offset < 0 {
+            messages.offset_shift = outer.base_offset.wrapping_sub(last_offset);
+            if messages.offset_shift < 0 {
                 return Err(invalid("a wrapper's offset is below its last inner offset"));
             }
         }
@@ -159,22 +159,42 @@ impl<'a> Messages<'a> {
         Ok(messages)
     }
 
+    /// Sets `remaining` and `inflated_size`. Returns the offset field of the last inner message.
+    fn count_inner_messages(&mut self, mut input: InflatedReader<'_>) -> Result<Option<i64>, RecordError> {
+        let mut last_offset = None;
+        self.remaining = 0;
+        while let Some((offset, size)) = read_prefix(&mut input, &mut self.gathered)? {
+            let missing_bytes = input.skip(size)?;
+            if missing_bytes > 0 {
+                // Like Kafka, this treats an incomplete message as the end.
+                break;
+            }
+            last_offset = Some(offset);
+            self.remaining += 1;
+            self.inflated_size = self.inflated_size.saturating_add(LOG_OVERHEAD + size);
+        }
+        Ok(last_offset)
+    }
+
     pub(super) fn next_record(&mut self) -> Result<Option<StreamedRecord<'_, 'a>>, RecordError> {
-        let Some(remaining) = self.remaining.checked_sub(1) else {
+        if self.remaining == 0 {
             return Ok(None);
-        };
-        self.remaining = remaining;
+        }
+        self.remaining -= 1;
         let message = match &mut self.inner {
             None => self.message,
             Some(input) => {
+                // The message has been counted, so its prefix is there.
                 let (_, size) = read_prefix(input, &mut self.gathered)?.unwrap_or_default();
                 if size > INNER_SIZE_MAX {
                     return Err(RecordError::InflatedTooLarge {
                         limit: INNER_SIZE_MAX,
                     });
                 }
-                // This fails if the caller does not allow so much memory.
-                self.meter.map_or(Ok(()), |meter| meter.allowance.hold(size))?;
+                if let Some(meter) = self.meter {
+                    // This fails if the caller does not allow so much memory.
+                    meter.allowance.hold(size)?;
+                }
                 input.read_into(&mut self.gathered, size)?;
                 &self.gathered[..]
             }
@@ -186,37 +206,40 @@ impl<'a> Messages<'a> {
             ));
         }
         Ok(Some(StreamedRecord {
-            offset: header.base_offset.wrapping_add(self.first_offset),
+            offset: header.base_offset.wrapping_add(self.offset_shift),
             timestamp: match self.outer.timestamp_type() {
                 TimestampType::LogAppendTime if header.magic == 1 => self.outer.max_timestamp,
                 _ => header.max_timestamp,
             },
             legacy_message: Some(message),
-            deltas: (0, 0),
             fields: Fields::Whole(parse_message(message, &header)?),
         }))
     }
 }
 
-/// Reads the offset and the size of the next message into the emptied `buffer`, and returns them.
+/// Reads the offset and the size of the next message into the emptied `buffer`, and returns them. Returns
+/// `None` if the input ends first.
 fn read_prefix(
     input: &mut InflatedReader<'_>,
     buffer: &mut BytesMut,
 ) -> Result<Option<(i64, usize)>, RecordError> {
     buffer.clear();
     input.read_into(buffer, LOG_OVERHEAD)?;
-    match read_i64(buffer, 0).zip(read_i32(buffer, 8)) {
-        Some((_, size)) if size < RECORD_OVERHEAD_V0 as i32 => Err(RecordError::SizeTooSmall {
+    let (Some(offset), Some(size)) = (read_i64(buffer, 0), read_i32(buffer, SIZE_OFFSET)) else {
+        return Ok(None);
+    };
+    if size < RECORD_OVERHEAD_V0 as i32 {
+        return Err(RecordError::SizeTooSmall {
             position: 0,
             size,
             minimum: RECORD_OVERHEAD_V0 as i32,
-        }),
-        prefix => Ok(prefix.map(|(offset, size)| (offset, size as usize))),
+        });
     }
+    Ok(Some((offset, size as usize)))
 }
 
 fn parse_message<'a>(message: &'a [u8], header: &BatchHeader) -> Result<RawRecord<'a>, RecordError> {
-    // The smallest overhead counts a key and a value size of four bytes each.
+    // The key starts with its size. That size and the value's are the last 8 bytes that the overhead counts.
     let mut position = LOG_OVERHEAD + record_overhead(header.magic) - 8;
     Ok(RawRecord {
         attributes: 0,

@@ -12,6 +12,13 @@ const HASH_BITS: u32 = 15;
 const LEVEL_MAX: i32 = 10;
 const NO_POSITION: u16 = u16::MAX;
 
+/// `length` bytes that also occur `distance` bytes earlier.
+#[derive(Clone, Copy)]
+struct Lz4Match {
+    length: usize,
+    distance: usize,
+}
+
 /// Chains the positions whose first four bytes have the same hash, newest first.
 struct MatchFinder<'a> {
     input: &'a [u8],
@@ -19,25 +26,34 @@ struct MatchFinder<'a> {
     newest: Vec<u16>,
     /// For each position so far, the one before it with the same hash.
     previous: Vec<u16>,
+    /// How many earlier positions are tried for each match.
     attempts: usize,
 }
 
 impl MatchFinder<'_> {
-    /// Returns the length of the longest match at `position`, and the distance back to its source.
-    fn longest_at(&mut self, position: usize) -> Option<(usize, usize)> {
-        let input = self.input;
-        if position + NO_MATCH_TAIL > input.len() {
-            return None;
-        }
-        // The chains are first extended up to `position`. The factor is that of Knuth's multiplicative hash.
+    /// Adds the positions up to `position` to the chains. At least four bytes must lie at `position`.
+    fn extend_chains(&mut self, position: usize) {
         for next in self.previous.len()..=position {
-            let word = u32::from_le_bytes(*input[next..].first_chunk()?);
+            let bytes = &self.input[next..next + 4];
+            let word = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
+            // This is Knuth's multiplicative hash.
             let hash = (word.wrapping_mul(2_654_435_761) >> (32 - HASH_BITS)) as usize;
             self.previous.push(self.newest[hash]);
             self.newest[hash] = next as u16;
         }
+    }
+
+    /// Extends the chains up to `position`, and searches its chain for the longest match.
+    fn longest_at(&mut self, position: usize) -> Option<Lz4Match> {
+        let input = self.input;
+        if position + NO_MATCH_TAIL > input.len() {
+            return None;
+        }
+        self.extend_chains(position);
         let wanted = &input[position..input.len() - LAST_LITERALS];
-        let (mut longest, mut distance, mut source) = (0, 0, position);
+        let (mut longest, mut distance) = (0, 0);
+        // `source` walks back along the chain, to ever earlier positions with the same hash.
+        let mut source = position;
         for _ in 0..self.attempts {
             if self.previous[source] == NO_POSITION || longest == wanted.len() {
                 break;
@@ -52,7 +68,10 @@ impl MatchFinder<'_> {
                 }
             }
         }
-        (longest >= MATCH_MIN).then_some((longest, distance))
+        (longest >= MATCH_MIN).then_some(Lz4Match {
+            length: longest,
+            distance,
+        })
     }
 }
 
@@ -73,23 +92,28 @@ pub(super) fn compress_block(input: &[u8], level: i32, block: &mut Vec<u8>) -> u
             continue;
         };
         // One more literal pays off if a longer match follows it.
-        while let Some(longer) = finder.longest_at(position + 1).filter(|next| next.0 > found.0) {
-            (found, position) = (longer, position + 1);
+        while let Some(next) = finder.longest_at(position + 1)
+            && next.length > found.length
+        {
+            (found, position) = (next, position + 1);
         }
-        let (length, distance) = found;
-        write_literals(block, &input[written..position], length - MATCH_MIN);
+        let Lz4Match { length, distance } = found;
+        // The format stores by how much a match is longer than the shortest one.
+        let stored_length = length - MATCH_MIN;
+        start_sequence(block, &input[written..position], stored_length);
         block.extend((distance as u16).to_le_bytes());
-        write_rest_of_length(block, length - MATCH_MIN);
+        write_rest_of_length(block, stored_length);
         position += length;
         written = position;
     }
-    write_literals(block, &input[written..], 0);
+    // The last sequence has no match.
+    start_sequence(block, &input[written..], 0);
     block.len()
 }
 
-/// A sequence starts with a byte that holds both of its lengths, each up to 15.
-fn write_literals(block: &mut Vec<u8>, literals: &[u8], match_length: usize) {
-    block.push(((literals.len().min(15) << 4) | match_length.min(15)) as u8);
+/// Writes a sequence up to its match: a byte that holds both of its lengths, each up to 15, and the literals.
+fn start_sequence(block: &mut Vec<u8>, literals: &[u8], stored_length: usize) {
+    block.push(((literals.len().min(15) << 4) | stored_length.min(15)) as u8);
     write_rest_of_length(block, literals.len());
     block.extend_from_slice(literals);
 }

@@ -4,7 +4,8 @@
 //! length is checked against the available bytes before it is used.
 //!
 //! A small batch can inflate to gigabytes. Code that meets the batches of clients therefore uses `reader` and
-//! `writer`, which work in bounded memory. `effort` tells it when a batch is too much work for its thread.
+//! `writer`, which work in bounded memory. With `effort`, such code finds out that a batch is too much work
+//! for a thread that also serves other clients.
 
 pub mod batch_builder;
 pub(crate) mod checksum;

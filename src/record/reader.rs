@@ -35,7 +35,8 @@ impl<'a> RecordReader<'a> {
         Self::limited(batch, None, i32::MAX)
     }
 
-    /// `record_size_max` applies to the records of a compressed batch of magic 2.
+    /// The `meter` limits the work and the memory that inflating may take. `record_size_max` only applies to
+    /// the records of a compressed batch of magic 2.
     pub(crate) fn limited(
         batch: &'a [u8],
         meter: Option<EffortMeter<'a>>,
@@ -47,6 +48,7 @@ impl<'a> RecordReader<'a> {
         }
         let (compression, payload) = match header.records_count {
             count @ ..0 => return Err(InvalidRecord::Count(count).into()),
+            // The codec and the payload of a batch without records are ignored.
             0 => (Compression::None, &batch[..0]),
             _ => (header.compression()?, &batch[RECORD_BATCH_OVERHEAD..]),
         };
@@ -81,22 +83,24 @@ impl<'a> RecordReader<'a> {
     }
 }
 
+/// Reads a batch of magic 2.
 struct CurrentRecords<'a> {
     header: BatchHeader,
     input: InflatedReader<'a>,
+    /// The number of records that are still to be read.
     remaining: i32,
     record_size_max: i32,
     gathered: BytesMut,
-    /// The bytes of the last record that are still in `input`.
+    /// How many bytes of the last record are still in `input`. Only a large record leaves any.
     unread: usize,
 }
 
 impl<'a> CurrentRecords<'a> {
     #[inline]
     fn next_record(&mut self) -> Result<Option<StreamedRecord<'_, 'a>>, RecordError> {
-        // What the caller has not read of the last record is skipped. `skip` and `read_into` return how many
-        // bytes the input lacked.
-        if let missing @ 1.. = self.input.skip(std::mem::take(&mut self.unread))? {
+        // What the caller has not read of the last record is skipped.
+        let missing = self.input.skip(std::mem::take(&mut self.unread))?;
+        if missing > 0 {
             return Err(InvalidRecord::CutOff(missing).into());
         }
         if self.remaining == 0 {
@@ -117,31 +121,41 @@ impl<'a> CurrentRecords<'a> {
             return Err(InvalidRecord::Size { expected, available }.into());
         } else if size <= GATHERED_SIZE_MAX {
             self.gathered.clear();
-            if self.input.read_into(&mut self.gathered, size)? > 0 {
+            let missing = self.input.read_into(&mut self.gathered, size)?;
+            if missing > 0 {
                 return Err(InvalidRecord::SizeAtEnd(size).into());
             }
             &self.gathered[..]
         } else {
-            self.unread = size;
-            let mut fields = LargeFields {
-                input: &mut self.input,
-                unread: &mut self.unread,
-                record_size: size,
-            };
-            let deltas = fields.read_deltas()?;
-            return Ok(Some(StreamedRecord::new(
-                &self.header,
-                deltas,
-                Fields::Large(fields),
-            )));
+            return self.start_large_record(size).map(Some);
         };
         let record = parse_body(body)?;
-        let deltas = (record.timestamp_delta, record.offset_delta);
         Ok(Some(StreamedRecord::new(
             &self.header,
-            deltas,
+            record.timestamp_delta,
+            record.offset_delta,
             Fields::Whole(record),
         )))
+    }
+
+    /// Reads a large record up to its key, and leaves the rest in `input`.
+    fn start_large_record(&mut self, size: usize) -> Result<StreamedRecord<'_, 'a>, RecordError> {
+        self.unread = size;
+        let mut fields = LargeFields {
+            input: &mut self.input,
+            unread: &mut self.unread,
+            record_size: size,
+            timestamp_delta: 0,
+            offset_delta: 0,
+        };
+        fields.read_deltas()?;
+        let (timestamp_delta, offset_delta) = (fields.timestamp_delta, fields.offset_delta);
+        Ok(StreamedRecord::new(
+            &self.header,
+            timestamp_delta,
+            offset_delta,
+            Fields::Large(fields),
+        ))
     }
 }
 
@@ -153,7 +167,8 @@ pub(crate) enum Field {
     HeaderValue,
 }
 
-/// A field comes as its start and any number of pieces. One that is null does not come at all.
+/// What [`StreamedRecord::visit`] passes on. A field comes as its start and any number of pieces. A field
+/// that is null does not come at all.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Part<'a> {
     Start(Field),
@@ -166,8 +181,6 @@ pub(crate) struct StreamedRecord<'r, 'a> {
     pub timestamp: i64,
     /// With magic 0 and 1, the message with its own header and checksum.
     pub legacy_message: Option<&'r [u8]>,
-    /// The deltas of the timestamp and the offset.
-    pub(super) deltas: (i64, i32),
     pub(super) fields: Fields<'r, 'a>,
 }
 
@@ -186,12 +199,11 @@ pub(crate) struct KeptRecord {
 
 impl<'r, 'a> StreamedRecord<'r, 'a> {
     #[inline]
-    fn new(header: &BatchHeader, deltas: (i64, i32), fields: Fields<'r, 'a>) -> Self {
+    fn new(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32, fields: Fields<'r, 'a>) -> Self {
         Self {
-            offset: header.base_offset.wrapping_add(i64::from(deltas.1)),
-            timestamp: record_timestamp(header, deltas.0),
+            offset: header.base_offset.wrapping_add(i64::from(offset_delta)),
+            timestamp: record_timestamp(header, timestamp_delta),
             legacy_message: None,
-            deltas,
             fields,
         }
     }
@@ -201,7 +213,7 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
     pub(crate) fn visit(self, mut visit: impl FnMut(Part<'_>)) -> Result<RecordShape, RecordError> {
         let record = match self.fields {
             Fields::Whole(record) => record,
-            Fields::Large(fields) => return fields.walk(self.deltas, visit, |_| {}),
+            Fields::Large(fields) => return fields.walk(visit, |_| {}),
         };
         let mut pass = |field, bytes: Option<&[u8]>| {
             if let Some(bytes) = bytes {
@@ -220,54 +232,23 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
 
     /// Copies the record into memory. Its key, its value and its headers are each cut off at `size_max`.
     pub(crate) fn keep(self, size_max: usize) -> Result<KeptRecord, RecordError> {
-        type KeptHeader = (Vec<u8>, Option<Vec<u8>>);
         let (offset, timestamp) = (self.offset, self.timestamp);
-        let (mut key, mut value) = (None::<Vec<u8>>, None::<Vec<u8>>);
-        let mut headers: Vec<KeptHeader> = Vec::new();
-        let (mut headers_size, mut is_cut) = (0, false);
-        let shape = self.visit(|part| match part {
-            Part::Start(Field::Key) => key = Some(Vec::new()),
-            Part::Start(Field::Value) => value = Some(Vec::new()),
-            Part::Piece(field @ (Field::Key | Field::Value), piece) => {
-                let kept = if field == Field::Key { &mut key } else { &mut value };
-                let kept = kept.get_or_insert_default();
-                let room = size_max - kept.len();
-                is_cut |= piece.len() > room;
-                kept.extend_from_slice(&piece[..piece.len().min(room)]);
-            }
-            // This arm and the next are for headers. Beyond the limit they only count.
-            Part::Start(field) => {
-                // Even an empty header takes memory, so it counts towards the limit.
-                headers_size += size_of::<KeptHeader>();
-                match field {
-                    _ if headers_size > size_max => {}
-                    Field::HeaderKey => headers.push((Vec::new(), None)),
-                    _ => headers
-                        .last_mut()
-                        .into_iter()
-                        .for_each(|last| last.1 = Some(Vec::new())),
-                }
-            }
-            Part::Piece(_, piece) => {
-                headers_size += piece.len();
-                if let Some((key, value)) = headers.last_mut().filter(|_| headers_size <= size_max) {
-                    // The piece belongs to the header's value once that has started, and otherwise to its
-                    // key.
-                    value.as_mut().unwrap_or(key).extend_from_slice(piece);
-                }
-            }
-        })?;
+        let mut kept = KeptFields {
+            size_max,
+            ..KeptFields::default()
+        };
+        let shape = self.visit(|part| kept.add(part))?;
         let shared = |(key, value): KeptHeader| (Bytes::from(key), value.map(Bytes::from));
         Ok(KeptRecord {
             record: Record {
                 offset,
                 timestamp,
-                key: key.map(Bytes::from),
-                value: value.map(Bytes::from),
-                headers: headers.into_iter().map(shared).collect(),
+                key: kept.key.map(Bytes::from),
+                value: kept.value.map(Bytes::from),
+                headers: kept.headers.into_iter().map(shared).collect(),
             },
             shape,
-            is_cut: is_cut || headers_size > size_max,
+            is_cut: kept.is_key_or_value_cut || kept.headers_size > size_max,
         })
     }
 
@@ -280,11 +261,76 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
     }
 }
 
-/// The part of a large record that is not inflated yet.
+/// A header's key and value.
+type KeptHeader = (Vec<u8>, Option<Vec<u8>>);
+
+/// Collects the fields of a record for [`StreamedRecord::keep`].
+#[derive(Default)]
+struct KeptFields {
+    size_max: usize,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    is_key_or_value_cut: bool,
+    headers: Vec<KeptHeader>,
+    /// The memory that all headers so far would take, including those beyond `size_max` that were left out.
+    headers_size: usize,
+}
+
+impl KeptFields {
+    fn add(&mut self, part: Part<'_>) {
+        match part {
+            Part::Start(Field::Key) => self.key = Some(Vec::new()),
+            Part::Start(Field::Value) => self.value = Some(Vec::new()),
+            Part::Start(field @ (Field::HeaderKey | Field::HeaderValue)) => self.start_header_field(field),
+            Part::Piece(field @ (Field::Key | Field::Value), piece) => self.extend_key_or_value(field, piece),
+            Part::Piece(Field::HeaderKey | Field::HeaderValue, piece) => self.extend_last_header(piece),
+        }
+    }
+
+    fn extend_key_or_value(&mut self, field: Field, piece: &[u8]) {
+        let kept = if field == Field::Key {
+            &mut self.key
+        } else {
+            &mut self.value
+        };
+        let kept = kept.get_or_insert_default();
+        let room = self.size_max - kept.len();
+        self.is_key_or_value_cut |= piece.len() > room;
+        kept.extend_from_slice(&piece[..piece.len().min(room)]);
+    }
+
+    fn start_header_field(&mut self, field: Field) {
+        // Even an empty header takes memory, so it counts towards the limit.
+        self.headers_size += size_of::<KeptHeader>();
+        if self.headers_size > self.size_max {
+            return;
+        }
+        if field == Field::HeaderKey {
+            self.headers.push((Vec::new(), None));
+        } else if let Some((_, value)) = self.headers.last_mut() {
+            *value = Some(Vec::new());
+        }
+    }
+
+    fn extend_last_header(&mut self, piece: &[u8]) {
+        self.headers_size += piece.len();
+        if self.headers_size <= self.size_max
+            && let Some((key, value)) = self.headers.last_mut()
+        {
+            // The piece belongs to the header's value once that has started, and otherwise to its key.
+            value.as_mut().unwrap_or(key).extend_from_slice(piece);
+        }
+    }
+}
+
+/// The key, value and headers of a large record, which are inflated only as they are read.
 pub(super) struct LargeFields<'r, 'a> {
     input: &'r mut InflatedReader<'a>,
+    /// This is `CurrentRecords::unread`, so that the reader can skip whatever is not read here.
     unread: &'r mut usize,
     record_size: usize,
+    timestamp_delta: i64,
+    offset_delta: i32,
 }
 
 impl LargeFields<'_, '_> {
@@ -295,10 +341,11 @@ impl LargeFields<'_, '_> {
 
     fn take(&mut self, size: usize, mut visit: impl FnMut(&[u8])) -> Result<(), RecordError> {
         *self.unread = self.unread.checked_sub(size).ok_or(InvalidRecord::Structure)?;
-        match self.input.read_pieces(size, &mut visit)? {
-            0 => Ok(()),
-            _ => Err(InvalidRecord::SizeAtEnd(self.record_size).into()),
+        let missing = self.input.read_pieces(size, &mut visit)?;
+        if missing > 0 {
+            return Err(InvalidRecord::SizeAtEnd(self.record_size).into());
         }
+        Ok(())
     }
 
     /// Returns the bytes of a variable-length number, and how many they are.
@@ -313,18 +360,22 @@ impl LargeFields<'_, '_> {
         Err(InvalidRecord::Structure.into())
     }
 
+    /// Also passes the encoded bytes of the number to `copy`.
     fn take_varint(&mut self, copy: &mut impl FnMut(&[u8])) -> Result<i32, RecordError> {
         let (bytes, size) = self.take_number()?;
         copy(&bytes[..size]);
-        Ok(read_varint(&bytes[..size]).ok_or(InvalidRecord::Structure)?.0)
+        let (value, _) = read_varint(&bytes[..size]).ok_or(InvalidRecord::Structure)?;
+        Ok(value)
     }
 
-    fn read_deltas(&mut self) -> Result<(i64, i32), RecordError> {
+    fn read_deltas(&mut self) -> Result<(), RecordError> {
         // The attributes of a record are unused.
         self.take(1, |_| {})?;
         let (bytes, size) = self.take_number()?;
         let (timestamp_delta, _) = read_varlong(&bytes[..size]).ok_or(InvalidRecord::Structure)?;
-        Ok((timestamp_delta, self.take_varint(&mut |_: &[u8]| {})?))
+        self.timestamp_delta = timestamp_delta;
+        self.offset_delta = self.take_varint(&mut |_: &[u8]| {})?;
+        Ok(())
     }
 
     /// Returns the field's size, which is negative for null.
@@ -348,18 +399,19 @@ impl LargeFields<'_, '_> {
     /// Passes the fields to `visit`, and all their bytes as they are encoded to `copy`.
     pub(super) fn walk(
         mut self,
-        (timestamp_delta, offset_delta): (i64, i32),
         mut visit: impl FnMut(Part<'_>),
         mut copy: impl FnMut(&[u8]),
     ) -> Result<RecordShape, RecordError> {
+        // Any negative size stands for null, which the shape gives as -1.
         let key_size = self.take_field(Field::Key, &mut visit, &mut copy)?.max(-1);
         let value_size = self.take_field(Field::Value, &mut visit, &mut copy)?.max(-1);
         let header_count = self.take_varint(&mut copy)?;
-        if usize::try_from(header_count).map_or(true, |count| count > *self.unread) {
+        if header_count < 0 || header_count as usize > *self.unread {
             return Err(InvalidRecord::HeaderCount(header_count).into());
         }
         for _ in 0..header_count {
-            if let size @ ..0 = self.take_field(Field::HeaderKey, &mut visit, &mut copy)? {
+            let size = self.take_field(Field::HeaderKey, &mut visit, &mut copy)?;
+            if size < 0 {
                 return Err(InvalidRecord::HeaderKeySize(size).into());
             }
             self.take_field(Field::HeaderValue, &mut visit, &mut copy)?;
@@ -369,8 +421,8 @@ impl LargeFields<'_, '_> {
             return Err(InvalidRecord::SizeMismatch { expected, read }.into());
         }
         Ok(RecordShape {
-            timestamp_delta,
-            offset_delta,
+            timestamp_delta: self.timestamp_delta,
+            offset_delta: self.offset_delta,
             key_size,
             value_size,
         })

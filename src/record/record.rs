@@ -6,6 +6,9 @@
 //! ```
 //!
 //! Each key and value is a varint size and that many bytes. A negative size stands for null.
+//!
+//! `Records` yields the records of a batch that it holds whole in memory. The `walk_` functions at the end
+//! are for the validator of produced batches: they check the records and keep none.
 
 use bytes::{Bytes, BytesMut};
 
@@ -43,8 +46,8 @@ pub struct RawRecord<'a> {
 /// Reads the record at the front of `bytes`, and returns it with the number of bytes that it takes.
 #[inline(always)]
 pub fn parse_record(bytes: &[u8]) -> Result<(RawRecord<'_>, usize), InvalidRecord> {
-    let (size, prefix) = read_varint(bytes).ok_or(InvalidRecord::PrematureEnd)?;
-    let rest = &bytes[prefix..];
+    let (size, prefix_size) = read_varint(bytes).ok_or(InvalidRecord::PrematureEnd)?;
+    let rest = &bytes[prefix_size..];
     let size = usize::try_from(size).map_err(|_| InvalidRecord::NegativeSize(size))?;
     let Some(body) = rest.get(..size) else {
         return Err(InvalidRecord::Size {
@@ -52,7 +55,7 @@ pub fn parse_record(bytes: &[u8]) -> Result<(RawRecord<'_>, usize), InvalidRecor
             available: rest.len(),
         });
     };
-    Ok((parse_body(body)?, prefix + size))
+    Ok((parse_body(body)?, prefix_size + size))
 }
 
 /// Reads a record's body, which must fill `body`.
@@ -65,6 +68,7 @@ pub fn parse_body(body: &[u8]) -> Result<RawRecord<'_>, InvalidRecord> {
     let key = cursor.sized()?;
     let value = cursor.sized()?;
     let header_count = cursor.varint()?;
+    // Each header takes at least one of the bytes that are left.
     if header_count < 0 || header_count as usize > cursor.rest.len() {
         return Err(InvalidRecord::HeaderCount(header_count));
     }
@@ -149,6 +153,7 @@ impl<'a> Cursor<'a> {
 pub struct Records {
     header: BatchHeader,
     source: Source,
+    /// The number of records that are still to come.
     remaining: i32,
 }
 
@@ -226,7 +231,8 @@ impl Records {
         let (raw, size) = parse_record(payload)?;
         let record = to_record(&self.header, &raw, payload);
         *payload = payload.slice(size..);
-        if self.remaining == 1 && !payload.is_empty() {
+        let is_last = self.remaining == 1;
+        if is_last && !payload.is_empty() {
             return Err(InvalidRecord::RecordsRemaining.into());
         }
         Ok(Some(record))
@@ -311,6 +317,7 @@ pub(crate) fn walk_payload<'a>(
         rest = &rest[size..];
         visit(&record);
     }
+    // The payload of a batch without records is ignored.
     if count > 0 && !rest.is_empty() {
         return Err(InvalidRecord::RecordsRemaining.into());
     }
@@ -330,12 +337,14 @@ pub(crate) fn walk_inflated(
         let shape = read_shape(&mut reader)?;
         visit(&shape);
     }
+    // The payload of a batch without records is ignored.
     if count > 0 && !reader.is_at_end()? {
         return Err(InvalidRecord::RecordsRemaining.into());
     }
     Ok(())
 }
 
+/// Reads the size with which a record starts.
 #[inline]
 pub(super) fn read_size(reader: &mut InflatedReader<'_>, record_size_max: i32) -> Result<usize, RecordError> {
     let size = reader.read_varint()?.ok_or(InvalidRecord::PrematureEnd)?;
@@ -376,6 +385,7 @@ fn read_shape(reader: &mut InflatedReader<'_>) -> Result<RecordShape, RecordErro
     })
 }
 
+/// Skips a key or a value, and returns its size, which is negative for null.
 #[inline]
 fn skip_sized(reader: &mut InflatedReader<'_>) -> Result<i32, RecordError> {
     let size = reader.read_varint()?.ok_or(InvalidRecord::Structure)?;

@@ -28,6 +28,9 @@ pub const NO_PRODUCER_EPOCH: i16 = -1;
 pub const NO_SEQUENCE: i32 = -1;
 pub const NO_PARTITION_LEADER_EPOCH: i32 = -1;
 
+// The positions of the header's fields.
+const LENGTH_OFFSET: usize = 8;
+const PARTITION_LEADER_EPOCH_OFFSET: usize = 12;
 pub const MAGIC_OFFSET: usize = 16;
 pub const CRC_OFFSET: usize = 17;
 pub const ATTRIBUTES_OFFSET: usize = 21;
@@ -73,9 +76,11 @@ impl fmt::Display for TimestampType {
     }
 }
 
-/// The fixed part of a batch. For magic 0 and 1 the fields that they lack hold Kafka's "none" values,
-/// `records_count` is -1, and `base_offset` is the offset field: that of the **last** record of a wrapper
-/// ([`legacy::base_offset`] finds the first).
+/// The fixed part of a batch.
+///
+/// For magic 0 and 1, the fields that they lack hold the `NO_` values above, and `records_count` is -1. If
+/// such a message wraps compressed messages, `base_offset` is the offset of the **last** of them, and
+/// [`legacy::base_offset`] finds the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
     pub base_offset: i64,
@@ -101,13 +106,14 @@ impl BatchHeader {
         Self::parse_at(bytes, 0)
     }
 
+    /// `position` only goes into errors. The header is still read from the start of `bytes`.
     fn parse_at(bytes: &[u8], position: usize) -> Result<BatchHeader, RecordError> {
         let torn = |needed: usize| RecordError::Torn {
             position,
             needed,
             available: bytes.len(),
         };
-        let Some(batch_length) = read_i32(bytes, 8) else {
+        let Some(batch_length) = read_i32(bytes, LENGTH_OFFSET) else {
             return Err(torn(LOG_OVERHEAD));
         };
         let too_small = |minimum: i32| RecordError::SizeTooSmall {
@@ -149,8 +155,8 @@ impl BatchHeader {
     fn from_fixed(header: &[u8; RECORD_BATCH_OVERHEAD]) -> BatchHeader {
         BatchHeader {
             base_offset: fixed_i64(header, 0),
-            batch_length: fixed_i32(header, 8),
-            partition_leader_epoch: fixed_i32(header, 12),
+            batch_length: fixed_i32(header, LENGTH_OFFSET),
+            partition_leader_epoch: fixed_i32(header, PARTITION_LEADER_EPOCH_OFFSET),
             magic: header[MAGIC_OFFSET] as i8,
             crc: fixed_i32(header, CRC_OFFSET) as u32,
             attributes: fixed_i16(header, ATTRIBUTES_OFFSET),
@@ -251,7 +257,7 @@ impl BatchHeader {
     }
 }
 
-/// Sequences wrap to zero after `i32::MAX`.
+/// Sequences wrap to zero after `i32::MAX`. The step from there to zero uses up one of the `increment`.
 pub fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     if sequence > i32::MAX.wrapping_sub(increment) {
         increment
@@ -262,6 +268,7 @@ pub fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     }
 }
 
+/// The reverse of [`increment_sequence`]: one step below zero is `i32::MAX`.
 pub fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     if sequence < decrement {
         i32::MAX
@@ -297,10 +304,15 @@ pub fn check_crc(batch: &[u8]) -> Result<(), RecordError> {
 
 /// Returns the header and the bytes of the batch at the start of `bytes`, unless it is torn.
 pub(super) fn first_batch(bytes: &[u8]) -> Result<(BatchHeader, &[u8]), RecordError> {
-    let header = BatchHeader::parse(bytes)?;
+    first_batch_at(bytes, 0)
+}
+
+/// `position` only goes into errors.
+fn first_batch_at(bytes: &[u8], position: usize) -> Result<(BatchHeader, &[u8]), RecordError> {
+    let header = BatchHeader::parse_at(bytes, position)?;
     let Some(batch) = bytes.get(..header.size_in_bytes()) else {
         return Err(RecordError::Torn {
-            position: 0,
+            position,
             needed: header.size_in_bytes(),
             available: bytes.len(),
         });
@@ -346,17 +358,7 @@ impl<'a> Iterator for Batches<'a> {
         if self.failed || rest.is_empty() {
             return None;
         }
-        let batch = BatchHeader::parse_at(rest, self.position).and_then(|header| {
-            let size = header.size_in_bytes();
-            match rest.get(..size) {
-                Some(batch) => Ok((header, batch)),
-                None => Err(RecordError::Torn {
-                    position: self.position,
-                    needed: size,
-                    available: rest.len(),
-                }),
-            }
-        });
+        let batch = first_batch_at(rest, self.position);
         match &batch {
             Ok((_, slice)) => self.position += slice.len(),
             Err(_) => self.failed = true,

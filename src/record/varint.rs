@@ -1,5 +1,8 @@
 //! Zig-zag variable-length integers, as records use them, with Kafka's bounds: five bytes for a varint, ten
 //! for a varlong.
+//!
+//! Zig-zag maps 0, -1, 1, -2 to 0, 1, 2, 3, so that small negative numbers are short too. Each byte then
+//! holds seven bits, the lowest first. Its top bit (0x80) says that another byte follows.
 
 use bytes::BufMut;
 
@@ -56,7 +59,7 @@ pub fn put_varint(buffer: &mut impl BufMut, value: i32) {
 }
 
 pub fn put_varlong(buffer: &mut impl BufMut, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
+    let mut rest = zigzag64(value);
     while rest >= 0x80 {
         buffer.put_u8(rest as u8 | 0x80);
         rest >>= 7;
@@ -69,8 +72,14 @@ pub fn size_of_varint(value: i32) -> usize {
 }
 
 pub fn size_of_varlong(value: i64) -> usize {
-    let bits = 64 - (((value << 1) ^ (value >> 63)) as u64 | 1).leading_zeros() as usize;
+    // The `| 1` gives zero one bit, since it takes a byte too.
+    let bits = 64 - (zigzag64(value) | 1).leading_zeros() as usize;
     bits.div_ceil(7)
+}
+
+#[inline]
+fn zigzag64(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
 }
 
 #[inline]

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::record::batch_builder::{fields_size, finish};
+use crate::record::batch_builder::{self, fields_size};
 use crate::record::compression::Deflater;
 use crate::record::reader::{Fields, StreamedRecord};
 use crate::record::record::RecordShape;
@@ -30,7 +30,8 @@ enum Output {
 }
 
 pub(crate) struct BatchWriter {
-    /// It keeps the header's fields, and the bytes that are not compressed yet.
+    /// The builder keeps the header's fields. Its `bytes()` are space for the header, followed by the
+    /// *pending* bytes: those of the records that are not compressed yet.
     builder: BatchBuilder,
     output: Output,
     size_max: usize,
@@ -59,7 +60,8 @@ impl BatchWriter {
         matches!(self.output, Output::Abandoned(_))
     }
 
-    /// Appends the record at `offset`. An error is the reader's: the writer's own come from `finish`.
+    /// Appends the record at `offset`. This only fails if the record cannot be read. A failure to write it
+    /// is remembered, and `finish` returns it.
     pub(crate) fn copy(
         &mut self,
         offset: i64,
@@ -71,15 +73,17 @@ impl BatchWriter {
             }
             Fields::Large(fields) => fields.size(),
         };
-        if self.is_abandoned() || !self.builder.begin_record(offset, record.timestamp, size) {
+        let is_begun = !self.is_abandoned() && self.builder.begin_record(offset, record.timestamp, size);
+        if !is_begun {
             // Nothing more is written, but the record is still read to its end and checked.
             return record.visit(|_| {});
         }
         match record.fields {
             // The reader does not hold such a record in memory, and passes its encoded bytes on in pieces.
-            Fields::Large(fields) => fields.walk(record.deltas, |_| {}, |bytes| self.put(bytes)),
+            Fields::Large(fields) => fields.walk(|_| {}, |bytes| self.put(bytes)),
             Fields::Whole(raw) => {
                 for field in [raw.key, raw.value] {
+                    // A size of -1 stands for null.
                     put_varlong(self.builder.bytes(), field.map_or(-1, |bytes| bytes.len() as i64));
                     self.put(field.unwrap_or_default());
                 }
@@ -90,6 +94,7 @@ impl BatchWriter {
         }
     }
 
+    /// Adds to the pending bytes, and compresses them whenever they exceed their limit.
     fn put(&mut self, mut bytes: &[u8]) {
         while !self.is_abandoned() {
             let (now, later) = bytes.split_at(bytes.len().min(PENDING_SIZE_MAX));
@@ -130,13 +135,14 @@ impl BatchWriter {
             Output::Deflating(mut deflater) => {
                 let header = self.builder.header()?;
                 deflater.write(&self.builder.bytes()[RECORD_BATCH_OVERHEAD..])?;
-                finish(header, Bytes::from(deflater.finish()?).into())?
+                let compressed = Bytes::from(deflater.finish()?);
+                batch_builder::finish(header, compressed.into())?
             }
             Output::Abandoned(outcome) => return outcome,
         };
-        Ok(match batch.len() {
-            size if size > self.size_max => Written::TooLarge(size),
-            _ => Written::Batch(batch),
-        })
+        if batch.len() > self.size_max {
+            return Ok(Written::TooLarge(batch.len()));
+        }
+        Ok(Written::Batch(batch))
     }
 }

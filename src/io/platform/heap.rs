@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::io::threads;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A check holds the allocator's locks, so the pause after it is this many times as long.
+/// A check holds the allocator's locks. So the pause after it is this many times as long as the check took.
 const PAUSE_PER_WORK: u32 = 200;
 /// This limits that pause, because a check may also have been slow only because its thread was not running.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -31,8 +31,9 @@ impl HeapUsage {
         // The second and third numbers are the resident pages, and those of them that belong to files.
         let mut pages = statm.split(' ').skip(1).map(str::parse::<i64>);
         let (resident, of_files) = (pages.next()?.ok()?, pages.next()?.ok()?);
-        // SAFETY: see the module's invariant. `mallinfo2` would need glibc 2.33. These counters wrap at
-        // 4 GiB, which causes one needless trim.
+        // The counters of `mallinfo` wrap at 4 GiB, which only causes one needless trim. The wider ones of
+        // `mallinfo2` would need glibc 2.33.
+        // SAFETY: see the module's invariant.
         let info = unsafe { libc::mallinfo() };
         Some(Self {
             resident_bytes: (resident - of_files) * rustix::param::page_size() as i64,
@@ -54,10 +55,13 @@ struct TrimRule {
 }
 
 impl TrimRule {
-    /// Lowers the baseline if less is unused now. A trim is due once the unused bytes have grown from there
-    /// by an eighth of the allocated ones, and by at least `FREED_BYTES_MIN`.
-    fn is_due(&mut self, usage: HeapUsage) -> bool {
+    fn lower_baseline(&mut self, usage: HeapUsage) {
         self.baseline_bytes = self.baseline_bytes.min(usage.unused_bytes());
+    }
+
+    /// A trim is due once the unused bytes have grown from the baseline by an eighth of the allocated ones,
+    /// and by at least `FREED_BYTES_MIN`.
+    fn is_due(&self, usage: HeapUsage) -> bool {
         usage.unused_bytes() - self.baseline_bytes >= FREED_BYTES_MIN.max(usage.allocated_bytes / 8)
     }
 }
@@ -68,6 +72,17 @@ fn trim() -> bool {
     unsafe { libc::malloc_trim(0) == 1 }
 }
 
+fn trim_if_due(rule: &mut TrimRule) {
+    let Some(usage) = HeapUsage::measure() else {
+        return;
+    };
+    rule.lower_baseline(usage);
+    if rule.is_due(usage) {
+        trim();
+        rule.baseline_bytes = HeapUsage::measure().map_or(0, HeapUsage::unused_bytes);
+    }
+}
+
 /// Starts the thread that trims the heap. It ends when the result is dropped.
 pub(super) fn start_trimming() -> Sender<()> {
     let (running, stopped) = mpsc::channel();
@@ -76,14 +91,12 @@ pub(super) fn start_trimming() -> Sender<()> {
         let mut is_first_check = true;
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             // The start has made much code resident that will not run again. What is needed is mapped again.
-            if std::mem::take(&mut is_first_check) {
+            if is_first_check {
+                is_first_check = false;
                 super::program_pages::release();
             }
             let began = Instant::now();
-            if HeapUsage::measure().is_some_and(|usage| rule.is_due(usage)) {
-                trim();
-                rule.baseline_bytes = HeapUsage::measure().map_or(0, HeapUsage::unused_bytes);
-            }
+            trim_if_due(&mut rule);
             pause = (began.elapsed() * PAUSE_PER_WORK).clamp(CHECK_INTERVAL, PAUSE_MAX);
         }
     };
@@ -103,10 +116,12 @@ mod heap_test {
             baseline_bytes: 30 << 20,
         };
         let mut is_due = |resident: i64, allocated: i64| {
-            rule.is_due(HeapUsage {
+            let usage = HeapUsage {
                 resident_bytes: resident << 20,
                 allocated_bytes: allocated << 20,
-            })
+            };
+            rule.lower_baseline(usage);
+            rule.is_due(usage)
         };
         assert!(!is_due(50, 20));
         assert!(!is_due(810, 800));

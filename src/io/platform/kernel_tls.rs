@@ -37,6 +37,7 @@ fn set_option(tcp: &TcpStream, level: libc::c_int, name: libc::c_int, value: &[u
     }
 }
 
+/// Sends a TLS record that is not application data. Its type goes to the kernel in a control message.
 pub(super) fn send_kernel_tls_record(tcp: &TcpStream, content_type: u8, content: &[u8]) -> io::Result<usize> {
     let mut control = [0_u64; 4];
     let mut piece = libc::iovec {

@@ -1,4 +1,4 @@
-//! The forms for Linux. `mod.rs` says what each function does.
+//! The Linux implementations of the calls that `mod.rs` declares and documents.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -33,8 +33,9 @@ pub(super) fn reserve(file: &File, position: u64, length: u64) -> io::Result<()>
 }
 
 pub(super) fn drop_cache_from(file: &File, position: u64) -> io::Result<()> {
-    // The kernel keeps a page that the range covers only in part, and large pages have up to 2 MiB.
-    let start = position - position % (2 * 1024 * 1024);
+    const PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
+    // The kernel keeps a page that the range covers only in part, so the start is rounded down to a page.
+    let start = position - position % PAGE_BYTES_MAX;
     Ok(rustix::fs::fadvise(file, start, None, Advice::DontNeed)?)
 }
 
@@ -48,15 +49,17 @@ pub(super) fn read_without_waiting(file: &File, buffer: &mut [u8], position: u64
     )?)
 }
 
+/// True if `read_without_waiting` works for this file, or if its reads never wait.
 pub(super) fn foretells_waits(file: &File) -> bool {
-    // A read far behind the end loads nothing.
-    let probe = read_without_waiting(file, &mut [0], 1 << 62);
-    // tmpfs may refuse the flag, but never waits. Only its files have seals. statfs would tell too, but that
-    // asks the server of a network file system.
-    probe
-        .err()
-        .is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock)
-        || rustix::fs::fcntl_get_seals(file).is_ok()
+    // The probe lies far beyond the end of the file, so that it loads nothing.
+    const PROBE_POSITION: u64 = 1 << 62;
+    let supports_nowait = match read_without_waiting(file, &mut [0], PROBE_POSITION) {
+        Ok(_) => true,
+        Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+    };
+    // tmpfs may refuse NOWAIT, but it never waits. It is recognised by its seals, which other files lack.
+    // statfs would tell too, but could wait for the server of a network file system.
+    supports_nowait || rustix::fs::fcntl_get_seals(file).is_ok()
 }
 
 pub(super) fn sync_file_system(file: &File) -> io::Result<bool> {
@@ -74,8 +77,10 @@ pub(super) fn is_syncfs_trusted(kernel_release: &str, file_system: u32) -> bool 
     let mut numbers = kernel_release
         .split(|letter: char| !letter.is_ascii_digit())
         .map(|number| number.parse::<u32>().ok());
-    let version = numbers.next().flatten().zip(numbers.next().flatten());
-    version >= Some((5, 8)) && HONOUR_SYNCFS.contains(&file_system)
+    let (Some(major), Some(minor)) = (numbers.next().flatten(), numbers.next().flatten()) else {
+        return false;
+    };
+    (major, minor) >= (5, 8) && HONOUR_SYNCFS.contains(&file_system)
 }
 
 pub(super) fn file_in_memory(name: &str) -> io::Result<PathBuf> {
@@ -117,7 +122,8 @@ pub(super) fn has_peer_closed(tcp: &TcpStream) -> bool {
 }
 
 pub(super) async fn peer_closed(tcp: &TcpStream) {
-    // The socket is not registered for priority data, so only its end satisfies this interest.
+    // tokio ends a wait for priority data also when the peer closes. The socket is not registered for such
+    // data, so only the close ends this wait, and unread bytes do not.
     let _ = tcp.ready(Interest::PRIORITY).await;
 }
 
@@ -165,27 +171,40 @@ fn process_at(folder: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> Option<OtherP
     let namespace = |folder: &Path| fs::read_link(folder.join("ns/pid")).ok();
     let is_ours = fs::metadata(folder).ok()?.uid() == rustix::process::geteuid().as_raw()
         && namespace(folder) == namespace(Path::new("/proc/self"));
-    // After an upgrade, the file that a node runs is gone.
-    let executable = fs::read_link(folder.join("exe")).ok()?;
-    let executable = executable.as_os_str().as_bytes();
-    let executable = Path::new(OsStr::from_bytes(
-        executable.strip_suffix(b" (deleted)").unwrap_or(executable),
-    ));
-    if !is_ours || !is_wanted(executable) {
+    let executable = executable_of(folder)?;
+    if !is_ours || !is_wanted(&executable) {
         return None;
     }
-    let threads = fs::read_dir(folder.join("task")).into_iter().flatten().flatten();
-    let names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
     Some(OtherProcess {
         pid,
         command_line: strings_in(&folder.join("cmdline"))?,
-        executable: Some(executable.to_owned()),
+        executable: Some(executable),
         working_directory: Some(folder.join("cwd")),
         variables: strings_in(&folder.join("environ")).unwrap_or_default(),
-        thread_names: names.map(|name| name.trim_end().to_owned()).collect(),
+        thread_names: thread_names_of(folder),
     })
 }
 
+/// An upgrade may have replaced the file that the process runs. Linux then adds " (deleted)" to its path.
+fn executable_of(folder: &Path) -> Option<PathBuf> {
+    let link = fs::read_link(folder.join("exe")).ok()?;
+    let bytes = link.as_os_str().as_bytes();
+    let path = bytes.strip_suffix(b" (deleted)").unwrap_or(bytes);
+    Some(PathBuf::from(OsStr::from_bytes(path)))
+}
+
+fn thread_names_of(folder: &Path) -> Vec<String> {
+    let Ok(threads) = fs::read_dir(folder.join("task")) else {
+        return Vec::new();
+    };
+    threads
+        .flatten()
+        .filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok())
+        .map(|name| name.trim_end().to_owned())
+        .collect()
+}
+
+/// Reads a file of strings that each end with a zero byte.
 fn strings_in(path: &Path) -> Option<Vec<OsString>> {
     let bytes = fs::read(path).ok()?;
     let strings = bytes.strip_suffix(&[0])?.split(|byte| *byte == 0);

@@ -39,9 +39,12 @@ pub(crate) struct OtherProcess {
     pub thread_names: Vec<String>,
 }
 
+/// True if the forms of `linux.rs` are used.
 pub(crate) fn is_linux() -> bool {
-    static IS_SWITCHED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("KAVKA_TEST_PORTABLE").is_some());
-    cfg!(target_os = "linux") && !(cfg!(debug_assertions) && *IS_SWITCHED)
+    static IS_PORTABLE_ASKED: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("KAVKA_TEST_PORTABLE").is_some());
+    let tests_portable_forms = cfg!(debug_assertions) && *IS_PORTABLE_ASKED;
+    cfg!(target_os = "linux") && !tests_portable_forms
 }
 
 /// Declares functions that call the function of the same name in `linux.rs`, or else in `portable.rs`.
@@ -64,7 +67,8 @@ either_form! {
     fn drop_cache_from(file: &File, position: u64) -> io::Result<()>;
     /// Reads from the page cache. It fails with `WouldBlock` if that would wait for the device.
     fn read_without_waiting(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize>;
-    /// False if any read of the file may wait, and [`read_without_waiting`] cannot tell. This never waits.
+    /// True if [`read_without_waiting`] can tell whether a read of this file would wait, or if none ever
+    /// does. This call itself never waits.
     fn foretells_waits(file: &File) -> bool;
     /// Syncs the file system that holds the file. Returns false, and does nothing, where that is not trusted.
     fn sync_file_system(file: &File) -> io::Result<bool>;
@@ -106,7 +110,7 @@ pub(crate) async fn peer_closed(tcp: &TcpStream) {
     if is_linux() {
         return linux::peer_closed(tcp).await;
     }
-    // Its timer would otherwise make the future of every connection larger.
+    // The portable future is boxed, because its timer would make the future of every connection larger.
     Box::pin(portable::peer_closed(tcp)).await;
 }
 

@@ -1,6 +1,7 @@
-//! The forms for any Unix. `mod.rs` says what each function does.
+//! The implementations for any Unix of the calls that `mod.rs` declares and documents.
 //!
-//! Where one is `Unsupported`, its caller has a slower way that is as safe. Only Kerberos has none.
+//! Where a call returns `Unsupported`, its caller has a slower way that is as safe. The exception is
+//! `file_in_memory`, which Kerberos needs for its replay cache.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, Read};
@@ -64,7 +65,7 @@ pub(super) fn has_peer_closed(tcp: &TcpStream) -> bool {
     match rustix::net::recv(tcp, &mut [0; 1], RecvFlags::PEEK) {
         Err(Errno::AGAIN | Errno::INTR) => false,
         Ok((0, _)) | Err(_) => true,
-        // An end behind unread bytes is known only to tokio.
+        // Unread bytes hide a close from the peek, but tokio may have seen it.
         Ok(_) => {
             matches!(tcp.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
         }
@@ -77,7 +78,7 @@ pub(super) async fn peer_closed(tcp: &TcpStream) {
         .await
         .is_ok_and(|ready| !ready.is_read_closed())
     {
-        // The socket stays readable as long as it has unread bytes.
+        // `ready` returns at once as long as the socket has unread bytes, so the loop must pause.
         tokio::time::sleep(CLOSE_CHECK_INTERVAL).await;
     }
 }
@@ -106,19 +107,20 @@ pub(super) fn monotonic_ms() -> i64 {
     START.elapsed().as_millis() as i64
 }
 
-/// The first name is that of macOS.
 pub(super) fn boot_id() -> Option<String> {
-    ["kern.bootsessionuuid", "kernel.random.boot_id"]
-        .into_iter()
-        .find_map(|name| {
-            let asked = Command::new("/usr/sbin/sysctl")
-                .args(["-n", name])
-                .output()
-                .ok()?;
-            String::from_utf8(asked.stdout)
-                .ok()
-                .filter(|_| asked.status.success())
-        })
+    // The first name is that of macOS, and the second that of Linux.
+    sysctl("kern.bootsessionuuid").or_else(|| sysctl("kernel.random.boot_id"))
+}
+
+fn sysctl(name: &str) -> Option<String> {
+    let output = Command::new("/usr/sbin/sysctl")
+        .args(["-n", name])
+        .output()
+        .ok()?;
+    if !output.status.success() {
+        return None;
+    }
+    String::from_utf8(output.stdout).ok()
 }
 
 pub(super) fn read_proc(_name: &str) -> Option<String> {
@@ -142,11 +144,14 @@ pub(super) fn other_processes(is_wanted: &dyn Fn(&Path) -> bool) -> io::Result<V
         .collect())
 }
 
+/// Parses a line of `ps`, which has the process id and then the command line.
 pub(super) fn listed_process(line: &str, is_wanted: &dyn Fn(&Path) -> bool) -> Option<OtherProcess> {
     let mut words = line.split_whitespace().peekable();
-    let pid = Pid::from_raw(words.next()?.parse().ok().filter(|pid| *pid > 0)?)?;
+    let raw_pid = words.next()?.parse::<i32>().ok().filter(|pid| *pid > 0)?;
+    let pid = Pid::from_raw(raw_pid)?;
     let program = Path::new(*words.peek()?);
-    // `ps` does not quote, so a program in the folder `/kavka copy` would seem to be `/kavka`.
+    // `ps` does not quote, so a program in the folder `/kavka copy` would seem to be `/kavka`. An
+    // absolute path therefore counts only if it is a file.
     let is_whole = program.is_relative() || program.is_file();
     (is_whole && is_wanted(program)).then(|| OtherProcess {
         pid,

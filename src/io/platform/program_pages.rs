@@ -4,8 +4,8 @@
 //! resident, with the code of features that the node does not use. The pages stay in the page cache, from
 //! which the system may now drop them first. What is needed again is mapped again.
 //!
-//! Invariant: only ranges of the program's own file are given up, which cannot be written and of which no
-//! page was changed. The file cannot change while it runs, so the same bytes come back.
+//! Invariant: a range is given up only if it maps the program's own file, is read-only, and has no changed
+//! page. The file cannot change while it runs, so the same bytes come back.
 #![allow(unsafe_code)]
 
 use std::ops::Range;
@@ -24,44 +24,70 @@ pub(super) fn release() {
 
 struct Mapping<'a> {
     addresses: Range<usize>,
-    /// The device and the inode.
-    file: [&'a str; 2],
-    is_unchanged: bool,
+    device_and_inode: [&'a str; 2],
+    is_read_only_file: bool,
+    /// This is `None` until a line about the mapping has told.
+    has_written_pages: Option<bool>,
 }
 
-/// The read-only, unchanged ranges of the file that is mapped at `address`, which is in the program's code.
-///
-/// Ranges after that code are left out: they hold data that the loader has relocated, and an emulator does
-/// not report those pages as changed. A debugger's breakpoint does show as a change, so it is not lost.
-fn unchanged_ranges(smaps: &str, address: usize) -> Vec<Range<usize>> {
-    let (mut mappings, mut is_read_only) = (Vec::<Mapping<'_>>::new(), false);
-    // Each mapping has a line with its addresses, and then lines of sizes. A page that was written to is
-    // counted under `Anonymous` or `Swap`, so both must be 0.
+impl<'a> Mapping<'a> {
+    /// Parses the line that begins a mapping, such as `1000-2000 r-xp 0 fe:00 7 /bin/kavka`.
+    fn parse(words: &[&'a str]) -> Option<Self> {
+        let [addresses, access, _file_offset, device, inode, ..] = words[..] else {
+            return None;
+        };
+        let (start, end) = addresses.split_once('-')?;
+        let address = |hex: &str| usize::from_str_radix(hex, 16).ok();
+        Some(Self {
+            addresses: address(start)?..address(end)?,
+            device_and_inode: [device, inode],
+            is_read_only_file: matches!(access, "r--p" | "r-xp") && inode != "0",
+            has_written_pages: None,
+        })
+    }
+
+    fn is_unchanged(&self) -> bool {
+        self.is_read_only_file && self.has_written_pages == Some(false)
+    }
+}
+
+/// Each mapping has a line with its addresses, and then lines of sizes such as `Swap: 4 kB`. A page that was
+/// written to, as for a debugger's breakpoint, is counted under `Anonymous` or `Swap`.
+fn parse_mappings(smaps: &str) -> Vec<Mapping<'_>> {
+    let mut mappings: Vec<Mapping<'_>> = Vec::new();
     for line in smaps.lines() {
         let words = Vec::from_iter(line.split_whitespace());
-        if let [addresses, access, _, device, inode, ..] = words[..]
-            && let Some((start, end)) = addresses.split_once('-')
-            && let [Ok(start), Ok(end)] = [start, end].map(|hex| usize::from_str_radix(hex, 16))
+        if let Some(mapping) = Mapping::parse(&words) {
+            mappings.push(mapping);
+        } else if let ["Anonymous:" | "Swap:", size, _unit] = words[..]
+            && let Some(mapping) = mappings.last_mut()
         {
-            is_read_only = matches!(access, "r--p" | "r-xp") && inode != "0";
-            mappings.push(Mapping {
-                addresses: start..end,
-                file: [device, inode],
-                is_unchanged: false,
-            });
-        } else if let (["Anonymous:", size, _] | ["Swap:", size, _], Some(last)) =
-            (&words[..], mappings.last_mut())
-        {
-            is_read_only &= *size == "0";
-            last.is_unchanged = is_read_only;
+            let was_written = mapping.has_written_pages == Some(true);
+            mapping.has_written_pages = Some(was_written || size != "0");
         }
     }
-    let program = mappings
+    mappings
+}
+
+/// The unchanged ranges of the program's file, which is the file that is mapped at `code_address`.
+///
+/// Ranges after that code are left out. They hold data that the loader has relocated, and an emulator does
+/// not report those pages as written.
+fn unchanged_ranges(smaps: &str, code_address: usize) -> Vec<Range<usize>> {
+    let mut mappings = parse_mappings(smaps);
+    let Some(code) = mappings
         .iter()
-        .find(|it| it.addresses.contains(&address))
-        .map(|it| it.file);
-    mappings.retain(|it| it.is_unchanged && Some(it.file) == program && it.addresses.start <= address);
-    mappings.into_iter().map(|it| it.addresses).collect()
+        .find(|mapping| mapping.addresses.contains(&code_address))
+    else {
+        return Vec::new();
+    };
+    let program = code.device_and_inode;
+    mappings.retain(|mapping| {
+        mapping.is_unchanged()
+            && mapping.device_and_inode == program
+            && mapping.addresses.start <= code_address
+    });
+    mappings.into_iter().map(|mapping| mapping.addresses).collect()
 }
 
 #[cfg(test)]

@@ -885,7 +885,7 @@ fn thread_that_has_missed_a_lower_number_of_threads_is_not_started_twice() {
     assert!(cleaner.threads.lock().is_empty());
 
     manager.update_cleaner(with_threads(1)).unwrap();
-    assert!(cleaner.settings_for_thread(1).is_none());
+    assert!(cleaner.settings_or_retire(1).is_none());
     manager.update_cleaner(with_threads(2)).unwrap();
     assert_eq!(cleaner.threads.lock().len(), 1);
     cleaner.stop();

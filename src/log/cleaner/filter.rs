@@ -10,9 +10,10 @@
 //!
 //! Unlike in Kafka, a compressed message set of magic 0 or 1 that loses records becomes a batch of magic 2.
 //!
-//! A batch is read once to choose its records, and again to copy them, so its inflated size does not matter.
-//! One that would grow far beyond its stored size stays whole. So do the tombstones after it, because its
-//! old values would otherwise come back.
+//! A batch is streamed twice, first to choose its records and then to copy them, so it is never in memory
+//! uncompressed. A batch is *oversized* if compressing it again would make it far larger than it is stored.
+//! It then stays whole, with its outdated values. All tombstones after it stay too, because those values
+//! would otherwise come back.
 
 use std::collections::HashMap;
 
@@ -25,8 +26,8 @@ use crate::record::record_batch::check_crc;
 use crate::record::writer::{BatchWriter, Written};
 use crate::record::{BatchHeader, BatchOptions, RecordError, TimestampType, empty_batch};
 
-/// A rebuilt batch may have twice its old size and this much more. Otherwise it is *oversized*, and stays
-/// whole. Only a producer that compresses with a far larger window than the cleaner can cause that.
+/// A rebuilt batch may have twice its old size and this much more. Otherwise it is oversized. Only a
+/// producer that compresses with a far larger window than the cleaner can cause that.
 const GROWTH_MAX: usize = 16 << 20;
 
 /// Names the batch that keeps an active producer known after the cleaning: the one with its last sequence or,
@@ -51,7 +52,7 @@ pub(crate) struct FilterStats {
     pub messages_retained: u64,
     /// The number of records without a key. A compacted log should have none.
     pub invalid_messages: u64,
-    /// The number of batches that could not be rebuilt within their limit.
+    /// The number of oversized batches so far. Once there is one, the cleaning keeps all later tombstones.
     pub oversized_batches: u64,
 }
 
@@ -74,7 +75,9 @@ pub(crate) struct BatchFilter<'a> {
 enum BatchRetention {
     /// The batch is removed with all its records.
     Delete,
+    /// The batch is removed if none of its records stays.
     DeleteEmpty,
+    /// The batch stays, even without records.
     RetainEmpty,
 }
 
@@ -89,7 +92,10 @@ struct Selection {
     batch_offset: Option<i64>,
     /// The offset of the first record that stays.
     first_offset: Option<i64>,
+    /// True if a record that stays is a tombstone.
     has_tombstone: bool,
+    /// The size of all records without compression.
+    inflated_size: usize,
 }
 
 impl Selection {
@@ -119,28 +125,19 @@ impl BatchFilter<'_> {
         stats: &mut FilterStats,
     ) -> Result<Retained, RecordError> {
         check_crc(batch)?;
-        // This is true for the data of an aborted transaction, and for the marker of an empty transaction.
-        let can_discard = if header.is_control() {
-            transactions.on_control_batch(header, batch)?
+        let (is_aborted_data, ends_empty_transaction) = if header.is_control() {
+            (false, transactions.on_control_batch(header, batch)?)
         } else {
-            transactions.on_data_batch(header)
+            (transactions.on_data_batch(header), false)
         };
         // Aborted data goes at once. A marker goes only after its delete horizon.
-        let discard_records = if header.is_control() {
-            can_discard
-                && header
-                    .delete_horizon_ms()
-                    .is_some_and(|horizon| horizon <= self.now_ms)
-        } else {
-            can_discard
-        };
+        let discard_records = is_aborted_data || (ends_empty_transaction && self.is_past_horizon(header));
         let retention = self.retention_of(header, discard_records);
         if retention == BatchRetention::Delete {
             return Ok(Retained::Nothing);
         }
-        let marker_of_empty_transaction = can_discard && header.is_control();
-        let retained =
-            self.filter_records(header, batch, discard_records, marker_of_empty_transaction, stats)?;
+        let selection = self.select_records(header, batch, discard_records, stats)?;
+        let retained = self.apply_selection(header, batch, &selection, ends_empty_transaction, stats)?;
         if retained == Retained::Nothing && retention == BatchRetention::RetainEmpty {
             let options = options_of(header, header.base_offset);
             let empty = empty_batch(options, header.last_offset(), header.max_timestamp)?;
@@ -149,16 +146,27 @@ impl BatchFilter<'_> {
         Ok(retained)
     }
 
+    fn is_past_horizon(&self, header: &BatchHeader) -> bool {
+        header
+            .delete_horizon_ms()
+            .is_some_and(|horizon| horizon <= self.now_ms)
+    }
+
+    fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
+        if !header.has_producer_id() {
+            return false;
+        }
+        let Some(last) = self.last_records.get(&header.producer_id) else {
+            return false;
+        };
+        match last.last_data_offset {
+            Some(offset) => header.last_offset() == offset,
+            None => header.is_control() && header.producer_epoch == last.producer_epoch,
+        }
+    }
+
     fn retention_of(&self, header: &BatchHeader, discard_records: bool) -> BatchRetention {
-        let is_last_of_producer = header.has_producer_id()
-            && self
-                .last_records
-                .get(&header.producer_id)
-                .is_some_and(|last| match last.last_data_offset {
-                    Some(offset) => header.last_offset() == offset,
-                    None => header.is_control() && header.producer_epoch == last.producer_epoch,
-                });
-        if is_last_of_producer || header.next_offset() == self.upper_bound_offset {
+        if self.is_last_of_producer(header) || header.next_offset() == self.upper_bound_offset {
             BatchRetention::RetainEmpty
         } else if discard_records {
             BatchRetention::Delete
@@ -167,95 +175,110 @@ impl BatchFilter<'_> {
         }
     }
 
-    /// Whether a data record stays. One without a key is counted in `stats`.
-    fn retains(
-        &self,
-        header: &BatchHeader,
-        offset: i64,
-        key: Option<KeyHash>,
-        has_value: bool,
-        stats: &mut FilterStats,
-    ) -> bool {
-        if offset > self.map.latest_offset() {
-            return true;
-        }
-        let Some(key) = key else {
-            stats.invalid_messages += 1;
-            return false;
-        };
-        let is_latest = self.map.offset_of(key).is_none_or(|latest| offset >= latest);
-        // A tombstone stays until its horizon. After an oversized batch all stay, because that batch may
-        // still hold older values of their keys.
-        let retains_delete = || {
-            if header.magic < 2 {
-                self.retain_legacy_deletes
-            } else {
-                header
-                    .delete_horizon_ms()
-                    .is_none_or(|horizon| self.now_ms < horizon)
-            }
-        };
-        is_latest && (has_value || stats.oversized_batches > 0 || retains_delete())
-    }
-
-    /// Reads the batch to choose its records, and rebuilds it if it loses any or needs a delete horizon.
-    fn filter_records(
+    /// Reads the batch and chooses the records that stay.
+    fn select_records(
         &self,
         header: &BatchHeader,
         batch: &Bytes,
         discard_records: bool,
-        marker_of_empty_transaction: bool,
         stats: &mut FilterStats,
-    ) -> Result<Retained, RecordError> {
+    ) -> Result<Selection, RecordError> {
+        let keeps_tombstones = if stats.oversized_batches > 0 {
+            // An earlier, oversized batch may still hold older values of their keys.
+            true
+        } else if is_legacy(header) {
+            self.retain_legacy_deletes
+        } else {
+            !self.is_past_horizon(header)
+        };
         let mut selection = Selection::default();
         let mut reader = RecordReader::new(batch)?;
         while let Some(record) = reader.next_record()? {
             let offset = record.offset;
             let (key, has_value) = self.map.read(record)?;
-            let stays = !discard_records
-                && (header.is_control() || self.retains(header, offset, key, has_value, stats));
+            let is_beyond_map = offset > self.map.latest_offset();
+            let stays = if discard_records {
+                false
+            } else if header.is_control() || is_beyond_map {
+                true
+            } else if let Some(key) = key {
+                self.is_latest_of_key(key, offset) && (has_value || keeps_tombstones)
+            } else {
+                stats.invalid_messages += 1;
+                false
+            };
             selection.push(offset, stays, has_value);
         }
-        let size_max = 2 * batch.len() + GROWTH_MAX;
-        let may_be_oversized = reader.inflated_size() > size_max;
-        drop(reader);
+        selection.inflated_size = reader.inflated_size();
         stats.messages_read += selection.records as u64;
+        Ok(selection)
+    }
+
+    fn is_latest_of_key(&self, key: KeyHash, offset: i64) -> bool {
+        self.map.offset_of(key).is_none_or(|latest| offset >= latest)
+    }
+
+    /// Rebuilds the batch if it loses records or needs a delete horizon, unless it is oversized.
+    fn apply_selection(
+        &self,
+        header: &BatchHeader,
+        batch: &Bytes,
+        selection: &Selection,
+        ends_empty_transaction: bool,
+        stats: &mut FilterStats,
+    ) -> Result<Retained, RecordError> {
         let (Some(first_offset), Some(batch_offset)) = (selection.first_offset, selection.batch_offset)
         else {
             return Ok(Retained::Nothing);
         };
-        let is_legacy = header.magic < 2;
-        let options_from = |first| options_of(header, if is_legacy { first } else { header.base_offset });
-        // Whether the batch is oversized is tried with all its records, not with the selected ones, so that
-        // every cleaning comes to the same result. Otherwise a later one could find that it fits, and drop
-        // tombstones whose old values an earlier one has had to leave in it.
-        if may_be_oversized {
-            let whole = BatchWriter::new(options_from(batch_offset), size_max);
-            if !matches!(rebuild(header, batch, whole, |_| true), Ok(Written::Batch(_))) {
-                stats.oversized_batches += 1;
-                stats.messages_retained += selection.records as u64;
-                return Ok(Retained::Unchanged);
-            }
+        let size_max = 2 * batch.len() + GROWTH_MAX;
+        let may_be_oversized = selection.inflated_size > size_max;
+        if may_be_oversized && !fits_when_rebuilt(header, batch, batch_offset, size_max) {
+            stats.oversized_batches += 1;
+            stats.messages_retained += selection.records as u64;
+            return Ok(Retained::Unchanged);
         }
         stats.messages_retained += selection.retained as u64;
-        let needs_horizon = !is_legacy
-            && (selection.has_tombstone || marker_of_empty_transaction)
-            && header.delete_horizon_ms().is_none();
+        let has_expiring_record = selection.has_tombstone || ends_empty_transaction;
+        let needs_horizon = has_expiring_record && !is_legacy(header) && header.delete_horizon_ms().is_none();
         if selection.retained == selection.records && !needs_horizon {
             return Ok(Retained::Unchanged);
         }
-        let mut options = options_from(first_offset);
+        let mut options = options_for_rebuild(header, first_offset);
         if needs_horizon {
             options.delete_horizon_ms = Some(self.now_ms.saturating_add(self.delete_retention_ms));
         }
-        // All records fit into `size_max`, and a part takes little more room. So only a bug reaches this
-        // limit.
-        let writer = BatchWriter::new(options, 4 * size_max);
+        // All records together fit into `size_max`, and a part of them can take only a little more room. So
+        // only a bug reaches this limit.
+        let limit = 4 * size_max;
+        let writer = BatchWriter::new(options, limit);
         match rebuild(header, batch, writer, |index| selection.contains(index))? {
             Written::Batch(rebuilt) => Ok(Retained::Rewritten(rebuilt)),
-            Written::TooLarge(_) => Err(RecordError::InflatedTooLarge { limit: 4 * size_max }),
+            Written::TooLarge(_) => Err(RecordError::InflatedTooLarge { limit }),
         }
     }
+}
+
+fn is_legacy(header: &BatchHeader) -> bool {
+    header.magic < 2
+}
+
+/// Tries the rebuild with all records, not with the selected ones, so that every cleaning comes to the same
+/// result. Otherwise one cleaning could leave old values in an oversized batch, and a later one could find
+/// that the batch fits and drop the tombstones of those values.
+fn fits_when_rebuilt(header: &BatchHeader, batch: &Bytes, batch_offset: i64, size_max: usize) -> bool {
+    let writer = BatchWriter::new(options_for_rebuild(header, batch_offset), size_max);
+    matches!(rebuild(header, batch, writer, |_| true), Ok(Written::Batch(_)))
+}
+
+/// A batch of magic 2 keeps its base offset. A legacy one begins at the first record that is copied.
+fn options_for_rebuild(header: &BatchHeader, first_offset: i64) -> BatchOptions {
+    let base_offset = if is_legacy(header) {
+        first_offset
+    } else {
+        header.base_offset
+    };
+    options_of(header, base_offset)
 }
 
 /// Copies the records whose index `stays`.

@@ -40,14 +40,17 @@ struct CleaningState {
 }
 
 impl CleaningState {
-    /// True if a cleaning of the log may begin. It also forgets that a log was uncleanable before a
-    /// truncation.
-    fn is_available(&mut self, log: &UnifiedLog) -> bool {
+    /// A truncation may have removed the damage that made the log's cleaning fail.
+    fn forget_failure_if_truncated(&mut self, log: &UnifiedLog) {
         let partition = log.topic_partition();
-        // A truncation may have removed the damage that made the cleaning fail.
         if self.uncleanable.get(partition) != Some(&log.truncations()) {
             self.uncleanable.remove(partition);
         }
+    }
+
+    /// True if a cleaning of the log may begin.
+    fn is_available(&self, log: &UnifiedLog) -> bool {
+        let partition = log.topic_partition();
         !(self.in_progress.contains_key(partition)
             || self.uncleanable.contains_key(partition)
             || self.paused.contains(partition))
@@ -69,40 +72,53 @@ impl LogCleanerManager {
         now_ms: i64,
     ) -> Option<LogToClean> {
         self.state.lock().last_run_ms = Some(now_ms);
-        self.grab_queued(now_ms).or_else(|| {
-            self.fill_queue(logs, now_ms);
-            self.grab_queued(now_ms)
-        })
+        if let Some(target) = self.grab_queued(now_ms) {
+            return Some(target);
+        }
+        self.fill_queue(logs, now_ms);
+        self.grab_queued(now_ms)
     }
 
     fn fill_queue<'a>(&self, logs: impl Iterator<Item = &'a Arc<UnifiedLog>>, now_ms: i64) {
         let (mut dirty, mut max_ratio) = (Vec::new(), 0.0);
-        for candidate in logs.filter_map(|log| self.candidate(log, now_ms)) {
+        for log in logs {
+            let Some(candidate) = self.prepare_candidate(log, now_ms) else {
+                continue;
+            };
             max_ratio = candidate.cleanable_ratio().max(max_ratio);
             if needs_cleaning(&candidate) {
                 dirty.push((candidate.cleanable_ratio(), Arc::downgrade(&candidate.log)));
             }
         }
-        dirty.stable_sort_by(|a, b| b.0.total_cmp(&a.0));
+        // The filthiest log comes first here. The queue has the reverse order, as it is popped from its end.
+        dirty.stable_sort_by(|(ratio, _), (other_ratio, _)| other_ratio.total_cmp(ratio));
         let mut state = self.state.lock();
         state.max_dirty_percent = (100.0 * max_ratio) as i32;
         state.queue = dirty.into_iter().rev().map(|(_, log)| log).collect();
         state.queued_ms = now_ms;
     }
 
+    /// Returns `None` if the queue is empty or too old.
+    fn pop_queue(&self, now_ms: i64) -> Option<Weak<UnifiedLog>> {
+        let mut state = self.state.lock();
+        if state.queued_ms.abs_diff(now_ms) > QUEUE_AGE_MS_MAX {
+            return None;
+        }
+        state.queue.pop()
+    }
+
     /// A queued log is examined again, because anything may have happened to it since.
     fn grab_queued(&self, now_ms: i64) -> Option<LogToClean> {
-        let next = || {
-            let mut state = self.state.lock();
-            let is_recent = state.queued_ms.abs_diff(now_ms) <= QUEUE_AGE_MS_MAX;
-            is_recent.then(|| state.queue.pop())?
-        };
         loop {
-            let candidate = next()?.upgrade().and_then(|log| self.candidate(&log, now_ms));
+            let Some(log) = self.pop_queue(now_ms)?.upgrade() else {
+                continue;
+            };
+            let candidate = self.prepare_candidate(&log, now_ms);
             let Some(target) = candidate.filter(needs_cleaning) else {
                 continue;
             };
             let mut state = self.state.lock();
+            state.forget_failure_if_truncated(&target.log);
             // Another thread may have taken the log meanwhile.
             if state.is_available(&target.log) {
                 let partition = target.log.topic_partition().clone();
@@ -112,17 +128,30 @@ impl LogCleanerManager {
         }
     }
 
-    /// Returns `None` unless the log may be cleaned and has bytes to clean.
-    fn candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
+    /// Applies retention to a log that may be cleaned, and examines it. Returns `None` for any other log, if
+    /// there are no bytes to clean, or after an error.
+    fn prepare_candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
         let is_served = log.config().is_compacted() && log.log_dir().is_online() && !log.is_closed();
-        // A broker's default can ask to compact a tiered log, which would drop the aborts of remote records.
-        // Such a log has tiering switched on, or still has remote records from when it was.
+        // A broker's default can ask to compact a tiered log, which would drop the abort markers that remote
+        // records still need. Such a log has tiering switched on, or has remote records from when it was.
         let is_tiered = || log.tier_policy().is_some() || log.has_remote_part();
-        if !is_served || is_tiered() || !self.state.lock().is_available(log) {
+        if !is_served || is_tiered() {
             return None;
         }
-        let prepared = prepare(log, now_ms).map_err(|error| self.on_failure(log, &error));
-        prepared.ok().filter(|candidate| candidate.cleanable_bytes > 0)
+        let mut state = self.state.lock();
+        state.forget_failure_if_truncated(log);
+        if !state.is_available(log) {
+            return None;
+        }
+        drop(state);
+        match prepare(log, now_ms) {
+            Ok(candidate) if candidate.cleanable_bytes > 0 => Some(candidate),
+            Ok(_) => None,
+            Err(error) => {
+                self.on_failure(log, &error);
+                None
+            }
+        }
     }
 
     /// The largest share of dirty bytes in percent at the last look at all logs, and the last pick's time.
@@ -135,7 +164,10 @@ impl LogCleanerManager {
     pub fn done(&self, log: &UnifiedLog, cleaned_to: Option<i64>) -> Result<(), LogError> {
         let truncations = self.state.lock().in_progress.get(log.topic_partition()).copied();
         let truncations = truncations.unwrap_or(log.truncations());
-        let result = cleaned_to.map_or(Ok(()), |offset| checkpoint_cleaned(log, offset, truncations));
+        let result = match cleaned_to {
+            Some(offset) => checkpoint_cleaned(log, offset, truncations),
+            None => Ok(()),
+        };
         self.state.lock().in_progress.remove(log.topic_partition());
         self.cleaning_ended.notify_all();
         result
@@ -158,6 +190,7 @@ impl LogCleanerManager {
         self.state.lock().paused.remove(topic_partition);
     }
 
+    /// A full disk or a closed log is no sign of damage, so neither makes the log uncleanable.
     fn on_failure(&self, log: &UnifiedLog, error: &LogError) {
         if !matches!(error, LogError::NoSpace { .. } | LogError::Closed { .. }) {
             self.mark_uncleanable(log, &error.to_string());
@@ -194,23 +227,25 @@ fn needs_cleaning(candidate: &LogToClean) -> bool {
     is_dirty || candidate.needs_compaction_now
 }
 
-/// Records that the log is clean up to `offset`, unless it was deleted or truncated meanwhile. Both of those
-/// change the log before the checkpoint, so a check under the checkpoint's lock cannot miss them.
+/// Records that the log is clean up to `offset`, unless the log was deleted, or truncated since its count was
+/// `truncations`. A deletion or truncation changes the log first and the checkpoint afterwards. So the check
+/// here, which runs under the checkpoint's lock, cannot miss one that has already changed the checkpoint.
 pub(crate) fn checkpoint_cleaned(log: &UnifiedLog, offset: i64, truncations: u64) -> Result<(), LogError> {
     let dir = log.log_dir();
     dir.change_cleaned_to(log.topic_partition(), |_| {
-        (!log.is_closed() && log.truncations() == truncations).then_some(offset)
+        let is_unchanged = !log.is_closed() && log.truncations() == truncations;
+        is_unchanged.then_some(offset)
     })?;
-    // A cleaning that has reached beyond the first segment can leave a gap between two segments. The
-    // checkpoint's file is then written at once, because only it tells a start that no record is lost there.
-    match log
+    // A cleaning that has reached beyond the first segment can leave a gap between two segments. After
+    // a restart, only the checkpoint's file shows that such a gap is no loss, so the file is written at once.
+    let may_leave_gap = log
         .segments()
         .get(1)
-        .is_some_and(|second| second.base_offset() < offset)
-    {
-        true => dir.write_cleaner_checkpoint(),
-        false => Ok(()),
+        .is_some_and(|second| second.base_offset() < offset);
+    if may_leave_gap {
+        dir.write_cleaner_checkpoint()?;
     }
+    Ok(())
 }
 
 /// The checkpointed offset if it lies within the log, and otherwise the log start offset.
@@ -243,17 +278,16 @@ pub(crate) fn examine_for_cleaning(log: &Arc<UnifiedLog>, now_ms: i64) -> Result
     // Segments are cleaned whole, so these are indexes of segments.
     let first_dirty = index_of(first_dirty_offset);
     let mut first_uncleanable = index_of(log.last_stable_offset()).max(first_dirty);
-    // These timestamps are older than `max.compaction.lag.ms`. One below 1 counts as none.
+    let min_lag_ms = config.min_compaction_lag_ms;
+    // The timestamps that are older than `max.compaction.lag.ms`. The range begins at 1, because a lower
+    // value means that a batch has no timestamp.
     let overdue = 1..now_ms.saturating_sub(config.max_compaction_lag_ms.max(0));
     let mut needs_compaction_now = false;
-    for (index, segment) in segments[..segments.len() - 1]
-        .iter()
-        .enumerate()
-        .skip(first_dirty)
-    {
+    let without_active = &segments[..segments.len() - 1];
+    for (index, segment) in without_active.iter().enumerate().skip(first_dirty) {
         let failed = |error: io::Error| log.read_error(segment, error.into());
-        let min_lag_ms = config.min_compaction_lag_ms;
-        if min_lag_ms > 0 && segment.largest_timestamp().map_err(failed)? > now_ms - min_lag_ms {
+        let is_young = min_lag_ms > 0 && segment.largest_timestamp().map_err(failed)? > now_ms - min_lag_ms;
+        if is_young {
             first_uncleanable = first_uncleanable.min(index);
         }
         if !overdue.is_empty() {
@@ -261,9 +295,10 @@ pub(crate) fn examine_for_cleaning(log: &Arc<UnifiedLog>, now_ms: i64) -> Result
             needs_compaction_now |= first.is_some_and(|timestamp| overdue.contains(&timestamp));
         }
     }
+    let clean_count = segments.partition_point(|segment| segment.base_offset() < first_dirty_offset);
     let size_of = |range: Range<usize>| segments[range].iter().map(|segment| segment.size()).sum();
     Ok(LogToClean {
-        clean_bytes: size_of(0..segments.partition_point(|s| s.base_offset() < first_dirty_offset)),
+        clean_bytes: size_of(0..clean_count),
         cleanable_bytes: size_of(first_dirty..first_uncleanable),
         first_uncleanable_offset: segments[first_uncleanable].base_offset(),
         needs_compaction_now,

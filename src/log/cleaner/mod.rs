@@ -114,17 +114,18 @@ impl Cleaner {
         !*is_stopping
     }
 
-    /// Returns `None` if the thread with this index has to end. It gives its index up before the settings can
-    /// change again, so a later rise of `log.cleaner.threads` either keeps it or replaces it.
-    fn settings_for_thread(&self, index: usize) -> Option<CleanerSettings> {
+    /// Returns the settings for the thread with this index. If that thread has to end, this removes it from
+    /// `live_indexes` and returns `None`. Both happen under the lock of the settings, so a later rise of
+    /// `log.cleaner.threads` either keeps the thread going, or finds its index free and starts a new one.
+    fn settings_or_retire(&self, index: usize) -> Option<CleanerSettings> {
         let settings = self.settings.lock();
-        let wanted = settings
-            .clone()
-            .filter(|settings| index < settings.config.threads);
-        if wanted.is_none() {
-            self.live_indexes.lock().remove(&index);
+        if let Some(current) = &*settings
+            && index < current.config.threads
+        {
+            return Some(current.clone());
         }
-        wanted
+        self.live_indexes.lock().remove(&index);
+        None
     }
 
     /// Aborts the running cleanings and waits for the threads.
@@ -137,7 +138,8 @@ impl Cleaner {
     }
 }
 
-/// The body of a thread of the cleaner or the scrub.
+/// The body of a thread of the cleaner or the scrub. The thread alternates between `turn`, which runs one
+/// round and returns the pause after it, and `wait`, which spends that pause.
 struct Rounds<Round> {
     manager: Weak<LogManager>,
     cleaner: Arc<Cleaner>,
@@ -150,11 +152,14 @@ impl<Round: Fn(&LogManager) -> Option<Duration> + Send + 'static> Worker for Rou
         if *self.cleaner.is_stopping.lock() {
             return None;
         }
-        self.first_pause
-            .take()
-            .or_else(|| (self.round)(&*self.manager.upgrade()?))
+        if let Some(pause) = self.first_pause.take() {
+            return Some(pause);
+        }
+        let manager = self.manager.upgrade()?;
+        (self.round)(&manager)
     }
 
+    /// Returns true if the pause was cut short, which only a stop does.
     fn wait(&mut self, timeout: Duration) -> bool {
         !self.cleaner.wait(timeout)
     }
@@ -169,40 +174,48 @@ impl LogManager {
 
     /// Applies new settings from the next cleaning on. It does nothing if the cleaner was never started.
     pub fn update_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
-        let running = {
+        let old_threads = {
             let mut settings = self.cleaner.settings.lock();
             match &mut *settings {
                 Some(settings) if settings.config != config => {
-                    let running = settings.config.threads;
+                    let old_threads = settings.config.threads;
                     // A cleaning in progress shares the throttle, and so follows the new rate.
                     settings.throttle.set_rate(config.io_max_bytes_per_second);
                     settings.config = config;
-                    running
+                    old_threads
                 }
                 _ => return Ok(()),
             }
         };
         // Threads beyond the new number end by themselves.
-        self.start_cleaner_threads(running..config.threads)
+        self.start_cleaner_threads(old_threads..config.threads)
     }
 
     fn start_cleaner_threads(self: &Arc<Self>, indexes: Range<usize>) -> io::Result<()> {
         for index in indexes {
-            // A thread that has not yet noticed an earlier, lower number simply goes on.
-            if !self.cleaner.live_indexes.lock().insert(index) {
+            let is_vacant = self.cleaner.live_indexes.lock().insert(index);
+            if !is_vacant {
+                // The number of threads was lowered and has risen again before the thread of this index could
+                // end. That thread goes on.
                 continue;
             }
+            let name = format!("log-cleaner-{index}");
             let started =
-                self.spawn_rounds(&format!("log-cleaner-{index}"), Duration::ZERO, move |manager| {
-                    let CleanerSettings { config, throttle } = manager.cleaner.settings_for_thread(index)?;
-                    Some(match manager.clean_filthiest(&config, &throttle) {
-                        true => Duration::ZERO,
-                        false => Duration::from_millis(config.backoff_ms),
-                    })
-                });
-            started.inspect_err(|_| _ = self.cleaner.live_indexes.lock().remove(&index))?;
+                self.spawn_rounds(&name, Duration::ZERO, move |manager| manager.cleaner_round(index));
+            if let Err(error) = started {
+                self.cleaner.live_indexes.lock().remove(&index);
+                return Err(error);
+            }
         }
         Ok(())
+    }
+
+    /// Cleans at most one log. Returns the pause before the next round, or `None` if the thread has to end.
+    fn cleaner_round(&self, index: usize) -> Option<Duration> {
+        let CleanerSettings { config, throttle } = self.cleaner.settings_or_retire(index)?;
+        let can_go_on = self.clean_filthiest(&config, &throttle);
+        let pause_ms = if can_go_on { 0 } else { config.backoff_ms };
+        Some(Duration::from_millis(pause_ms))
     }
 
     /// Starts a thread that calls `round` until the cleaner stops. Each round returns the pause before the
@@ -210,13 +223,13 @@ impl LogManager {
     pub(super) fn spawn_rounds(
         self: &Arc<Self>,
         name: &str,
-        pause: Duration,
+        first_pause: Duration,
         round: impl Fn(&Self) -> Option<Duration> + Send + 'static,
     ) -> io::Result<()> {
         let rounds = Rounds {
             manager: Arc::downgrade(self),
             cleaner: Arc::clone(&self.cleaner),
-            first_pause: Some(pause),
+            first_pause: Some(first_pause),
             round,
         };
         let thread = threads::spawn_worker(name, rounds)?;
@@ -257,9 +270,9 @@ impl LogManager {
         let Some(target) = cleaner.manager.grab_filthiest(logs.values(), now_ms) else {
             // Nothing is dirty, so there is time to write the checkpoints. Errors are ignored, because a
             // directory logs by itself that it is full or offline.
-            self.dirs
-                .iter()
-                .for_each(|dir| _ = dir.dir.flush_cleaner_checkpoint());
+            for managed in &self.dirs {
+                let _ = managed.dir.flush_cleaner_checkpoint();
+            }
             return false;
         };
         let cleaned_to = self.clean(&target, config, throttle);
@@ -272,16 +285,14 @@ impl LogManager {
     /// Returns the offset up to which the log is now clean, or `None` if the cleaning did not finish.
     fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &IoThrottle) -> Option<i64> {
         let clock = &self.context.clock;
-        let pace = |bytes: u64| {
-            // The callback sleeps for one piece of the throttle's wait, and returns false to abort the
-            // cleaning. It does so when the partition is paused, as by a move to another log directory, which
-            // waits for this.
-            throttle.pace(bytes, &**clock, |piece| {
-                !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
-            })
+        // The throttle waits in short sleeps, and the cleaning is aborted once one of them returns false.
+        // That happens when the cleaner stops, or when a move to another log directory pauses the partition.
+        let sleep = |piece: Duration| {
+            !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
         };
+        let pace = |bytes: u64| throttle.pace(bytes, &**clock, sleep);
         let began_ms = clock.monotonic_ms();
-        // On a follower, this leaves out a jump of the wall clock.
+        // On a follower this time leaves out forward jumps of the wall clock, which expire tombstones early.
         let now_ms = target.log.trusted_time_ms(clock.now_ms());
         let mut pass = CleanerPass::new(target, config.pass_settings(), now_ms, &pace);
         let result = catch_unwind(AssertUnwindSafe(|| pass.run()));
@@ -299,15 +310,15 @@ impl LogManager {
                 tracing::warn!("{topic_partition}: compaction pauses for a minute: {error}");
                 *self.cleaner.no_space_until_ms.lock() = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
             }
-
             Ok(Err(CleanError::Failed(error))) => {
                 self.cleaner
                     .manager
                     .mark_uncleanable(&target.log, &error.to_string());
                 if matches!(error, LogError::CorruptRecord { .. }) {
-                    // The scrub finds the damaged range and reports it.
-                    // With an interval of 0 it reads every closed segment.
-                    target.log.scrub(0, &pace, &mut ScrubStats::default());
+                    // The scrub finds the damaged range and reports it. With this interval it reads every
+                    // closed segment, however recently it has checked it.
+                    let interval_ms = 0;
+                    target.log.scrub(interval_ms, &pace, &mut ScrubStats::default());
                 }
             }
             Err(_) => self.cleaner.manager.mark_uncleanable(&target.log, "it panicked"),

@@ -15,7 +15,8 @@ use crate::record::reader::{Field, Part, StreamedRecord};
 /// An entry is as large as in Kafka, so the same buffer holds the same number of keys.
 pub(crate) const BYTES_PER_ENTRY: usize = 24;
 
-/// The two halves of the hash, and the offset plus one. Zero there marks a free slot.
+/// The two halves of the hash, and the offset plus one. The memory begins as zeros, and adding one lets
+/// offset 0 differ from a free slot.
 type Slot = [u64; 3];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +68,7 @@ impl OffsetMap {
                 hasher.write(piece);
             }
         })?;
+        // A null key or value has a negative size.
         let hash = (shape.key_size >= 0).then(|| KeyHash::of(hasher));
         Ok((hash, shape.value_size >= 0))
     }
@@ -98,14 +100,23 @@ impl OffsetMap {
         bytes.copy_from_slice(slot.map(u64::to_ne_bytes).as_flattened());
     }
 
+    /// Returns `None` for a free slot.
+    fn offset_at(&self, index: usize) -> Option<i64> {
+        match self.slot(index) {
+            [_, _, 0] => None,
+            [_, _, offset_plus_one] => Some((offset_plus_one - 1) as i64),
+        }
+    }
+
     /// Returns the slot that holds this hash, or the free slot where it belongs.
     fn find(&self, KeyHash(first, second): KeyHash) -> usize {
         let count = self.slots.len() / BYTES_PER_ENTRY;
         // This scales the hash to `0..count` without a division.
         let mut index = ((u128::from(first) * count as u128) >> 64) as usize;
         loop {
-            let [a, b, offset] = self.slot(index);
-            if offset == 0 || (a == first && b == second) {
+            let [stored_first, stored_second, offset_plus_one] = self.slot(index);
+            let is_free = offset_plus_one == 0;
+            if is_free || (stored_first == first && stored_second == second) {
                 return index;
             }
             index = if index + 1 == count { 0 } else { index + 1 };
@@ -115,22 +126,20 @@ impl OffsetMap {
     /// Sets the key's offset. Returns false if the key is new and the map is full.
     pub fn put_hash(&mut self, hash: KeyHash, offset: i64) -> bool {
         let index = self.find(hash);
-        if self.slot(index)[2] == 0 {
+        if self.offset_at(index).is_none() {
             if self.entries >= self.entries_max {
                 return false;
             }
             self.entries += 1;
         }
-        self.set_slot(index, [hash.0, hash.1, offset as u64 + 1]);
+        let KeyHash(first, second) = hash;
+        self.set_slot(index, [first, second, offset as u64 + 1]);
         self.latest_offset = offset;
         true
     }
 
     pub fn offset_of(&self, hash: KeyHash) -> Option<i64> {
-        match self.slot(self.find(hash))[2] {
-            0 => None,
-            offset => Some((offset - 1) as i64),
-        }
+        self.offset_at(self.find(hash))
     }
 
     #[cfg(test)]
@@ -143,6 +152,7 @@ impl OffsetMap {
         self.latest_offset
     }
 
+    /// Makes the map cover the offsets up to `offset`, including those for which no key was put.
     pub fn update_latest_offset(&mut self, offset: i64) {
         self.latest_offset = offset;
     }

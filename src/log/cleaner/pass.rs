@@ -13,6 +13,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -86,6 +87,21 @@ pub(crate) enum CleanError {
     Failed(LogError),
 }
 
+/// What a cleaning finds out before it copies anything, and by which it decides what stays.
+struct RetainRules {
+    map: OffsetMap,
+    legacy_delete_horizon_ms: i64,
+    last_records: HashMap<i64, LastRecord>,
+}
+
+/// The bytes in the files of one segment, or of several together.
+#[derive(Clone, Copy)]
+struct SegmentSizes {
+    log: u64,
+    offset_index: usize,
+    time_index: usize,
+}
+
 pub(crate) struct CleanerPass<'a> {
     target: &'a LogToClean,
     settings: PassSettings,
@@ -118,20 +134,17 @@ impl<'a> CleanerPass<'a> {
         let map = self.build_offset_map()?;
         self.make_mapped_records_durable()?;
         let end_offset = map.latest_offset() + 1;
-        let legacy_delete_horizon_ms = self.legacy_delete_horizon_ms()?;
-        let last_records = self.find_last_records()?;
+        let rules = RetainRules {
+            map,
+            legacy_delete_horizon_ms: self.legacy_delete_horizon_ms()?,
+            last_records: self.find_last_records()?,
+        };
         let mut transactions = CleanedTransactions::default();
         let count = target
             .segments
             .partition_point(|segment| segment.base_offset() < end_offset);
         for group in self.group_segments(count)? {
-            self.clean_group(
-                group,
-                &map,
-                &last_records,
-                legacy_delete_horizon_ms,
-                &mut transactions,
-            )?;
+            self.clean_group(group, &rules, &mut transactions)?;
         }
         Ok(end_offset)
     }
@@ -169,9 +182,9 @@ impl<'a> CleanerPass<'a> {
         Ok(found)
     }
 
-    /// If a power loss took a newer value after the cleaning, its key would have no value at all. The records
-    /// of a transaction replace older ones only by its commit marker, which can lie in the active segment. So
-    /// with a transaction that segment is flushed too.
+    /// The cleaning removes a value because the map has a newer one. If a power loss then took the newer one,
+    /// the key would have no value at all. A transaction's values count only with its commit marker, which
+    /// can lie in the active segment. So if the map has seen a transaction, that segment is flushed too.
     fn make_mapped_records_durable(&self) -> Result<(), CleanError> {
         let flushed = match self.has_mapped_transaction {
             true => self.target.log.flush(),
@@ -181,17 +194,25 @@ impl<'a> CleanerPass<'a> {
     }
 
     fn log_failed(&self, error: LogError) -> CleanError {
-        match error {
-            _ if self.target.is_outdated() => CleanError::Aborted,
-            _ if error.is_no_space() => CleanError::NoSpace(io::ErrorKind::StorageFull.into()),
-            _ => CleanError::Failed(error),
+        if self.target.is_outdated() {
+            CleanError::Aborted
+        } else if error.is_no_space() {
+            CleanError::NoSpace(io::ErrorKind::StorageFull.into())
+        } else {
+            CleanError::Failed(error)
         }
     }
 
     /// For `map_err`: decides what an error while reading or writing `segment` means for the cleaning.
     fn failed<E: Into<ScanError>>(&self, segment: &LogSegment) -> impl Fn(E) -> CleanError {
-        move |error| match error.into() {
-            _ if self.target.is_outdated() => CleanError::Aborted,
+        move |error| self.scan_failed(segment, error.into())
+    }
+
+    fn scan_failed(&self, segment: &LogSegment, error: ScanError) -> CleanError {
+        if self.target.is_outdated() {
+            return CleanError::Aborted;
+        }
+        match error {
             ScanError::Io(error) if is_no_space(&error) => CleanError::NoSpace(error),
             error => match self.target.log.read_error(segment, error) {
                 // Retention has deleted the segment meanwhile.
@@ -209,7 +230,8 @@ impl<'a> CleanerPass<'a> {
             return Ok(());
         }
         self.uncharged.set(0);
-        if !(self.pace)(uncharged) || self.target.is_outdated() {
+        let may_go_on = (self.pace)(uncharged);
+        if !may_go_on || self.target.is_outdated() {
             return Err(CleanError::Aborted);
         }
         Ok(())
@@ -224,15 +246,17 @@ impl<'a> CleanerPass<'a> {
     ) -> Result<(), CleanError> {
         let scanner = segment.scan_from(position, self.settings.read_bytes);
         let mut scanner = scanner.map_err(self.failed(segment))?;
-        let end_offset = self.target.log.end_offset_of(segment);
-        let mut offsets = segment.base_offset()..end_offset.ok_or(CleanError::Aborted)?;
+        let Some(end_offset) = self.target.log.end_offset_of(segment) else {
+            // The segment is no longer part of the log.
+            return Err(CleanError::Aborted);
+        };
+        let mut offsets = segment.base_offset()..end_offset;
         while let Some((batch, bytes)) = scanner.next_batch().map_err(self.failed(segment))? {
-            // No checksum covers the offset. One that damage has raised would make newer records look
-            // obsolete.
+            // No checksum covers a batch's offset. An offset that damage has raised would make newer records
+            // look obsolete.
             if !offsets.contains(&batch.header.last_offset()) {
-                return Err(self.failed(segment)(RecordError::InvalidBatch(
-                    "offsets out of order",
-                )));
+                let error = RecordError::InvalidBatch("offsets out of order");
+                return Err(self.scan_failed(segment, error.into()));
             }
             offsets.start = batch.header.next_offset();
             self.charge(bytes.len() as u64)?;
@@ -246,9 +270,11 @@ impl<'a> CleanerPass<'a> {
     fn build_offset_map(&mut self) -> Result<OffsetMap, CleanError> {
         let target = self.target;
         let (start, end) = (target.first_dirty_offset, target.first_uncleanable_offset);
-        let offsets = usize::try_from(end - start).unwrap_or(0);
-        let keys_max = offsets.clamp(1, self.settings.keys_max.max(1));
+        // There cannot be more keys than dirty offsets.
+        let dirty_offsets = usize::try_from(end - start).unwrap_or(0);
+        let keys_max = dirty_offsets.clamp(1, self.settings.keys_max.max(1));
         let mut map = OffsetMap::new(keys_max, self.settings.load_factor);
+        // So far the map covers only the clean part, which ends just before `start`.
         map.update_latest_offset(start - 1);
         let first = floor_segment(&target.segments, start).unwrap_or(0);
         let dirty: Vec<&Arc<LogSegment>> = target.segments[first..]
@@ -261,7 +287,8 @@ impl<'a> CleanerPass<'a> {
             transactions.add_aborted(aborted.map_err(self.failed(segment))?);
         }
         for (index, segment) in dirty.iter().enumerate() {
-            if self.map_segment_until_full(segment, &mut map, &mut transactions)? {
+            let is_full = self.map_segment_until_full(segment, &mut map, &mut transactions)?;
+            if is_full {
                 break;
             }
             // The map now covers the whole segment, also offsets at its end that have no record.
@@ -284,7 +311,6 @@ impl<'a> CleanerPass<'a> {
             .map_err(self.failed(segment))?
             .position();
         let mut is_full = false;
-
         let (mut bytes_read, mut has_transaction) = (0, false);
         self.for_each_batch(segment, position, |header, batch| {
             has_transaction |= header.is_transactional();
@@ -316,15 +342,19 @@ impl<'a> CleanerPass<'a> {
 
     /// Divides the first `count` segments into groups whose bytes, indexes and offsets fit into one segment.
     /// A group has few enough segments for a short swap, and the next cleaning merges the results further.
-    fn group_segments(&self, count: usize) -> Result<Vec<std::ops::Range<usize>>, CleanError> {
+    fn group_segments(&self, count: usize) -> Result<Vec<Range<usize>>, CleanError> {
         let config = self.target.log.config();
         let max_size = config.segment_size().max(0) as u64;
         let max_index_size = config.segment_index_bytes.max(0) as usize;
         let segments = &self.target.segments[..count];
         let mut sizes = Vec::with_capacity(count);
         for segment in segments {
-            let (index, time_index) = segment.index_sizes().map_err(self.failed(segment))?;
-            sizes.push((segment.size(), index, time_index));
+            let (offset_index, time_index) = segment.index_sizes().map_err(self.failed(segment))?;
+            sizes.push(SegmentSizes {
+                log: segment.size(),
+                offset_index,
+                time_index,
+            });
         }
         let last_offset_of = |index: usize| {
             let next = segments.get(index + 1).map(|next| next.base_offset());
@@ -333,22 +363,22 @@ impl<'a> CleanerPass<'a> {
         let mut groups = Vec::new();
         let mut start = 0;
         while start < count {
-            let (mut size, mut index_size, mut time_index_size) = sizes[start];
+            let mut total = sizes[start];
             let mut end = start + 1;
             while end < count.min(start + SEGMENTS_A_STEP) {
-                let (log, index, time_index) = sizes[end];
-                let offsets_fit =
-                    log == 0 || last_offset_of(end) - segments[start].base_offset() <= i64::from(i32::MAX);
-                if size + log > max_size
-                    || index_size + index > max_index_size
-                    || time_index_size + time_index > max_index_size
-                    || !offsets_fit
-                {
+                let next = sizes[end];
+                total.log += next.log;
+                total.offset_index += next.offset_index;
+                total.time_index += next.time_index;
+                let indexes_fit = total.offset_index.max(total.time_index) <= max_index_size;
+                // An index holds an offset as its distance from the base offset, in an i32. An empty segment
+                // adds no offsets.
+                let offsets_fit = next.log == 0
+                    || last_offset_of(end) - segments[start].base_offset() <= i64::from(i32::MAX);
+                let fits = total.log <= max_size && indexes_fit && offsets_fit;
+                if !fits {
                     break;
                 }
-                size += log;
-                index_size += index;
-                time_index_size += time_index;
                 end += 1;
             }
             groups.push(start..end);
@@ -360,68 +390,88 @@ impl<'a> CleanerPass<'a> {
     /// Copies what stays of the segments in `group` into one new segment, and swaps that in.
     fn clean_group(
         &mut self,
-        group: std::ops::Range<usize>,
-        map: &OffsetMap,
-        last_records: &HashMap<i64, LastRecord>,
-        legacy_delete_horizon_ms: i64,
+        group: Range<usize>,
+        rules: &RetainRules,
         transactions: &mut CleanedTransactions,
     ) -> Result<(), CleanError> {
         let target = self.target;
         let config = target.log.config();
         let old = &target.segments[group.clone()];
-        let Some((first, last)) = old.first().zip(old.last()) else {
+        let (Some(first), Some(last)) = (old.first(), old.last()) else {
             return Ok(());
         };
         let cleaned = LogSegment::create(target.log.files(), first.base_offset(), &config, CLEANED_SUFFIX)
             .map_err(self.failed(first))?;
-        // It returns false if the swap was refused, because the log has changed.
-        let mut copy = || -> Result<bool, CleanError> {
-            for index in group.clone() {
-                let segment = &target.segments[index];
-                let failed = |error| self.failed::<io::Error>(segment)(error);
-                let modified_ms = segment.modified_ms().map_err(failed)?;
-                let upper_bound = match target.segments.get(index + 1).filter(|_| index + 1 < group.end) {
-                    Some(next) => next.base_offset(),
-                    None => segment.read_next_offset().map_err(self.failed(segment))?,
-                };
-                let aborted = collect_aborted(&target.segments[index..], segment.base_offset()..upper_bound);
-                transactions.add_aborted(aborted.map_err(failed)?);
-                let filter = BatchFilter {
-                    map,
-                    now_ms: self.now_ms,
-                    delete_retention_ms: config.delete_retention_ms,
-                    retain_legacy_deletes: modified_ms > legacy_delete_horizon_ms,
-                    last_records,
-                    upper_bound_offset: target.first_uncleanable_offset,
-                };
-                self.clean_into(segment, &cleaned, &filter, transactions)?;
-            }
-            let modified_ms = last.modified_ms().map_err(self.failed(last))?;
-            cleaned
-                .seal()
-                .and_then(|()| cleaned.flush_log())
-                .and_then(|()| cleaned.flush_indexes())
-                .and_then(|()| cleaned.set_modified_ms(modified_ms))
-                .map_err(self.failed(&cleaned))?;
-            target
-                .log
-                .replace_segments(&cleaned, old, target.truncations)
-                .map_err(|error| self.log_failed(error))
-        };
-        let result = match copy() {
-            Ok(true) => return Ok(()),
-            Ok(false) => CleanError::Aborted,
-            Err(error) => error,
-        };
-        // If the directory failed during the swap, the new files may be the only copy of the records.
-        if target.log.log_dir().is_online()
-            && let Err(error) = cleaned.remove_files()
-        {
+        let result = self
+            .copy_group(group, &cleaned, rules, config.delete_retention_ms, transactions)
+            .and_then(|()| self.seal_durably(&cleaned, last))
+            .and_then(|()| self.swap_in(&cleaned, old));
+        // If the directory went offline during the swap, the new files may be the only copy of the records.
+        let must_remove_files = result.is_err() && target.log.log_dir().is_online();
+        if must_remove_files && let Err(error) = cleaned.remove_files() {
             tracing::debug!("{}: {error}; a start removes it", cleaned.path().display());
         }
-        Err(result)
+        result
     }
 
+    fn copy_group(
+        &mut self,
+        group: Range<usize>,
+        cleaned: &LogSegment,
+        rules: &RetainRules,
+        delete_retention_ms: i64,
+        transactions: &mut CleanedTransactions,
+    ) -> Result<(), CleanError> {
+        let target = self.target;
+        for index in group.clone() {
+            let segment = &target.segments[index];
+            let modified_ms = segment.modified_ms().map_err(self.failed(segment))?;
+            let is_last_of_group = index + 1 == group.end;
+            let end_offset = if is_last_of_group {
+                segment.read_next_offset().map_err(self.failed(segment))?
+            } else {
+                target.segments[index + 1].base_offset()
+            };
+            let aborted = collect_aborted(&target.segments[index..], segment.base_offset()..end_offset);
+            transactions.add_aborted(aborted.map_err(self.failed(segment))?);
+            let filter = BatchFilter {
+                map: &rules.map,
+                now_ms: self.now_ms,
+                delete_retention_ms,
+                retain_legacy_deletes: modified_ms > rules.legacy_delete_horizon_ms,
+                last_records: &rules.last_records,
+                upper_bound_offset: target.first_uncleanable_offset,
+            };
+            self.clean_into(segment, cleaned, &filter, transactions)?;
+        }
+        Ok(())
+    }
+
+    /// The new segment takes over the modification time of the last segment that it replaces.
+    fn seal_durably(&self, cleaned: &LogSegment, last_old: &LogSegment) -> Result<(), CleanError> {
+        let modified_ms = last_old.modified_ms().map_err(self.failed(last_old))?;
+        cleaned
+            .seal()
+            .and_then(|()| cleaned.flush_log())
+            .and_then(|()| cleaned.flush_indexes())
+            .and_then(|()| cleaned.set_modified_ms(modified_ms))
+            .map_err(self.failed(cleaned))
+    }
+
+    fn swap_in(&self, cleaned: &Arc<LogSegment>, old: &[Arc<LogSegment>]) -> Result<(), CleanError> {
+        match self
+            .target
+            .log
+            .replace_segments(cleaned, old, self.target.truncations)
+        {
+            Ok(true) => Ok(()),
+            // The log has changed since the cleaning began, and refuses the swap.
+            Ok(false) => Err(CleanError::Aborted),
+            Err(error) => Err(self.log_failed(error)),
+        }
+    }
+
+    /// Appends what stays of `segment` to `cleaned`.
     fn clean_into(
         &mut self,
         segment: &LogSegment,
@@ -430,6 +480,7 @@ impl<'a> CleanerPass<'a> {
         transactions: &mut CleanedTransactions,
     ) -> Result<(), CleanError> {
         let mut output = WriteBuffer::default();
+        // The closure changes a copy, because it cannot borrow `self` mutably.
         let mut stats = self.stats;
         self.for_each_batch(segment, 0, |header, batch| {
             stats.bytes_read += batch.len() as u64;
@@ -458,13 +509,14 @@ impl<'a> CleanerPass<'a> {
         Ok(())
     }
 
+    /// Empties `output` into `cleaned`, and returns the number of bytes written.
     fn write(&self, cleaned: &LogSegment, output: &mut WriteBuffer) -> Result<u64, CleanError> {
         let WriteBuffer { batches, bytes } = std::mem::take(output);
         let Some((last, _)) = batches.last() else {
             return Ok(0);
         };
         if !cleaned.fits(last.last_offset()) {
-            return Err(self.failed(cleaned)(RecordError::InvalidBatch("offset overflow")));
+            return Err(self.scan_failed(cleaned, RecordError::InvalidBatch("offset overflow").into()));
         }
         let parts: Vec<&[u8]> = batches.iter().map(|(_, batch)| &batch[..]).collect();
         cleaned.append(&batches, &parts).map_err(self.failed(cleaned))?;
@@ -496,25 +548,32 @@ fn map_batch(
     transactions: &mut CleanedTransactions,
 ) -> Result<bool, RecordError> {
     check_crc(batch)?;
-    let has_no_live_keys = if header.is_control() {
+    // `transactions` is told of every batch, also below `start_offset`. Markers and aborted records replace
+    // no value.
+    let replaces_values = if header.is_control() {
         transactions.on_control_batch(header, batch)?;
-        true
+        false
     } else {
-        // This is true for a batch of an aborted transaction.
-        transactions.on_data_batch(header)
+        let is_aborted = transactions.on_data_batch(header);
+        !is_aborted
     };
     if header.last_offset() < start_offset {
         return Ok(false);
     }
-    // Markers and aborted records replace no value.
-    if !has_no_live_keys {
+    if replaces_values {
         let mut reader = RecordReader::new(batch)?;
         while let Some(record) = reader.next_record()? {
             let offset = record.offset;
-            if offset >= start_offset
-                && let (Some(key), _) = map.read(record)?
-                && !map.put_hash(key, offset)
-            {
+            if offset < start_offset {
+                continue;
+            }
+            let (key_hash, _has_value) = map.read(record)?;
+            // A record without a key replaces no value.
+            let Some(key_hash) = key_hash else {
+                continue;
+            };
+            let had_room = map.put_hash(key_hash, offset);
+            if !had_room {
                 return Ok(true);
             }
         }

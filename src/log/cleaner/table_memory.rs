@@ -1,7 +1,8 @@
 //! Zeroed memory for the cleaner's table, which goes back to the system when the cleaning ends.
 //!
-//! Once glibc has freed a large block, it takes blocks of up to 32 MiB from a heap. It then clears all their
-//! pages, also those that no key ever reaches, and keeps them afterwards. An anonymous map does neither.
+//! A `Vec` would not do that. Once glibc has freed a large block, it serves later blocks of up to 32 MiB from
+//! its heap. It then writes zeros to all their pages, also to those that no key ever reaches, and keeps the
+//! pages after they are freed. An anonymous memory map does neither.
 
 use std::ops::{Deref, DerefMut};
 
@@ -19,10 +20,12 @@ pub(super) enum TableMemory {
 impl TableMemory {
     /// If the system refuses another map, the heap may still have room.
     pub fn zeroed(bytes: usize) -> Self {
-        match (bytes >= MAPPED_BYTES_MIN).then(|| MmapMut::map_anon(bytes)) {
-            Some(Ok(map)) => Self::Mapped(map),
-            Some(Err(_)) | None => Self::Heap(vec![0; bytes]),
+        if bytes >= MAPPED_BYTES_MIN
+            && let Ok(map) = MmapMut::map_anon(bytes)
+        {
+            return Self::Mapped(map);
         }
+        Self::Heap(vec![0; bytes])
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) type Pace<'a> = &'a dyn Fn(u64) -> bool;
 /// A throttled cleaning checks this often whether it should stop.
 pub(super) const THROTTLE_PIECE: Duration = Duration::from_millis(100);
 
+const WAIT_SECONDS_MAX: f64 = 86_400.0;
+
 /// Spreads reads and writes so that all threads together stay below a rate.
 #[derive(Debug)]
 pub(crate) struct IoThrottle {
@@ -49,7 +51,8 @@ impl IoThrottle {
         let mut budget = self.budget.lock();
         let cost_ms = bytes as f64 / budget.bytes_per_second * 1000.0;
         budget.free_at_ms = budget.free_at_ms.max(now_ms as f64) + cost_ms;
-        Duration::from_secs_f64(((budget.free_at_ms - now_ms as f64) / 1000.0).clamp(0.0, 86_400.0))
+        let wait_seconds = (budget.free_at_ms - now_ms as f64) / 1000.0;
+        Duration::from_secs_f64(wait_seconds.clamp(0.0, WAIT_SECONDS_MAX))
     }
 
     /// Counts the bytes and waits in short sleeps, until the rate allows them or is changed. `sleep` is
@@ -57,14 +60,15 @@ impl IoThrottle {
     pub fn pace(&self, bytes: u64, clock: &dyn Clock, mut sleep: impl FnMut(Duration) -> bool) -> bool {
         let rate = || self.budget.lock().bytes_per_second.to_bits();
         let (began_ms, first_rate) = (clock.monotonic_ms(), rate());
-        let wait_ms = self.charge(bytes, began_ms).as_millis() as i64;
+        let until_ms = began_ms + self.charge(bytes, began_ms).as_millis() as i64;
         loop {
-            let left_ms = (began_ms + wait_ms - clock.monotonic_ms()).max(0);
+            let left_ms = (until_ms - clock.monotonic_ms()).max(0);
             let left = Duration::from_millis(left_ms.unsigned_abs());
             if !sleep(left.min(THROTTLE_PIECE)) {
                 return false;
             }
-            if left_ms == 0 || clock.monotonic_ms() >= began_ms + wait_ms || rate() != first_rate {
+            let is_over = left_ms == 0 || clock.monotonic_ms() >= until_ms;
+            if is_over || rate() != first_rate {
                 return true;
             }
         }

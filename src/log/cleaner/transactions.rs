@@ -33,17 +33,18 @@ pub(crate) struct CleanedTransactions {
 impl CleanedTransactions {
     /// Adds the aborted transactions of the segment that is cleaned next.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
+        // The set drops any transaction that `aborted` has twice.
         let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect_by_insert();
         self.upcoming.extend(added.into_iter().map(Reverse));
     }
 
+    /// Moves the aborted transactions that begin at or before `offset` from `upcoming` to `ongoing_aborted`.
     fn begin_up_to(&mut self, offset: i64) {
         while let Some(Reverse(txn)) = self.upcoming.peek().copied() {
             if txn.first_offset > offset {
                 break;
             }
             self.upcoming.pop();
-
             self.ongoing_aborted
                 .entry(txn.producer_id)
                 .or_insert(OngoingAborted {
@@ -78,17 +79,21 @@ impl CleanedTransactions {
             // An earlier cleaning removed the marker and kept the batch for the producer's epoch.
             return Ok(true);
         }
-        Ok(match control_type_of(batch)? {
+        match control_type_of(batch)? {
             ControlRecordType::Abort => match self.ongoing_aborted.remove(&header.producer_id) {
+                // The marker stays if this cleaning still met a batch of its transaction.
                 Some(ongoing) if ongoing.saw_batch => {
                     self.retained.push(ongoing.txn);
-                    false
+                    Ok(false)
                 }
-                _ => true,
+                _ => Ok(true),
             },
-            ControlRecordType::Commit => !self.ongoing_committed.remove(&header.producer_id),
-            _ => false,
-        })
+            ControlRecordType::Commit => {
+                let saw_batch = self.ongoing_committed.remove(&header.producer_id);
+                Ok(!saw_batch)
+            }
+            _ => Ok(false),
+        }
     }
 
     pub fn take_retained(&mut self) -> Vec<AbortedTxn> {

@@ -18,6 +18,7 @@ pub(crate) struct BootMarker {
     disk: Arc<dyn Disk>,
     /// True while the file exists.
     is_set: AtomicBool,
+    /// True if the start found the marker of this boot.
     was_found: AtomicBool,
 }
 
@@ -37,7 +38,8 @@ impl BootMarker {
         if self.disk.exists(&self.path) {
             self.is_set.store(true, Ordering::Release);
             let content = self.disk.read(&self.path).ok();
-            if content.is_none() || content != self.disk.boot_id().map(String::into_bytes) {
+            let is_of_this_boot = content.is_some() && content == self.disk.boot_id().map(String::into_bytes);
+            if !is_of_this_boot {
                 let _ = self.remove();
             }
         }
@@ -70,9 +72,10 @@ impl BootMarker {
     }
 
     pub fn remove(&self) -> std::io::Result<()> {
-        match self.is_set.swap(false, Ordering::AcqRel) {
-            true => remove_if_exists(&*self.disk, &self.path),
-            false => Ok(()),
+        let was_set = self.is_set.swap(false, Ordering::AcqRel);
+        if was_set {
+            remove_if_exists(&*self.disk, &self.path)?;
         }
+        Ok(())
     }
 }

@@ -1,9 +1,12 @@
 //! `cleaner-offset-checkpoint`: the offset up to which each compacted log of a directory is clean.
 //!
 //! A higher offset may wait in memory, because after a crash the cleaner only repeats its work. The exception
-//! is a cleaning that leaves several clean segments: only the file tells a start that a gap between them is
-//! no loss, so the cleaner has it written at once. The file must never say more than is true, because the
-//! cleaner would then drop tombstones whose values it has not seen.
+//! is a cleaning that leaves several clean segments, which may have a gap in the offsets between them. After
+//! a restart, only this file shows that the gap is no loss of records. So the cleaner has the file written at
+//! once in that case.
+//!
+//! The file must never hold too high an offset, because the cleaner would then drop tombstones whose values
+//! it has not seen.
 
 use super::{LogDir, is_worth_rewriting};
 use crate::log::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};
@@ -33,17 +36,16 @@ impl LogDir {
         &self,
         work: impl FnOnce(&mut CleanerCheckpoint) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
-        match &mut *self.cleaner_checkpoint.lock() {
-            Some(checkpoint) => work(checkpoint),
-            unread => {
-                let written = self.read_checkpoint(CLEANER_CHECKPOINT)?;
-                work(unread.insert(CleanerCheckpoint {
-                    current: written.clone(),
-                    written,
-                    unwritten_changes: 0,
-                }))
-            }
+        let mut cached = self.cleaner_checkpoint.lock();
+        if let Some(checkpoint) = &mut *cached {
+            return work(checkpoint);
         }
+        let written = self.read_checkpoint(CLEANER_CHECKPOINT)?;
+        work(cached.insert(CleanerCheckpoint {
+            current: written.clone(),
+            written,
+            unwritten_changes: 0,
+        }))
     }
 
     /// The offset up to which the cleaner has compacted this partition.
@@ -52,8 +54,8 @@ impl LogDir {
     }
 
     /// `decide` gets the partition's offset under the checkpoint's lock, and returns a new one, or `None`
-    /// to keep it. The file is written at once if it has a higher offset than that. Otherwise the change may
-    /// wait until enough others have come together.
+    /// to keep it. The file is written at once if the offset in the file is higher than the resulting one.
+    /// Otherwise the change may wait in memory until enough other changes have come together.
     pub fn change_cleaned_to(
         &self,
         partition: &TopicPartition,
@@ -61,17 +63,20 @@ impl LogDir {
     ) -> Result<(), LogError> {
         self.with_cleaner_checkpoint(|checkpoint| {
             let old = checkpoint.current.get(partition).copied();
-            let new = decide(old).filter(|new| Some(*new) != old);
-            if let Some(new) = new {
-                checkpoint.current.insert(partition.clone(), new);
+            let new = decide(old).or(old);
+            if new != old
+                && let Some(offset) = new
+            {
+                checkpoint.current.insert(partition.clone(), offset);
                 checkpoint.unwritten_changes += 1;
             }
-            let is_overstated = checkpoint.written.get(partition).copied() > new.or(old);
+            // `None`, for no entry, compares as less than any offset.
+            let is_overstated = checkpoint.written.get(partition).copied() > new;
             let is_due = is_worth_rewriting(checkpoint.current.len(), checkpoint.unwritten_changes);
-            match is_overstated || is_due {
-                true => checkpoint.write(self),
-                false => Ok(()),
+            if is_overstated || is_due {
+                checkpoint.write(self)?;
             }
+            Ok(())
         })
     }
 
@@ -86,7 +91,7 @@ impl LogDir {
         })
     }
 
-    /// Writes the changes that wait, also if that means waiting for another thread.
+    /// Writes the unwritten changes. Unlike `flush_cleaner_checkpoint`, it waits for the checkpoint's lock.
     pub(crate) fn write_cleaner_checkpoint(&self) -> Result<(), LogError> {
         self.with_cleaner_checkpoint(|checkpoint| checkpoint.write(self))
     }
@@ -94,8 +99,11 @@ impl LogDir {
     /// Writes the changes that wait. It leaves them to the next call if another thread has the checkpoint,
     /// because that thread may hang on this disk.
     pub fn flush_cleaner_checkpoint(&self) -> Result<(), LogError> {
-        match self.cleaner_checkpoint.try_lock().as_deref_mut() {
-            Some(Some(checkpoint)) if checkpoint.unwritten_changes > 0 => checkpoint.write(self),
+        let Some(mut cached) = self.cleaner_checkpoint.try_lock() else {
+            return Ok(());
+        };
+        match &mut *cached {
+            Some(checkpoint) if checkpoint.unwritten_changes > 0 => checkpoint.write(self),
             _ => Ok(()),
         }
     }

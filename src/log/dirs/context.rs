@@ -73,16 +73,19 @@ impl LogContext {
         })
     }
 
-    /// Lets logs with equal configurations use one copy. Most nodes have only a few different ones. It also
-    /// forces the settings that `__remote_log_metadata` needs.
+    /// Returns the configuration that the partition's log is to use. That is `config`, except that
+    /// `__remote_log_metadata` gets the settings that it needs. Logs with equal configurations share one
+    /// copy, because most nodes have only a few different ones.
     pub fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
-        // A local segment is deleted once a record of this topic says that it is copied. So a power loss must
-        // not take such a record back.
         if &*partition.topic == REMOTE_LOG_METADATA_TOPIC {
+            // A local segment is deleted once a record of this topic says that the segment is copied. Each
+            // record is flushed, so that a power loss cannot take it back.
             config.flush_messages = 1;
-            // They have no keys, so compaction would drop them all. An Apache Kafka controller allows it.
+            // The records have no keys, so compaction would drop them all. A controller of Apache Kafka
+            // lets users set that policy all the same.
             config.cleanup_policy.retain(|policy| policy != "compact");
         }
+        // The most recently used configuration comes first, and the least recently used one is dropped.
         let mut recent = self.recent_configs.lock();
         let known = recent.iter().position(|known| **known == config);
         let shared = known.and_then(|index| recent.remove(index));
@@ -100,15 +103,15 @@ impl LogContext {
         self.tier_policies.get()?(topic)
     }
 
-    /// A log calls this after its offsets went down. Otherwise a start would trust records that are not
-    /// durable.
+    /// A log calls this after its offsets went down. With the old, higher recovery point, the next start
+    /// would take newly appended records for durable.
     pub fn rewrite_checkpoints(&self, log_dir: &LogDir, partition: &TopicPartition) -> Result<(), LogError> {
         (self.checkpointer)(log_dir, partition)
     }
 
     /// Returns `now_ms` without any jump ahead that the wall clock has made since the start, so that a wrong
-    /// clock does not expire producers early. A jump counts as far as replicated records have such timestamps
-    /// too.
+    /// clock does not expire producers early. The result does follow a jump as far as the timestamps of
+    /// replicated records confirm it.
     pub fn without_jump(&self, now_ms: i64) -> i64 {
         let origin_ms = self.monotonic_origin_ms.load(Ordering::Relaxed);
         now_ms.min(origin_ms.saturating_add(self.clock.monotonic_ms()))
@@ -118,7 +121,7 @@ impl LogContext {
     /// `without_jump` may go that far from now on.
     pub fn on_replicated_timestamp(&self, timestamp_ms: i64) {
         let origin_ms = timestamp_ms.saturating_sub(self.clock.monotonic_ms());
-        // All fetchers come here, and they rarely have anything to write.
+        // All fetchers come here, and the value rarely rises. Reading first spares them a contended write.
         if origin_ms > self.monotonic_origin_ms.load(Ordering::Relaxed) {
             self.monotonic_origin_ms.fetch_max(origin_ms, Ordering::Relaxed);
         }

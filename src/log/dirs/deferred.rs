@@ -29,7 +29,7 @@ struct DeferredState {
     logs: Vec<Weak<UnifiedLog>>,
     /// The addresses of `logs`, so that none is queued twice.
     log_addresses: HashSet<usize>,
-    /// A deletion is due before the time for which the thread may sleep.
+    /// True if a new deletion is due before all others, so that the thread must shorten its sleep.
     has_new_deletion: bool,
     is_stopping: bool,
 }
@@ -43,12 +43,8 @@ pub(crate) struct DeferredWork {
 impl DeferredWork {
     pub fn delete_at(&self, due_ms: i64, deletion: Deletion) {
         let mut state = self.state.lock();
-        if state
-            .deletions
-            .keys()
-            .next()
-            .is_none_or(|first_ms| due_ms < *first_ms)
-        {
+        let first_due_ms = state.deletions.keys().next().copied();
+        if first_due_ms.is_none_or(|first_ms| due_ms < first_ms) {
             state.has_new_deletion = true;
             self.changed.notify_all();
         }
@@ -62,6 +58,13 @@ impl DeferredWork {
             state.logs.push(Weak::clone(log));
             self.changed.notify_all();
         }
+    }
+
+    /// Removes the deletions that are due at `now_ms` or earlier, and returns them.
+    fn take_due_deletions(&self, now_ms: i64) -> BTreeMap<i64, Vec<Deletion>> {
+        let mut state = self.state.lock();
+        let later = state.deletions.split_off(&now_ms.saturating_add(1));
+        std::mem::replace(&mut state.deletions, later)
     }
 
     pub fn take_logs(&self) -> Vec<Weak<UnifiedLog>> {
@@ -96,27 +99,26 @@ impl DeferredWork {
 impl LogDir {
     /// Deletes the files that are due, and returns when the next ones are.
     pub fn run_deletions(&self, now_ms: i64) -> Option<i64> {
-        let state = &self.deferred.state;
-        let due = {
-            let deletions = &mut state.lock().deletions;
-            let later = deletions.split_off(&now_ms.saturating_add(1));
-            std::mem::replace(deletions, later)
-        };
-        // The renames of deleted logs must be durable before their files go. A failure, also of an earlier
-        // deletion, takes the directory offline, and the rest is dropped.
-        let may_delete = || self.is_online() && self.sync_deletions().is_ok();
-        for deletion in due.into_values().flatten().take_while(|_| may_delete()) {
+        for deletion in self.deferred.take_due_deletions(now_ms).into_values().flatten() {
+            // After a failure, also of an earlier deletion, the directory is offline and the rest is dropped.
+            if !self.is_online() {
+                break;
+            }
+            // The renames of deleted logs must be durable before their files go.
+            if self.sync_deletions().is_err() {
+                break;
+            }
             let (result, path) = match deletion {
                 Deletion::Segment(segment) => (segment.remove_files(), segment.path()),
                 Deletion::Folder(path) => (self.disk.remove_dir_all(&path), path),
             };
             match result {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    _ = self.fail(&path, "deleting", error)
+                    self.fail(&path, "deleting", error);
                 }
                 _ => tracing::debug!("deleted {}", path.display()),
             }
         }
-        state.lock().deletions.keys().next().copied()
+        self.deferred.state.lock().deletions.keys().next().copied()
     }
 }

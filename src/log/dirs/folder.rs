@@ -31,17 +31,27 @@ const SUFFIXES: [(&str, FolderKind); 3] = [
     ("-future", FolderKind::Future),
 ];
 
+/// Returns the `<topic>-<partition>` part of a folder's name, and the kind that the rest of it stands for.
+fn split_off_kind(name: &str) -> (&str, FolderKind) {
+    for (suffix, kind) in SUFFIXES {
+        // A topic's name may have dots too. What follows such a dot is no id, because it has the `-` that
+        // precedes the partition.
+        if let Some(rest) = name.strip_suffix(suffix)
+            && let Some((stem, id)) = rest.rsplit_once('.')
+        {
+            let is_id = !id.is_empty() && !id.contains('-');
+            if is_id {
+                return (stem, kind);
+            }
+        }
+    }
+    (name, FolderKind::Current)
+}
+
 impl Folder {
     /// Returns `None` if the name is not that of a partition's folder.
     pub fn parse(name: &str) -> Option<Self> {
-        let (stem, kind) = SUFFIXES
-            .iter()
-            .find_map(|(suffix, kind)| {
-                // `<topic>-<partition>.<unique id>`; a topic may well be named `a-delete`.
-                let (stem, unique) = name.strip_suffix(suffix)?.rsplit_once('.')?;
-                (!unique.is_empty() && !unique.contains('-')).then_some((stem, *kind))
-            })
-            .unwrap_or((name, FolderKind::Current));
+        let (stem, kind) = split_off_kind(name);
         let (topic, partition) = stem.rsplit_once('-')?;
         let partition: i32 = partition.parse().ok().filter(|partition| *partition >= 0)?;
         if topic.is_empty() {

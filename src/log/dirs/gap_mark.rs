@@ -11,8 +11,8 @@
 //!
 //! Apache Kafka and older versions of kavka make gaps without raising the mark, so it must not survive a run
 //! of theirs. Its name therefore ends in `.cleaned`, like the remains of an interrupted cleaning, which they
-//! remove when they start. They also remove each `.swap` file at or above the offset in such a name. So the
-//! name has the highest offset, whatever offset the file holds.
+//! remove when they start. They also remove each `.swap` file at or above the offset in such a name. To spare
+//! those files, the name has the highest possible offset, whatever offset the file holds.
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
 use crate::log::LogError;
@@ -22,7 +22,8 @@ pub(crate) const GAP_MARK: (i64, FileKind) = (i64::MAX, FileKind::ProducerSnapsh
 const TEXT_BEFORE_OFFSET: &str = "kavka has left no gap between segments above offset ";
 
 pub(crate) fn gap_mark_name() -> String {
-    file_name(GAP_MARK.0, GAP_MARK.1) + CLEANED_SUFFIX
+    let (offset, kind) = GAP_MARK;
+    file_name(offset, kind) + CLEANED_SUFFIX
 }
 
 impl PartitionFiles {

@@ -38,10 +38,13 @@ use crate::io::disk::{Disk, OpenMode};
 /// change.
 pub(super) const SMALL_CHECKPOINT_ENTRIES: usize = 64;
 
-/// True if a checkpoint should be written now for changes that could also wait. A series of changes then
-/// costs at most 8 lines for each in a large checkpoint: one of 800 entries is written for 100 changes.
+/// A larger checkpoint is rewritten once that costs at most this many lines for each change. So one of 800
+/// entries waits for 100 changes.
+const LINES_PER_CHANGE_MAX: usize = 8;
+
+/// True if a checkpoint should be written now for changes that could also wait.
 pub(super) fn is_worth_rewriting(entries: usize, changes: usize) -> bool {
-    changes > 0 && (entries <= SMALL_CHECKPOINT_ENTRIES || entries <= 8 * changes)
+    changes > 0 && (entries <= SMALL_CHECKPOINT_ENTRIES || entries <= LINES_PER_CHANGE_MAX * changes)
 }
 
 pub(crate) struct LogDir {
@@ -122,7 +125,8 @@ impl LogDir {
             source: Arc::new(source),
         };
         self.failure.get_or_init(|| error.clone());
-        if self.is_online.swap(false, Ordering::AcqRel) {
+        let was_online = self.is_online.swap(false, Ordering::AcqRel);
+        if was_online {
             tracing::error!("{error}; the log directory is now offline");
             // Pages whose write has failed are lost even without a reboot, so the next start must not trust
             // the page cache.
@@ -186,9 +190,14 @@ impl LogDir {
     /// A damaged checkpoint counts as empty, as in Kafka. That only makes the node repeat work.
     pub fn read_checkpoint(&self, name: &str) -> Result<PartitionOffsets, LogError> {
         let path = self.path.join(name);
-        Ok(parse_offsets(&self.read_text(&path)?.unwrap_or_default())
-            .inspect_err(|error| tracing::warn!("ignoring {}: {error}", path.display()))
-            .unwrap_or_default())
+        let text = self.read_text(&path)?.unwrap_or_default();
+        match parse_offsets(&text) {
+            Ok(offsets) => Ok(offsets),
+            Err(error) => {
+                tracing::warn!("ignoring {}: {error}", path.display());
+                Ok(PartitionOffsets::new())
+            }
+        }
     }
 
     pub fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
@@ -200,15 +209,17 @@ impl LogDir {
         self.disk.exists(&self.path.join(name))
     }
 
-    /// Takes the place of the write of a checkpoint that has not changed, so that an idle broker still
-    /// notices a dead disk. The caller keeps other writers of that checkpoint away.
+    /// Writes, syncs and removes a tiny file in place of a checkpoint that has not changed, so that an idle
+    /// broker still notices a dead disk. The file is the checkpoint's temporary one, so the caller must keep
+    /// other writers of that checkpoint away.
     pub fn probe_writing(&self, name: &str) -> Result<(), LogError> {
         self.check_online()?;
         let path = self.path.join(format!("{name}.tmp"));
         let probe = || {
             let file = self.disk.open(&path, OpenMode::CreateTruncate)?;
             let written = file.write_all_at(b"0\n", 0).and_then(|()| file.sync_data());
-            written.and(self.disk.remove_file(&path))
+            let removed = self.disk.remove_file(&path);
+            written.and(removed)
         };
         probe().map_err(|error| self.write_failed(&path, "writing", error))
     }

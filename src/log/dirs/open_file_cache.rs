@@ -42,6 +42,7 @@ pub(crate) struct FileHandle {
     unsynced: Mutex<Option<Arc<dyn DiskFile>>>,
     /// Held during a sync, so that a second sync cannot succeed before the first one's failure is recorded.
     syncing: Mutex<()>,
+    /// The error of the first sync that failed.
     sync_failure: OnceLock<String>,
 }
 
@@ -116,6 +117,7 @@ impl FileHandle {
 
     fn open_as(self: &Arc<Self>, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let opening = self.opening.lock();
+        // Another thread may have opened the file meanwhile. That is enough, unless it has to be emptied.
         if mode != OpenMode::CreateTruncate
             && let Some(file) = &*self.open.load()
         {
@@ -152,21 +154,29 @@ impl FileHandle {
         Ok(())
     }
 
+    /// Notes that the file needs a sync, and keeps the descriptor open for it. An earlier descriptor stays.
     pub fn keep_until_synced(&self, file: Arc<dyn DiskFile>) {
         self.unsynced.lock().get_or_insert(file);
     }
 
+    /// Syncs the file even if no write is noted. Fails if this sync or any earlier one has failed.
     pub fn sync(self: &Arc<Self>) -> io::Result<()> {
         self.keep_until_synced(self.get()?);
         self.sync_written()?;
         self.check_no_sync_failed()
     }
 
+    /// Syncs through the descriptor that `keep_until_synced` has kept, if there is one.
     fn sync_written(&self) -> io::Result<()> {
         let _syncing = self.syncing.lock();
         let written = self.unsynced.lock().take();
-        let synced = written.map_or(Ok(()), |file| file.sync_data());
-        synced.inspect_err(|error| _ = self.sync_failure.set(error.to_string()))
+        if let Some(file) = written
+            && let Err(error) = file.sync_data()
+        {
+            let _ = self.sync_failure.set(error.to_string());
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// A failed sync is final, because a retry could succeed without writing the lost pages.
@@ -223,9 +233,10 @@ impl FileHandle {
     /// Removes the file's name but keeps it readable until `remove`. Unlike a rename, this needs no space.
     pub fn unlink(self: &Arc<Self>) -> io::Result<()> {
         self.is_unlinked.store(true, Ordering::Release);
+        // Only an open file stays readable without its name. An inaccessible one is removed all the same.
         match self.get() {
             Err(error) if !is_inaccessible(&error) => Err(error),
-            _ => remove_if_exists(self.disk(), &self.path()).inspect(|()| self.dir.mark_dirty()),
+            _ => self.remove_name(),
         }
     }
 
@@ -234,7 +245,13 @@ impl FileHandle {
         if self.is_unlinked.load(Ordering::Acquire) {
             return Ok(());
         }
-        remove_if_exists(self.disk(), &self.path()).inspect(|()| self.dir.mark_dirty())
+        self.remove_name()
+    }
+
+    fn remove_name(&self) -> io::Result<()> {
+        remove_if_exists(self.disk(), &self.path())?;
+        self.dir.mark_dirty();
+        Ok(())
     }
 }
 
@@ -263,10 +280,11 @@ impl OpenFileCache {
             surplus.open.store(None);
         }
         let mut ring = self.ring.lock();
-        // The entry of a deleted segment keeps its handle's memory, and the cache may never become full.
+        // The entry of a deleted segment keeps its handle's memory, and only a full cache would remove it. So
+        // such entries are also swept out whenever the ring would have to grow.
         if ring.len() == ring.capacity() {
             ring.retain(|handle| handle.strong_count() > 0);
-            // With this much room, the search takes constant time for each file on average.
+            // Room for as many entries again makes sweeps rare, so they cost constant time for each file.
             let kept = ring.len();
             ring.reserve(kept);
         }
@@ -277,8 +295,8 @@ impl OpenFileCache {
     fn take_surplus(&self) -> Option<Arc<FileHandle>> {
         let mut ring = self.ring.lock();
         let mut skips_left = UNSYNCED_SKIPS_MAX.min(ring.len());
-        // Three rounds are enough: one clears `used`, one uses up the skips, and the last takes any file that
-        // is not unlinked.
+        // Three rounds through the ring are enough: one clears `used`, one uses up the skips of unsynced
+        // files, and the last takes any file that is not unlinked.
         for _ in 0..3 * ring.len() {
             if ring.len() < self.max_open_files {
                 break;
@@ -287,8 +305,11 @@ impl OpenFileCache {
             let Some(handle) = weak.upgrade().filter(|handle| handle.open.load().is_some()) else {
                 continue;
             };
-            if !handle.used.swap(false, Ordering::Relaxed) && !handle.is_unlinked.load(Ordering::Acquire) {
-                if skips_left == 0 || handle.unsynced.lock().is_none() {
+            let was_used = handle.used.swap(false, Ordering::Relaxed);
+            let must_stay_open = was_used || handle.is_unlinked.load(Ordering::Acquire);
+            if !must_stay_open {
+                let is_skipped = skips_left > 0 && handle.unsynced.lock().is_some();
+                if !is_skipped {
                     return Some(handle);
                 }
                 skips_left -= 1;

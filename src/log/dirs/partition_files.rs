@@ -111,6 +111,7 @@ impl PartitionDir {
     }
 }
 
+/// A partition's folder, with the log directory that gets its errors and with what all logs share.
 #[derive(Debug)]
 pub(crate) struct PartitionFiles {
     pub context: Arc<LogContext>,
@@ -168,7 +169,7 @@ impl PartitionFiles {
         removed.map_err(|error| self.log_dir.fail(path, "deleting", error))
     }
 
-    /// Syncs a small file if it exists.
+    /// Syncs a small file if it exists. The next `sync_folder` then makes its name durable too.
     pub fn sync_file(&self, path: &Path) -> Result<(), LogError> {
         self.dir.mark_dirty();
         let opened = self.disk().open(path, OpenMode::Read);
@@ -186,7 +187,8 @@ impl PartitionFiles {
 
     pub fn create_segment(&self, base_offset: i64, config: &LogConfig) -> Result<Arc<LogSegment>, LogError> {
         let path = self.path_of(base_offset, FileKind::Log);
-        LogSegment::create(self, base_offset, config, "")
+        let no_suffix = "";
+        LogSegment::create(self, base_offset, config, no_suffix)
             .map_err(|error| self.log_dir.write_failed(&path, "creating", error))
     }
 

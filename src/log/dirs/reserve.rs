@@ -64,16 +64,15 @@ impl Reserve {
         result.is_ok()
     }
 
-    /// Creates the file if it is missing and twice its size is free.
+    /// Creates the file if it is missing and twice its size is free. With less free space, the new file would
+    /// leave so little that `give_up_if_needed` deletes it again.
     pub fn restore(&self) {
         if self.bytes == 0 || self.disk.exists(&self.path) {
             return;
         }
-        if self
-            .usable_bytes()
-            .is_ok_and(|usable| usable >= self.bytes.saturating_mul(2))
-            && let Err(error) = self.write()
-        {
+        let needed = self.bytes.saturating_mul(2);
+        let has_room = self.usable_bytes().is_ok_and(|usable| usable >= needed);
+        if has_room && let Err(error) = self.write() {
             tracing::warn!("cannot create {}: {error}", self.path.display());
             // The next call would take a partial file for a complete one.
             let _ = remove_if_exists(&*self.disk, &self.path);

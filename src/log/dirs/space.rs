@@ -12,7 +12,8 @@ use crate::io::clock::Clock;
 use crate::io::disk::is_no_space;
 use crate::log::{LogError, Reserve};
 
-/// A full directory needs this much free space to reopen. Cutting off a failed write frees less.
+/// A full directory needs this much free space to reopen. It is more than the removal of a partly written
+/// append frees, so that removal alone does not reopen the directory.
 const REOPEN_BYTES: u64 = 128 * 1024;
 
 /// Files are preallocated only while this much is free above `kavka.log.min.free.bytes`.
@@ -83,13 +84,14 @@ impl LogDir {
         self.space.min_free_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Keeps appends from taking the space that a start has freed for the metadata log.
+    /// Notes the size of the reserve. If the node has deleted the reserve to be able to start, and space is
+    /// still short, this also marks the directory full. The freed space is thus left to the metadata log.
     pub fn set_reserve(&self, reserve: &Reserve) {
         self.space.reserve_bytes.store(reserve.bytes(), Ordering::Relaxed);
-        // A missing reserve is created again only when twice its size is free.
+        // Space counts as short until `Reserve::restore` would succeed, which needs twice the reserve's size.
         let needed = reserve.bytes().saturating_mul(2).saturating_add(REOPEN_BYTES);
-        if reserve.bytes() > 0 && reserve.is_missing() && self.free_bytes().is_some_and(|free| free < needed)
-        {
+        let was_given_up = reserve.bytes() > 0 && reserve.is_missing();
+        if was_given_up && self.free_bytes().is_some_and(|free| free < needed) {
             self.mark_full("the remaining space is reserved for the metadata log");
         }
     }
@@ -121,6 +123,7 @@ impl LogDir {
 
     pub fn has_plenty_of_space(&self) -> bool {
         let min_free = self.space.min_free_bytes.load(Ordering::Relaxed);
-        !self.is_full() && self.free_bytes() >= Some(min_free.saturating_add(PLENTY_BYTES))
+        let needed = min_free.saturating_add(PLENTY_BYTES);
+        !self.is_full() && self.free_bytes().is_some_and(|free| free >= needed)
     }
 }

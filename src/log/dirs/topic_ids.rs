@@ -46,7 +46,8 @@ fn line_of(topic: &str, id: Uuid) -> String {
 }
 
 impl LogDir {
-    /// The id of the logs of this name that have lost their own. It is `None` if another program made them.
+    /// The topic id for a log of this name that has lost its `partition.metadata`. It is `None` if another
+    /// program made the log.
     pub fn noted_topic_id(&self, topic: &str) -> Result<Option<Uuid>, LogError> {
         self.with_topic_ids(|noted| Ok(noted.ids.get(topic).copied()))
     }
@@ -59,37 +60,45 @@ impl LogDir {
         has_logs: impl Fn(&str) -> bool,
     ) -> Result<(), LogError> {
         self.with_topic_ids(|noted| {
-            if noted.length.is_some() && noted.ids.get(topic) == Some(&id) {
+            let is_durable = noted.length.is_some();
+            if is_durable && noted.ids.get(topic) == Some(&id) {
                 return Ok(());
             }
             // The logs of a former topic of this name must be gone for good before the name gets another id.
             self.sync_deletions()?;
             let line = line_of(topic, id);
             // After a failure the length stays unknown, so the next attempt rewrites the file.
-            let start = match noted.length.take().filter(|length| *length < noted.rewrite_at) {
-                Some(length) => self.append_topic_id(&line, length).map(|()| length)?,
-                None => {
+            let old_length = noted.length.take();
+            let new_length = match old_length {
+                Some(length) if length < noted.rewrite_at => self.append_topic_id(&line, length)?,
+                _ => {
                     noted.ids.retain(|name, _| has_logs(name));
-                    let kept = String::from_iter(noted.ids.iter().map(|(name, id)| line_of(name, *id)));
-                    self.write_text(&self.path.join(TOPIC_IDS), &format!("{kept}{line}"))?;
-                    noted.rewrite_at = 2 * kept.len() as u64 + GROWTH_MIN;
-                    kept.len() as u64
+                    self.rewrite_topic_ids(noted, &line)?
                 }
             };
-            noted.length = Some(start + line.len() as u64);
+            noted.length = Some(new_length);
             noted.ids.insert(topic.to_owned(), id);
             Ok(())
         })
     }
 
-    fn append_topic_id(&self, line: &str, position: u64) -> Result<(), LogError> {
+    /// Replaces the file with the noted ids and `line`. Returns its new length.
+    fn rewrite_topic_ids(&self, noted: &mut TopicIds, line: &str) -> Result<u64, LogError> {
+        let kept = String::from_iter(noted.ids.iter().map(|(name, id)| line_of(name, *id)));
+        self.write_text(&self.path.join(TOPIC_IDS), &format!("{kept}{line}"))?;
+        noted.rewrite_at = 2 * kept.len() as u64 + GROWTH_MIN;
+        Ok((kept.len() + line.len()) as u64)
+    }
+
+    /// Appends `line` to the file, which has `length` bytes. Returns its new length.
+    fn append_topic_id(&self, line: &str, length: u64) -> Result<u64, LogError> {
         let path = self.path.join(TOPIC_IDS);
-        let opened = self.disk.open(&path, OpenMode::Create);
-        let file = opened
-            .and_then(|file| file.write_all_at(line.as_bytes(), position).map(|()| file))
-            .map_err(|error| self.write_failed(&path, "writing", error))?;
+        let failed = |error: std::io::Error| self.write_failed(&path, "writing", error);
+        let file = self.disk.open(&path, OpenMode::Create).map_err(failed)?;
+        file.write_all_at(line.as_bytes(), length).map_err(failed)?;
         file.sync_data()
-            .map_err(|error| self.fail(&path, "flushing", error))
+            .map_err(|error| self.fail(&path, "flushing", error))?;
+        Ok(length + line.len() as u64)
     }
 
     fn with_topic_ids<T>(

@@ -47,7 +47,7 @@ impl Default for BackgroundIntervals {
     }
 }
 
-/// This bounds the delay of deletions when the wall clock jumps.
+/// Deletions are due by the wall clock, which may jump ahead during a sleep. This bounds how late they are.
 const SLEEP_MS_MAX: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,63 +58,70 @@ enum LogTask {
     Checkpoint(&'static str),
 }
 
-/// Each task with its interval and the time of its next run, on the monotonic clock.
+struct ScheduledTask {
+    task: LogTask,
+    interval_ms: i64,
+    /// The time of the next run, on the monotonic clock.
+    next_ms: i64,
+}
+
 struct TaskSchedule {
-    tasks: [(LogTask, i64, i64); 6],
+    tasks: [ScheduledTask; 6],
 }
 
 impl TaskSchedule {
     fn new(intervals: &BackgroundIntervals, producer_check_ms: i64, now_ms: i64) -> Self {
-        let first = now_ms.saturating_add(intervals.initial_delay_ms);
-        let task = |task, interval_ms: i64| (task, interval_ms, first.saturating_add(interval_ms));
+        let delay_ms = intervals.initial_delay_ms;
+        let first_run_in = |wait_ms: i64, task: LogTask, interval_ms: i64| ScheduledTask {
+            task,
+            interval_ms,
+            next_ms: now_ms.saturating_add(wait_ms),
+        };
+        let after_delay_and_interval = |task: LogTask, interval_ms: i64| ScheduledTask {
+            task,
+            interval_ms,
+            next_ms: now_ms.saturating_add(delay_ms).saturating_add(interval_ms),
+        };
+        let high_watermark_ms = intervals.high_watermark_checkpoint_ms;
         Self {
             tasks: [
                 // As in Kafka, the first retention check comes right after the initial delay.
-                (LogTask::Retention, intervals.retention_check_ms, first),
-                (
-                    LogTask::ProducerExpiration,
-                    producer_check_ms,
-                    now_ms.saturating_add(producer_check_ms),
-                ),
-                task(LogTask::Flush, intervals.flush_check_ms),
-                task(
+                first_run_in(delay_ms, LogTask::Retention, intervals.retention_check_ms),
+                first_run_in(producer_check_ms, LogTask::ProducerExpiration, producer_check_ms),
+                after_delay_and_interval(LogTask::Flush, intervals.flush_check_ms),
+                after_delay_and_interval(
                     LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
                     intervals.recovery_point_checkpoint_ms,
                 ),
-                task(
+                after_delay_and_interval(
                     LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT),
                     intervals.log_start_offset_checkpoint_ms,
                 ),
-                (
+                // The initial delay does not hold back the first checkpoint of the high watermarks.
+                first_run_in(
+                    high_watermark_ms.min(delay_ms),
                     LogTask::Checkpoint(HIGH_WATERMARK_CHECKPOINT),
-                    intervals.high_watermark_checkpoint_ms,
-                    now_ms.saturating_add(
-                        intervals
-                            .high_watermark_checkpoint_ms
-                            .min(intervals.initial_delay_ms),
-                    ),
+                    high_watermark_ms,
                 ),
             ],
         }
     }
 
+    /// Returns the tasks that are due, and schedules their next runs.
     fn take_due(&mut self, now_ms: i64) -> Vec<LogTask> {
         let mut due = Vec::new();
-        for (task, interval_ms, next_ms) in &mut self.tasks {
-            if *next_ms <= now_ms {
-                due.push(*task);
-                *next_ms = now_ms.saturating_add(*interval_ms);
+        for scheduled in &mut self.tasks {
+            if scheduled.next_ms <= now_ms {
+                due.push(scheduled.task);
+                scheduled.next_ms = now_ms.saturating_add(scheduled.interval_ms);
             }
         }
         due
     }
 
     fn next_ms(&self) -> i64 {
-        self.tasks
-            .iter()
-            .map(|(_, _, next_ms)| *next_ms)
-            .min()
-            .unwrap_or(i64::MAX)
+        let times = self.tasks.iter().map(|scheduled| scheduled.next_ms);
+        times.min().unwrap_or(i64::MAX)
     }
 }
 
@@ -128,12 +135,13 @@ struct DirWorker {
 }
 
 impl Worker for DirWorker {
+    /// Does what is due, and returns how long the thread may sleep. `None` ends the thread.
     fn turn(&mut self) -> Option<Duration> {
         if self.dir.deferred.is_stopping() {
             return None;
         }
-        let (manager, dir) = (self.manager.upgrade()?, self.managed.upgrade()?);
-        let next_deletion_ms = manager.run_due(&dir, &mut self.schedule);
+        let (manager, managed) = (self.manager.upgrade()?, self.managed.upgrade()?);
+        let next_deletion_ms = manager.run_due(&managed, &mut self.schedule);
         let clock = &manager.context.clock;
         let until_deletion = next_deletion_ms.map_or(i64::MAX, |due_ms| due_ms - clock.now_ms());
         let until_task = self.schedule.next_ms().saturating_sub(clock.monotonic_ms());
@@ -219,15 +227,21 @@ impl LogManager {
 
     /// Removes `-delete` folders and `.deleted` files that are due; returns when the next is due.
     pub fn run_deletion(&self, now_ms: i64) -> Option<i64> {
-        let dirs = self.all_dirs();
-        let run = |dir: &Arc<ManagedDir>| dir.dir.run_deletions(now_ms);
-        dirs.iter().filter_map(run).min()
+        let mut next_due = Vec::new();
+        for managed in self.all_dirs() {
+            if let Some(due_ms) = managed.dir.run_deletions(now_ms) {
+                next_due.push(due_ms);
+            }
+        }
+        next_due.into_iter().min()
     }
 }
 
 fn apply_retention(log: &UnifiedLog, now_ms: i64) {
     warn_on_error(log, "retention", log.delete_old_segments(now_ms).map(drop));
-    if log.active_segment().check_idle() {
+    // A segment is idle if nothing was appended to it since the previous retention check.
+    let is_idle = log.active_segment().check_idle();
+    if is_idle {
         log.release_preallocated_space();
     }
 }
@@ -238,6 +252,7 @@ fn flush_if_due(log: &UnifiedLog, now_ms: i64) {
     }
 }
 
+/// Does the work that logs have queued in `deferred`, apart from the removal of files.
 fn maintain_logs(dir: &LogDir) {
     for log in dir.deferred.take_logs().iter().filter_map(Weak::upgrade) {
         warn_on_error(&log, "a flush", log.flush_rolled_segments());
@@ -245,6 +260,7 @@ fn maintain_logs(dir: &LogDir) {
     }
 }
 
+/// Errors are expected once the directory is offline or the log is closed, and then get no warning.
 fn warn_on_error(log: &UnifiedLog, task: &str, result: Result<(), LogError>) {
     if let Err(error) = result
         && log.log_dir().is_online()

@@ -28,7 +28,8 @@ const LOG_CHECKPOINTS: [&str; 3] = [
     HIGH_WATERMARK_CHECKPOINT,
 ];
 
-/// What each checkpoint of a directory with many logs holds, if this process has written it.
+/// What this process last wrote to each checkpoint, by the file's name. Only a directory with many logs
+/// remembers that, in `ManagedDir::checkpointing`. That lock also lets only one thread write at a time.
 pub(super) type WrittenCheckpoints = BTreeMap<&'static str, PartitionOffsets>;
 
 /// The logs that have left a directory, by deletion or by a move, and that its checkpoints may still name.
@@ -51,27 +52,47 @@ impl Drop for ExpectedTruncations {
     }
 }
 
-/// The log's entry in the checkpoint `name`, if it has one. The last two arms are for the log start offset.
+/// The log's entry in the checkpoint `name`, which is one of `LOG_CHECKPOINTS`.
 fn offset_for(name: &str, log: &UnifiedLog) -> Option<i64> {
     match name {
         RECOVERY_POINT_CHECKPOINT => Some(log.recovery_point()),
         HIGH_WATERMARK_CHECKPOINT => Some(log.high_watermark()),
-        // A tiered log may start below its first segment.
-        _ if log.tier_policy().is_some() || log.has_tier_mark() => Some(log.log_start_offset()),
-        // A log start offset is left out if the first segment's name tells it.
-        _ => Some(log.log_start_offset()).filter(|start| *start > log.segments()[0].base_offset()),
+        _ => log_start_entry(log),
     }
 }
 
+/// A log start offset is left out if the first segment's name tells it. That of a tiered log is never left
+/// out, because such a log may start below its first local segment.
+fn log_start_entry(log: &UnifiedLog) -> Option<i64> {
+    let may_be_tiered = log.tier_policy().is_some() || log.has_tier_mark();
+    let start = log.log_start_offset();
+    let needs_entry = may_be_tiered || start > log.segments()[0].base_offset();
+    needs_entry.then_some(start)
+}
+
+/// True if `offsets` consists of exactly these entries, which must be sorted by partition.
+fn has_same_entries<'a>(
+    offsets: &PartitionOffsets,
+    entries: impl Iterator<Item = (&'a TopicPartition, i64)>,
+) -> bool {
+    let mut stored = offsets.iter();
+    for (partition, offset) in entries {
+        if stored.next() != Some((partition, &offset)) {
+            return false;
+        }
+    }
+    stored.next().is_none()
+}
+
 impl ManagedDir {
-    /// Must be called after a log has left `logs` and before its folder is renamed.
+    /// Must be called after a log has left the manager's `logs` and before its folder is renamed.
     pub(super) fn remember_departure(&self, partition: &TopicPartition) {
         let Departures { count, names } = &mut *self.departures.lock();
         *count += 1;
         names.insert(partition.clone(), *count);
     }
 
-    fn departure_count(&self) -> usize {
+    fn listed_departures(&self) -> usize {
         self.departures.lock().names.len()
     }
 
@@ -100,11 +121,9 @@ impl ManagedDir {
                 Some((partition, offset_for(name, log)?.min(limit)))
             })
         };
-        let is_unchanged = written.get(name).is_some_and(|offsets| {
-            let mut stored = offsets.iter();
-            entries().all(|(partition, offset)| stored.next() == Some((partition, &offset)))
-                && stored.next().is_none()
-        });
+        let is_unchanged = written
+            .get(name)
+            .is_some_and(|offsets| has_same_entries(offsets, entries()));
         if is_unchanged && self.dir.has_checkpoint(name) {
             // A small file is written instead, so that an idle broker still notices a dead disk.
             return self.dir.probe_writing(name);
@@ -125,22 +144,26 @@ impl ManagedDir {
     pub(super) fn write_checkpoints(&self, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
         // The count is read first. A log that leaves from now on may still get into the files, so its
         // departure must stay listed.
-        let departed = self.departures.lock().count;
+        let last_departure = self.departures.lock().count;
         if !self.loaded.load(Ordering::Acquire) {
             return Ok(());
         }
         self.dir.update_cleaner_checkpoint(|offsets| {
             let logs = logs.load();
-            offsets.retain(|partition, _| self.has(&logs, partition));
+            offsets.retain(|partition, _| self.has_log_of(&logs, partition));
         })?;
         for name in LOG_CHECKPOINTS {
             self.write_checkpoint(name, logs)?;
         }
-        self.departures.lock().names.retain(|_, count| *count > departed);
+        self.departures
+            .lock()
+            .names
+            .retain(|_, number| *number > last_departure);
         Ok(())
     }
 
-    /// Writes the checkpoints that hold a higher offset for this partition than its log has now.
+    /// Writes the checkpoints that hold a higher offset for this partition than its log has now. It simply
+    /// writes all of them if the directory has few logs, or if the log is not among its logs.
     fn lower_checkpoints(&self, partition: &TopicPartition, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
         let log = logs.load().get(partition).cloned();
         let Some(log) = log.filter(|log| self.has_many_logs() && self.holds(log)) else {
@@ -150,19 +173,23 @@ impl ManagedDir {
         // full disk refused the write during the truncation.
         self.dir.change_cleaned_to(partition, |_| None)?;
         for name in LOG_CHECKPOINTS {
+            // Only a log start offset may need no entry. The file may still have an old one that is too high.
             let offset = offset_for(name, &log).unwrap_or(log.log_start_offset());
-            // The lock waits for a writer that may have collected the offsets before they went down.
-            let written = self
-                .checkpointing
-                .lock()
-                .get(name)
-                .map(|offsets| offsets.get(partition).copied());
-            // The outer `None` means that it is unknown what the file holds.
-            if written.is_none_or(|written| written > Some(offset)) {
+            if self.may_be_above(name, partition, offset) {
                 self.write_checkpoint(name, logs)?;
             }
         }
         Ok(())
+    }
+
+    /// True if the checkpoint has a higher offset for the partition, or if its content is not known.
+    fn may_be_above(&self, name: &'static str, partition: &TopicPartition, offset: i64) -> bool {
+        // The lock waits for a writer that may have collected the offsets before they went down.
+        let written = self.checkpointing.lock();
+        match written.get(name) {
+            Some(offsets) => offsets.get(partition).is_some_and(|stored| *stored > offset),
+            None => true,
+        }
     }
 }
 
@@ -181,40 +208,47 @@ impl LogManager {
 
     /// Tries every directory, and returns the first error.
     fn checkpoint_all(&self, name: &'static str) -> Result<(), LogError> {
-        let results = self
-            .online_dirs()
-            .map(|dir| dir.write_checkpoint(name, &self.logs));
-        results.fold(Ok(()), Result::and)
+        let mut result = Ok(());
+        for dir in self.online_dirs() {
+            let written = dir.write_checkpoint(name, &self.logs);
+            result = result.and(written);
+        }
+        result
     }
 
     /// The periodic write of a checkpoint. It also catches up on the deletions and cleanings that wait.
     pub(super) fn checkpoint_dir(&self, dir: &ManagedDir, name: &'static str) -> Result<(), LogError> {
-        if dir.departure_count() > 0 {
+        if dir.listed_departures() > 0 {
             return dir.write_checkpoints(&self.logs);
         }
         dir.write_checkpoint(name, &self.logs)?;
         dir.dir.flush_cleaner_checkpoint()
     }
 
-    /// Announces a series of truncations. The first one then writes the recovery points that all of them
-    /// need. Each still checks the file for itself, so an announcement may be wrong. This touches no disk.
+    /// Announces a series of truncations, each with its log and offset. The first truncation then writes the
+    /// recovery points that all of them need, so that the others need not write. Each still checks the file
+    /// for itself, so a wrong announcement does no harm. This call touches no disk.
     pub(crate) fn expect_truncations(
         &self,
         truncations: impl Iterator<Item = (Arc<UnifiedLog>, i64)>,
     ) -> ExpectedTruncations {
-        let announce = |(log, offset): (Arc<UnifiedLog>, i64)| {
-            let dir = self.dirs.iter().find(|dir| dir.holds(&log) && offset >= 0)?;
-            let partition = log.topic_partition();
-            dir.expected_truncations.lock().insert(partition.clone(), offset);
-            Some((Arc::clone(dir), partition.clone()))
-        };
-        ExpectedTruncations(truncations.filter_map(announce).collect())
+        let mut announced = Vec::new();
+        for (log, offset) in truncations {
+            if offset >= 0
+                && let Some(dir) = self.dirs.iter().find(|dir| dir.holds(&log))
+            {
+                let partition = log.topic_partition();
+                dir.expected_truncations.lock().insert(partition.clone(), offset);
+                announced.push((Arc::clone(dir), partition.clone()));
+            }
+        }
+        ExpectedTruncations(announced)
     }
 
     /// Makes deletions durable, and removes all deleted logs from the checkpoints at once. After a full disk
     /// or a crash, they are removed later.
     pub fn forget_deletions(&self) -> Result<(), LogError> {
-        self.end_deletions(|_, departures| departures > 0)
+        self.end_deletions(|_logs, departures| departures > 0)
     }
 
     /// Makes a series of deletions durable. A few deleted logs among many stay in the checkpoints until the
@@ -226,14 +260,19 @@ impl LogManager {
     /// `rewrites` decides whether a directory's checkpoints are written now. It gets the numbers of its logs
     /// and of its departures.
     fn end_deletions(&self, rewrites: fn(usize, usize) -> bool) -> Result<(), LogError> {
-        let end = |dir: &Arc<ManagedDir>| {
+        let end_in = |dir: &ManagedDir| -> Result<(), LogError> {
             dir.dir.sync_deletions()?;
-            if rewrites(dir.log_count.load(Ordering::Relaxed), dir.departure_count()) {
+            if rewrites(dir.log_count.load(Ordering::Relaxed), dir.listed_departures()) {
                 unless_disk_full(dir.write_checkpoints(&self.logs))?;
             }
             Ok(())
         };
-        self.online_dirs().map(end).fold(Ok(()), Result::and)
+        let mut result = Ok(());
+        for dir in self.online_dirs() {
+            let ended = end_in(dir);
+            result = result.and(ended);
+        }
+        result
     }
 
     /// Makes the deletion of an earlier log of this name durable, and takes its offsets out of the
@@ -244,7 +283,9 @@ impl LogManager {
         partition: &TopicPartition,
     ) -> Result<(), LogError> {
         // The previous log of this name may have been in any directory. One that fails here goes offline.
-        self.online_dirs().for_each(|dir| _ = dir.dir.sync_deletions());
+        for any in self.online_dirs() {
+            let _ = any.dir.sync_deletions();
+        }
         dir.dir.check_online()?;
         let may_be_named = dir.departures.lock().names.contains_key(partition);
         if may_be_named {

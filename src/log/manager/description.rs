@@ -1,6 +1,7 @@
 //! The answer to DescribeLogDirs: the logs in each directory, and the space of its file system.
 //!
-//! As in Kafka, the metadata log is not listed.
+//! As in Kafka, the metadata log is not listed. A *future* log is the copy that a move to another directory
+//! is making of the *current* log.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use crate::stable_sort::StableSort;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirDescription {
     pub path: PathBuf,
-    /// This is `None` if the directory is offline.
+    /// This is `None` if the directory is offline, or if its space cannot be measured.
     pub content: Option<LogDirContent>,
 }
 

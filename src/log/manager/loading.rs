@@ -27,6 +27,58 @@ use crate::log::recovery::{CheckpointedOffsets, LogLoader};
 use crate::log::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
 use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 
+#[derive(Debug, Default)]
+struct FoundLogs {
+    logs: Logs,
+    /// A partition can have several future logs, if that of a cancelled move could not be deleted.
+    futures: HashMap<TopicPartition, Vec<Arc<UnifiedLog>>>,
+}
+
+/// A directory that has loaded without failing.
+struct LoadedDir {
+    managed: Arc<ManagedDir>,
+    /// The partitions that its checkpoints mention.
+    checkpointed: Vec<TopicPartition>,
+}
+
+/// What the checkpoints of one directory hold.
+struct DirCheckpoints {
+    recovery_points: PartitionOffsets,
+    log_start_offsets: PartitionOffsets,
+    high_watermarks: PartitionOffsets,
+}
+
+impl DirCheckpoints {
+    fn read(dir: &ManagedDir) -> Result<Self, LogError> {
+        Ok(Self {
+            recovery_points: dir.dir.read_checkpoint(RECOVERY_POINT_CHECKPOINT)?,
+            log_start_offsets: dir.dir.read_checkpoint(LOG_START_OFFSET_CHECKPOINT)?,
+            high_watermarks: dir.dir.read_checkpoint(HIGH_WATERMARK_CHECKPOINT)?,
+        })
+    }
+
+    fn offsets_of(
+        &self,
+        folder: &Folder,
+        dir: &ManagedDir,
+        is_recovery_point_lost: bool,
+    ) -> CheckpointedOffsets {
+        // The checkpoints describe the current log, never a future one.
+        if folder.kind != FolderKind::Current {
+            return CheckpointedOffsets::default();
+        }
+        let offset_in =
+            |offsets: &PartitionOffsets| offsets.get(&folder.topic_partition).copied().unwrap_or(0);
+        CheckpointedOffsets {
+            recovery_point: offset_in(&self.recovery_points),
+            is_recovery_point_lost,
+            log_start_offset: offset_in(&self.log_start_offsets),
+            high_watermark: offset_in(&self.high_watermarks),
+            is_intact: dir.dir.boot_marker.was_found(),
+        }
+    }
+}
+
 impl LogManager {
     /// Loads all logs except the metadata log. `config_of` returns a topic's configuration. `is_stray` says
     /// that a log does not belong on this node; its folder then gets the suffix `-stray`.
@@ -60,7 +112,10 @@ impl LogManager {
         let dirs: Vec<_> = self.online_dirs().cloned().collect();
         in_parallel(&dirs, dirs.len(), |dir| {
             match self.load_dir(dir, config_of, standing_of, &loaded) {
-                Ok(checkpointed) => loaded_dirs.lock().push((Arc::clone(dir), checkpointed)),
+                Ok(checkpointed) => loaded_dirs.lock().push(LoadedDir {
+                    managed: Arc::clone(dir),
+                    checkpointed,
+                }),
                 Err(error) if dir.dir.is_online() => return Err(error),
                 // The node goes on without a directory that has failed.
                 Err(_) => {}
@@ -68,20 +123,33 @@ impl LogManager {
             Ok(())
         })?;
         let FoundLogs { logs, futures } = loaded.into_inner();
-        let chosen = futures.into_iter().filter_map(|(topic_partition, found)| {
-            let future = self.choose_future(&found, logs.get(&topic_partition))?;
-            Some((topic_partition, future))
-        });
-        let future_logs: Logs = chosen.collect();
-        // These are needed only while the logs load: the test that chooses between two logs of a partition,
-        // and the partitions of which a folder was deleted or made a stray.
+        let mut future_logs = Logs::new();
+        for (topic_partition, found) in futures {
+            if let Some(future) = self.keep_one_future(&found, logs.get(&topic_partition)) {
+                future_logs.insert(topic_partition, future);
+            }
+        }
+        // Only the loading needs these two. `is_assigned` chooses between two logs of one partition, and
+        // `dismissed` lists the partitions that have lost a folder in `load_folder`.
         self.is_assigned.lock().take();
         self.dismissed.lock().clear();
-        for (dir, checkpointed) in loaded_dirs.lock().iter() {
+        self.publish_logs(logs, future_logs, &loaded_dirs.into_inner());
+        Ok(())
+    }
+
+    /// Makes the loaded logs the manager's, and then marks their directories as loaded.
+    fn publish_logs(&self, logs: Logs, future_logs: Logs, loaded_dirs: &[LoadedDir]) {
+        for LoadedDir {
+            managed,
+            checkpointed,
+        } in loaded_dirs
+        {
             // The checkpoints name a log that is gone if it became a stray, or if the process died between a
-            // deletion and the next checkpoint. Its entries are noted as stale.
-            for partition in checkpointed.iter().filter(|tp| !dir.has(&logs, tp)) {
-                dir.remember_departure(partition);
+            // deletion and the next checkpoint. A new log of that name must not inherit those offsets.
+            for partition in checkpointed {
+                if !managed.has_log_of(&logs, partition) {
+                    managed.remember_departure(partition);
+                }
             }
         }
         for dir in &self.dirs {
@@ -94,13 +162,12 @@ impl LogManager {
             self.cleaner.manager.pause(topic_partition);
         }
         self.future_logs.store(Arc::new(future_logs));
-        for (dir, _) in loaded_dirs.lock().iter() {
-            dir.loaded.store(true, Ordering::Release);
+        for LoadedDir { managed, .. } in loaded_dirs {
+            managed.loaded.store(true, Ordering::Release);
         }
-        Ok(())
     }
 
-    /// Must come before the logs are loaded. Otherwise each would start at its first local segment.
+    /// Must come before the logs are loaded. Otherwise a tiered log would start at its first local segment.
     pub(crate) fn set_tier_policies(&self, policies: TierPolicies) {
         self.context.tier_policies.get_or_init(|| policies);
     }
@@ -134,10 +201,43 @@ impl LogManager {
                 .map_err(|error| dir.dir.fail(&clean_shutdown, "deleting", error))?;
         }
         self.finish_interrupted_replacements(dir)?;
-        let recovery_points = dir.dir.read_checkpoint(RECOVERY_POINT_CHECKPOINT)?;
-        let log_start_offsets = dir.dir.read_checkpoint(LOG_START_OFFSET_CHECKPOINT)?;
-        let high_watermarks = dir.dir.read_checkpoint(HIGH_WATERMARK_CHECKPOINT)?;
-        let names = disk
+        let checkpoints = DirCheckpoints::read(dir)?;
+        let folders = self.list_folders(dir)?;
+        // `read_checkpoint` takes a missing or damaged file for an empty one, so only the text tells.
+        let text = dir.dir.read_text(&dir.path().join(RECOVERY_POINT_CHECKPOINT))?;
+        let is_checkpoint_lost = text.is_none_or(|text| parse_offsets(&text).is_err());
+        if is_checkpoint_lost && folders.is_empty() {
+            // The empty file lets the next start tell a new directory from one that has lost its checkpoint.
+            let written = dir
+                .dir
+                .write_checkpoint(RECOVERY_POINT_CHECKPOINT, &checkpoints.recovery_points);
+            unless_disk_full(written)?;
+        }
+        let remaining = self.context.recovery.logs.add(folders.len());
+        in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
+            dir.dir.check_online()?;
+            if self.is_stopping.load(Ordering::Acquire) {
+                return Err(LogError::ShuttingDown);
+            }
+            let offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost);
+            let config = config_of(&folder.topic_partition.topic);
+            self.load_folder(dir, folder, offsets, config, standing_of, loaded)?;
+            remaining.finish_one();
+            Ok(())
+        })?;
+        // The new names of deleted logs must be durable before a checkpoint leaves those logs out.
+        dir.dir.sync_deletions()?;
+        let mut checkpointed: Vec<_> = dir.dir.read_checkpoint(CLEANER_CHECKPOINT)?.into_keys().collect();
+        checkpointed.extend(checkpoints.recovery_points.into_keys());
+        checkpointed.extend(checkpoints.log_start_offsets.into_keys());
+        checkpointed.extend(checkpoints.high_watermarks.into_keys());
+        Ok(checkpointed)
+    }
+
+    /// The folders of all partitions in the directory, except that of the metadata log.
+    fn list_folders(&self, dir: &ManagedDir) -> Result<Vec<Folder>, LogError> {
+        let names = self
+            .disk()
             .list(dir.path())
             .map_err(|error| dir.dir.fail(dir.path(), "listing", error))?;
         let folders: Vec<Folder> = names
@@ -146,43 +246,7 @@ impl LogManager {
             .filter_map(|(name, _)| Folder::parse(name.to_str()?))
             .filter(|folder| &*folder.topic_partition.topic != CLUSTER_METADATA_TOPIC)
             .collect();
-        let text = dir.dir.read_text(&dir.path().join(RECOVERY_POINT_CHECKPOINT))?;
-        let is_checkpoint_lost = text.is_none_or(|text| parse_offsets(&text).is_err());
-        if is_checkpoint_lost && folders.is_empty() {
-            // The empty file lets the next start tell a new directory from one that has lost its checkpoint.
-            unless_disk_full(
-                dir.dir
-                    .write_checkpoint(RECOVERY_POINT_CHECKPOINT, &recovery_points),
-            )?;
-        }
-        let remaining = self.context.recovery.logs.add(folders.len());
-        in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
-            dir.dir.check_online()?;
-            if self.is_stopping.load(Ordering::Acquire) {
-                return Err(LogError::ShuttingDown);
-            }
-            let tp = &folder.topic_partition;
-            // The checkpoints describe the current log, never a future one.
-            let offset_in = |offsets: &PartitionOffsets| match offsets.get(tp) {
-                Some(offset) if folder.kind == FolderKind::Current => *offset,
-                _ => 0,
-            };
-            let offsets = CheckpointedOffsets {
-                recovery_point: offset_in(&recovery_points),
-                is_recovery_point_lost: is_checkpoint_lost && folder.kind == FolderKind::Current,
-                log_start_offset: offset_in(&log_start_offsets),
-                high_watermark: offset_in(&high_watermarks),
-                is_intact: dir.dir.boot_marker.was_found() && folder.kind == FolderKind::Current,
-            };
-            self.load_folder(dir, folder, offsets, config_of(&tp.topic), standing_of, loaded)
-                .inspect(|()| remaining.finish_one())
-        })?;
-        dir.dir.sync_deletions()?;
-        let mut checkpointed: Vec<_> = dir.dir.read_checkpoint(CLEANER_CHECKPOINT)?.into_keys().collect();
-        checkpointed.extend(recovery_points.into_keys());
-        checkpointed.extend(log_start_offsets.into_keys());
-        checkpointed.extend(high_watermarks.into_keys());
-        Ok(checkpointed)
+        Ok(folders)
     }
 
     fn load_folder(
@@ -217,8 +281,9 @@ impl LogManager {
         let (files, partition) = (self.files_at(dir, path), folder.topic_partition.clone());
         let log = LogLoader::new(files, partition, config, offsets).load(dir.had_clean_shutdown)?;
         let standing = standing_of(&log);
-        // A log of this partition in another directory must not pass for the only one, once this folder is
-        // gone.
+        // A folder that is not assigned is renamed below. Meanwhile, the thread of another directory may ask
+        // `is_only_folder` whether this partition has a second folder. That check would no longer find this
+        // folder on the disk, so it also looks into `dismissed`.
         if standing != LogStanding::Assigned && folder.kind == FolderKind::Current {
             self.dismissed.lock().insert(folder.topic_partition.clone());
         }
@@ -235,7 +300,8 @@ impl LogManager {
         self.add_loaded(folder, log, loaded)
     }
 
-    /// An interrupted move may have left two logs of one partition.
+    /// Adds the log to `loaded`. If an interrupted move has left two current logs of one partition, one of
+    /// them becomes a stray. The load fails if it cannot tell which.
     fn add_loaded(
         &self,
         folder: &Folder,
@@ -293,43 +359,37 @@ impl LogManager {
         let topic_partition = TopicPartition::new(CLUSTER_METADATA_TOPIC, 0);
         // Kafka's id of the metadata topic: AAAAAAAAAAAAAAAAAAAAAQ.
         let topic_id = Uuid::from_u128(1);
-        let name = topic_partition.to_string();
-        self.open_log(&dir, &name, topic_partition, Some(topic_id), config, false)
+        let path = dir.path().join(topic_partition.to_string());
+        self.ensure_folder(&dir, &path)?;
+        // Even a new metadata log is checked as after a crash.
+        let skips_recovery = false;
+        self.open_log(
+            &dir,
+            &path,
+            topic_partition,
+            Some(topic_id),
+            config,
+            skips_recovery,
+        )
     }
 
-    /// Opens the log in `folder`, and creates the folder if it is missing. `is_new` says that the caller
-    /// means to create the log. It is false for the metadata log, which is always checked as after a crash.
-    pub(super) fn open_log(
+    /// Creates a log in `folder`. If that folder exists already, its log is recovered as after a crash.
+    pub(super) fn create_log(
         &self,
         dir: &ManagedDir,
         folder: &str,
         topic_partition: TopicPartition,
         topic_id: Option<Uuid>,
         config: LogConfig,
-        is_new: bool,
     ) -> Result<Arc<UnifiedLog>, LogError> {
         let path = dir.path().join(folder);
-        if let Some(topic_id) = topic_id.filter(|_| is_new) {
+        if let Some(topic_id) = topic_id {
             self.note_topic_id(dir, &topic_partition.topic, topic_id)?;
         }
-        // A folder that already exists is recovered as after a crash.
-        let is_new = is_new && !self.disk().exists(&path);
-        if !self.disk().exists(&path) {
-            self.disk()
-                .create_dir_all(&path)
-                .map_err(|error| dir.dir.write_failed(&path, "creating", error))?;
-            dir.dir.mark_dirty();
-        }
-        let (files, offsets) = (self.files_at(dir, path.clone()), CheckpointedOffsets::default());
-        let opened = LogLoader::new(files, topic_partition, config, offsets)
-            // A new folder has nothing to recover, so it is loaded as after a clean shutdown.
-            .load(is_new)
-            .and_then(|log| {
-                if let (None, Some(topic_id)) = (log.topic_id(), topic_id) {
-                    log.assign_topic_id(topic_id)?;
-                }
-                Ok(log)
-            });
+        // A new folder has nothing to recover.
+        let is_new = !self.disk().exists(&path);
+        self.ensure_folder(dir, &path)?;
+        let opened = self.open_log(dir, &path, topic_partition, topic_id, config, is_new);
         if is_new && opened.as_ref().is_err_and(LogError::is_no_space) {
             // The next attempt may choose another directory, and a start would then find the log twice.
             self.disk()
@@ -338,6 +398,37 @@ impl LogManager {
             dir.dir.mark_deletion();
         }
         opened
+    }
+
+    fn ensure_folder(&self, dir: &ManagedDir, path: &Path) -> Result<(), LogError> {
+        if !self.disk().exists(path) {
+            self.disk()
+                .create_dir_all(path)
+                .map_err(|error| dir.dir.write_failed(path, "creating", error))?;
+            dir.dir.mark_dirty();
+        }
+        Ok(())
+    }
+
+    /// Loads a log that is in no checkpoint, and gives it `topic_id` if it has none.
+    fn open_log(
+        &self,
+        dir: &ManagedDir,
+        path: &Path,
+        topic_partition: TopicPartition,
+        topic_id: Option<Uuid>,
+        config: LogConfig,
+        skips_recovery: bool,
+    ) -> Result<Arc<UnifiedLog>, LogError> {
+        let (files, offsets) = (
+            self.files_at(dir, path.to_path_buf()),
+            CheckpointedOffsets::default(),
+        );
+        let log = LogLoader::new(files, topic_partition, config, offsets).load(skips_recovery)?;
+        if let (None, Some(topic_id)) = (log.topic_id(), topic_id) {
+            log.assign_topic_id(topic_id)?;
+        }
+        Ok(log)
     }
 
     /// Durably notes the topic's id in the log directory, before a log of it is created. A new log's
@@ -363,11 +454,4 @@ impl LogManager {
             dir: PartitionDir::new(folder),
         }
     }
-}
-
-#[derive(Debug, Default)]
-struct FoundLogs {
-    logs: Logs,
-    /// A partition can have several future logs after a failure: see `choose_future`.
-    futures: HashMap<TopicPartition, Vec<Arc<UnifiedLog>>>,
 }

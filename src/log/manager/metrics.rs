@@ -15,57 +15,74 @@ impl LogManager {
     /// This touches the disk only if a partition is uncleanable or a log is a stray.
     pub fn collect_metrics(&self, page: &mut Page) {
         let now_ms = self.context.clock.now_ms();
+        self.collect_dir_metrics(page, now_ms);
+        self.collect_node_metrics(page, now_ms);
+    }
+
+    fn collect_dir_metrics(&self, page: &mut Page, now_ms: i64) {
         let logs = self.all_logs();
         let uncleanable = self.uncleanable_partitions();
-        let is_uncleanable = |log: &UnifiedLog| uncleanable.contains(log.topic_partition());
-        let dirs = self.log_dirs();
-        let texts: Vec<String> = dirs.iter().map(|dir| label_of(dir)).collect();
-        let labels: Vec<[(&str, &str); 1]> = texts.iter().map(|text| [("logDirectory", &**text)]).collect();
-        let mut by_dir = |domain: &str, kind: &str, name: &str, value: &dyn Fn(&Path) -> f64| {
-            let values = dirs.iter().map(|dir| value(dir));
-            let samples = labels
-                .iter()
-                .zip(values)
-                .map(|(labels, value)| (&labels[..], value));
-            page.gauge((domain, kind, name), samples);
-        };
         let logs_in = |dir: &Path| -> Vec<&Arc<UnifiedLog>> {
             logs.iter().filter(|log| *log.parent_dir() == *dir).collect()
         };
+        let uncleanable_in = |dir: &Path| -> Vec<&Arc<UnifiedLog>> {
+            let mut here = logs_in(dir);
+            here.retain(|log| uncleanable.contains(log.topic_partition()));
+            here
+        };
+        let cleanable_bytes = |log: &Arc<UnifiedLog>| match examine_for_cleaning(log, now_ms) {
+            Ok(found) => found.cleanable_bytes as f64,
+            Err(_) => 0.0,
+        };
 
-        by_dir(
-            "kafka.log",
-            CLEANER_MANAGER,
-            "uncleanable-partitions-count",
-            &|dir| logs_in(dir).iter().filter(|log| is_uncleanable(log)).count() as f64,
+        self.gauge_by_dir(
+            page,
+            ("kafka.log", CLEANER_MANAGER, "uncleanable-partitions-count"),
+            &|dir| uncleanable_in(dir).len() as f64,
         );
-        by_dir("kafka.log", CLEANER_MANAGER, "uncleanable-bytes", &|dir| {
-            let logs = logs_in(dir);
-            let logs = logs.iter().filter(|log| is_uncleanable(log));
-            logs.map(|log| {
-                examine_for_cleaning(log, now_ms).map_or(0.0, |found| found.cleanable_bytes as f64)
-            })
-            .sum()
-        });
-        by_dir("kafka.log", MANAGER, "LogDirectoryOffline", &|dir| {
+        self.gauge_by_dir(
+            page,
+            ("kafka.log", CLEANER_MANAGER, "uncleanable-bytes"),
+            &|dir| uncleanable_in(dir).into_iter().map(cleanable_bytes).sum(),
+        );
+        self.gauge_by_dir(page, ("kafka.log", MANAGER, "LogDirectoryOffline"), &|dir| {
             f64::from(u8::from(!self.is_log_dir_online(dir)))
         });
-        by_dir("kafka.log", MANAGER, "LogDirectoryCordoned", &|dir| {
+        self.gauge_by_dir(page, ("kafka.log", MANAGER, "LogDirectoryCordoned"), &|dir| {
             f64::from(u8::from(self.is_cordoned(dir)))
         });
-        by_dir("kavka.log", "KnownBad", "ranges", &|dir| {
+        self.gauge_by_dir(page, ("kavka.log", "KnownBad", "ranges"), &|dir| {
             logs_in(dir)
                 .iter()
                 .map(|log| log.damaged_ranges().len() as f64)
                 .sum()
         });
-        by_dir("kavka.log", "Stray", "bytes", &|dir| self.stray_bytes(dir) as f64);
+        self.gauge_by_dir(page, ("kavka.log", "Stray", "bytes"), &|dir| {
+            self.stray_bytes(dir) as f64
+        });
+    }
 
+    /// Writes a gauge with one sample for each log directory. `mbean` is its domain, type and name.
+    fn gauge_by_dir(&self, page: &mut Page, mbean: (&str, &str, &str), value_of: &dyn Fn(&Path) -> f64) {
+        let dirs = self.log_dirs();
+        let texts: Vec<String> = dirs.iter().map(|dir| label_of(dir)).collect();
+        let labels: Vec<[(&str, &str); 1]> = texts.iter().map(|text| [("logDirectory", &**text)]).collect();
+        let samples = labels
+            .iter()
+            .zip(dirs)
+            .map(|(labels, dir)| (&labels[..], value_of(dir)));
+        page.gauge(mbean, samples);
+    }
+
+    fn collect_node_metrics(&self, page: &mut Page, now_ms: i64) {
+        let dirs = self.log_dirs();
         let offline = dirs.iter().filter(|dir| !self.is_log_dir_online(dir)).count();
         let cordoned = dirs.iter().filter(|dir| self.is_cordoned(dir)).count();
         let (read, written) = self.last_cleaning();
         let (max_dirty_percent, last_run_ms) = self.cleaner.manager.last_run();
-        let mut for_node = |kind, name, value: f64| page.gauge(("kafka.log", kind, name), [(&[][..], value)]);
+        let no_labels: &[(&str, &str)] = &[];
+        let mut for_node =
+            |kind, name, value: f64| page.gauge(("kafka.log", kind, name), [(no_labels, value)]);
         for_node(MANAGER, "OfflineLogDirectoryCount", offline as f64);
         for_node(MANAGER, "CordonedLogDirectoryCount", cordoned as f64);
         for_node(CLEANER_MANAGER, "max-dirty-percent", f64::from(max_dirty_percent));

@@ -51,6 +51,9 @@ pub type LogDirFailureListener = Arc<dyn Fn(&Path, &LogError) + Send + Sync>;
 
 pub(super) const LOCK_FILE: &str = ".lock";
 
+/// In place of the previous broker epoch, this says that the last shutdown does not count as clean.
+const NO_BROKER_EPOCH: i64 = -1;
+
 #[derive(Clone)]
 pub struct LogManagerConfig {
     pub log_dirs: Vec<PathBuf>,
@@ -94,9 +97,10 @@ impl fmt::Debug for LogManagerConfig {
 #[derive(Debug)]
 pub(super) struct ManagedDir {
     pub(super) dir: Arc<LogDir>,
+    /// The lock on `LOCK_FILE`, which keeps other processes out. It is `None` after the shutdown.
     lock: Mutex<Option<Box<dyn DiskLock>>>,
     had_clean_shutdown: bool,
-    /// This is -1 unless the last shutdown was clean.
+    /// The broker's epoch at the last shutdown, if that was clean.
     previous_broker_epoch: i64,
     /// True once [`LogManager::load_logs`] has published the directory's logs.
     loaded: AtomicBool,
@@ -108,7 +112,7 @@ pub(super) struct ManagedDir {
     expected_truncations: Mutex<checkpoint::PartitionOffsets>,
     /// Held while a checkpoint is collected and written, so that the last writer has the newest offsets.
     checkpointing: Mutex<WrittenCheckpoints>,
-    /// This lock is never held during file work.
+    /// The directory's space, and since when it is full or offline. This lock is never held during file work.
     condition: Mutex<DirCondition>,
 }
 
@@ -136,7 +140,7 @@ pub struct LogManager {
     dismissed: Mutex<BTreeSet<TopicPartition>>,
     /// The `-stray` folders and their sizes.
     strays: Mutex<BTreeMap<PathBuf, u64>>,
-    /// The folders whose records must be kept. When such a log is deleted, it becomes a stray instead.
+    /// The folders of the logs whose removal is not proven. Deleting such a log makes it a stray instead.
     spared: Mutex<BTreeSet<PathBuf>>,
     /// Held while logs are created, deleted or moved.
     changes: Mutex<()>,
@@ -149,20 +153,23 @@ pub struct LogManager {
     pub(super) cleaner: Arc<Cleaner>,
 }
 
+/// Creates the directory if it is missing, and locks it. Returns `None` if its lock is held already.
+fn create_and_lock(disk: &dyn Disk, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
+    if !disk.exists(path) {
+        disk.create_dir_all(path)?;
+        if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+            disk.sync_dir(parent)?;
+        }
+    }
+    // This only checks that the directory can be read.
+    disk.list(path)?;
+    disk.try_lock(&path.join(LOCK_FILE))
+}
+
 impl ManagedDir {
     fn open(path: &Path, config: &LogManagerConfig, disk: &Arc<dyn Disk>) -> Result<Self, LogError> {
         let dir = LogDir::new(path, Arc::clone(disk), Arc::clone(&config.on_log_dir_failure));
-        let prepared = || -> io::Result<Option<Box<dyn DiskLock>>> {
-            if !disk.exists(path) {
-                disk.create_dir_all(path)?;
-                if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-                    disk.sync_dir(parent)?;
-                }
-            }
-            disk.list(path)?;
-            disk.try_lock(&path.join(LOCK_FILE))
-        };
-        let lock = match prepared() {
+        let lock = match create_and_lock(&**disk, path) {
             Ok(Some(lock)) => lock,
             Ok(None) => {
                 return Err(LogError::LockHeld {
@@ -177,7 +184,9 @@ impl ManagedDir {
             dir,
             lock: Mutex::new(Some(lock)),
             had_clean_shutdown: text.is_some(),
-            previous_broker_epoch: text.as_deref().map_or(-1, checkpoint::parse_clean_shutdown),
+            previous_broker_epoch: text
+                .as_deref()
+                .map_or(NO_BROKER_EPOCH, checkpoint::parse_clean_shutdown),
             loaded: AtomicBool::new(false),
             log_count: AtomicUsize::new(0),
             departures: Mutex::default(),
@@ -195,7 +204,8 @@ impl ManagedDir {
         Arc::ptr_eq(log.log_dir(), &self.dir)
     }
 
-    fn has(&self, logs: &Logs, topic_partition: &TopicPartition) -> bool {
+    /// True if the partition's log among `logs` lies in this directory.
+    fn has_log_of(&self, logs: &Logs, topic_partition: &TopicPartition) -> bool {
         logs.get(topic_partition).is_some_and(|log| self.holds(log))
     }
 }
@@ -298,19 +308,15 @@ impl LogManager {
         let dir = match preferred.as_deref().or(log_dir) {
             None => self.next_dir()?,
             Some(wanted) => {
-                let dir = self
-                    .dirs
-                    .iter()
-                    .find(|dir| dir.path() == wanted)
-                    .ok_or(LogError::NoLogDirectory)?;
+                let found = self.dirs.iter().find(|dir| dir.path() == wanted);
+                let dir = found.ok_or(LogError::NoLogDirectory)?;
                 dir.dir.check_online()?;
                 Arc::clone(dir)
             }
         };
         self.prepare_for_new_log(&dir, topic_partition)?;
         let name = topic_partition.to_string();
-        // The last argument says that the log is new.
-        let log = self.open_log(&dir, &name, topic_partition.clone(), topic_id, config, true)?;
+        let log = self.create_log(&dir, &name, topic_partition.clone(), topic_id, config)?;
         self.set_current(topic_partition, Some(&log));
         Ok(log)
     }
@@ -356,27 +362,38 @@ impl LogManager {
     }
 
     /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. A log in an offline
-    /// directory is only forgotten, and a later start finds it again. Call [`Self::forget_deletions`]
-    /// after the last deletion of a series, to take the logs out of the checkpoints.
+    /// directory is only forgotten, and a later start finds it again.
+    ///
+    /// The rename is durable when this returns, but the checkpoints may still name the log. One call of
+    /// [`Self::forget_deletions`] takes all deleted logs out of the checkpoints.
     pub fn async_delete(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
-        let deleted = self.delete_in_series(topic_partition);
-        let synced = self.online_dirs().map(|dir| dir.dir.sync_deletions());
-        synced.fold(deleted, Result::and)
+        let mut result = self.delete_in_series(topic_partition);
+        for dir in self.online_dirs() {
+            let synced = dir.dir.sync_deletions();
+            result = result.and(synced);
+        }
+        result
     }
 
-    /// Like [`Self::async_delete`], but a power loss may bring the log back until [`Self::finish_deletions`].
+    /// Like [`Self::async_delete`], but the rename is not synced, so a power loss may bring the log back. The
+    /// caller ends a series of deletions with [`Self::finish_deletions`], which syncs all renames at once.
     pub(crate) fn delete_in_series(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let _changes = self.changes.lock();
-        let removed = self.set_current(topic_partition, None);
+        let current = self.set_current(topic_partition, None);
+        let future = self.take_future(topic_partition);
         let mut result = Ok(());
-        let all = removed.into_iter().chain(self.take_future(topic_partition));
-        for log in all.filter(|log| log.log_dir().is_online()) {
+        for log in [current, future].into_iter().flatten() {
+            if !log.log_dir().is_online() {
+                continue;
+            }
             if let Ok(dir) = self.managed_dir(&log.parent_dir()) {
                 dir.remember_departure(topic_partition);
             }
-            result = result.and(self.delete_unless_spared(&log));
+            let deleted = self.delete_unless_spared(&log);
+            result = result.and(deleted);
         }
-        // This comes last, so that a cleaning that fails meanwhile sees that the log is closed.
+        // The cleaner forgets the partition only once its log is closed. Otherwise a cleaning that fails
+        // meanwhile could mark it as uncleanable again.
         self.cleaner.manager.forget(topic_partition);
         result
     }
@@ -459,6 +476,14 @@ impl LogManager {
             .collect()
     }
 
+    fn current_and_future_logs_in(&self, dir: &ManagedDir) -> Vec<Arc<UnifiedLog>> {
+        let logs = self
+            .all_and_future_logs()
+            .into_iter()
+            .map(|(log, _is_future)| log);
+        logs.filter(|log| dir.holds(log)).collect()
+    }
+
     /// The reserve is a file that holds disk space for the metadata log, and is deleted when the disk is
     /// full.
     pub fn set_reserve(&self, reserve: Reserve) {
@@ -482,16 +507,14 @@ impl LogManager {
         for dir in self.all_dirs().iter().filter(|dir| dir.dir.is_online()) {
             dir.dir.probe_space();
             if dir.dir.is_full() {
-                for (log, _) in self
-                    .all_and_future_logs()
-                    .iter()
-                    .filter(|(log, _)| dir.holds(log))
-                {
+                for log in self.current_and_future_logs_in(dir) {
                     log.release_preallocated_space();
                 }
+                // The released space may have been enough, so the directory is measured again.
                 dir.dir.probe_space();
             }
         }
+        // This records since when each directory is full or offline.
         self.note_conditions();
         if let Some(reserve) = self.context.reserve.get() {
             reserve.restore();
@@ -505,11 +528,8 @@ impl LogManager {
     /// The error that took a directory offline, which may also be that of the metadata log.
     pub(crate) fn failure_of(&self, log_dir: &Path) -> Option<LogError> {
         let dirs = self.all_dirs();
-        dirs.iter()
-            .find(|dir| dir.path() == log_dir)?
-            .dir
-            .failure()
-            .cloned()
+        let managed = dirs.iter().find(|dir| dir.path() == log_dir)?;
+        managed.dir.failure().cloned()
     }
 
     pub fn is_log_dir_online(&self, log_dir: &Path) -> bool {
@@ -533,12 +553,16 @@ fn in_parallel<T: Sync>(
         }
     };
     thread::scope(|scope| {
+        // The count begins at 1, because the calling thread works too.
         for _ in 1..parallelism(threads).min(items.len()) {
             scope.spawn(run);
         }
         run();
     });
-    failed.into_inner().map_or(Ok(()), Err)
+    match failed.into_inner() {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// Sets or removes a partition's log, and returns the previous one. The caller holds `changes`.

@@ -2,7 +2,7 @@
 //! log*.
 //!
 //! ```text
-//!  files                             what a start after a crash does
+//!  step and its folders              what a start after a crash does
 //!  1  from/t-0, to/t-0.<id>-future   goes on copying; an unassigned copy of a compacted log starts again
 //!  2  from/t-0, to/t-0               keeps the log that has all records, and renames the other to -stray
 //!  3  from/t-0.<id>-delete, to/t-0   removes what is left
@@ -26,6 +26,9 @@ use crate::log::cleaner::manager::checkpoint_cleaned;
 use crate::log::dirs::deferred::Deletion;
 use crate::log::dirs::folder::Folder;
 use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
+
+/// For how many partitions that do not exist here yet a preferred directory is remembered.
+const PREFERRED_MAX: usize = 10_000;
 
 /// Tells whether the metadata assigns a log to the directory in which it lies.
 pub struct IsAssigned(Box<dyn Fn(&UnifiedLog) -> bool + Send + Sync>);
@@ -89,10 +92,11 @@ impl LogManager {
     pub fn create_future(&self, current: &UnifiedLog, log_dir: &Path) -> Result<Arc<UnifiedLog>, LogError> {
         let topic_partition = current.topic_partition();
         loop {
-            // This may wait for a running cleaning, so it comes before the lock.
+            // Pausing may wait for a running cleaning, so the lock is taken only afterwards.
             self.cleaner.manager.pause(topic_partition);
             let _changes = self.changes.lock();
-            // Another move may have ended meanwhile and lifted the pause.
+            // Another move may have ended before the lock was taken, and lifted the pause. The loop then
+            // pauses again.
             if self.cleaner.manager.is_paused(topic_partition) {
                 let made = self.make_future(current, log_dir);
                 self.resume_cleaning_unless_moving(topic_partition);
@@ -112,10 +116,10 @@ impl LogManager {
     fn make_future(&self, current: &UnifiedLog, log_dir: &Path) -> Result<Arc<UnifiedLog>, LogError> {
         let topic_partition = current.topic_partition();
         // If the log was deleted meanwhile, its copy would be taken for that of the next log of this name.
-        if !self
+        let is_still_current = self
             .get(topic_partition)
-            .is_some_and(|log| std::ptr::eq(&*log, current))
-        {
+            .is_some_and(|log| std::ptr::eq(&*log, current));
+        if !is_still_current {
             return Err(current.closed());
         }
         if let Some(future) = self.future(topic_partition) {
@@ -131,15 +135,7 @@ impl LogManager {
         self.prepare_for_new_log(&dir, topic_partition)?;
         let name = Folder::future_name(topic_partition, self.random_id());
         let config = (*current.config()).clone();
-        // The last argument says that the log is new.
-        let future = self.open_log(
-            &dir,
-            &name,
-            topic_partition.clone(),
-            current.topic_id(),
-            config,
-            true,
-        )?;
+        let future = self.create_log(&dir, &name, topic_partition.clone(), current.topic_id(), config)?;
         // The empty copy begins where the segments of the current log do.
         future.restart_like(current)?;
         set_log(&self.future_logs, topic_partition, Some(&future));
@@ -155,13 +151,16 @@ impl LogManager {
         future: &UnifiedLog,
     ) -> Result<(), LogError> {
         let is_empty = future.log_end_offset() == future.log_start_offset();
-        // The topic's cleanup policy may have changed since.
-        let was_compacted =
-            || Ok::<_, LogError>(current.log_dir().cleaned_to(current.topic_partition())?.is_some());
-        if is_empty || !(current.config().is_compacted() || was_compacted()?) {
+        if is_empty {
             return Ok(());
         }
-        future.restart_like(current)
+        // The topic's cleanup policy may have changed since, so the cleaner's checkpoint counts too.
+        let may_be_compacted = current.config().is_compacted()
+            || current.log_dir().cleaned_to(current.topic_partition())?.is_some();
+        if may_be_compacted {
+            future.restart_like(current)?;
+        }
+        Ok(())
     }
 
     /// Cancels a move.
@@ -249,6 +248,7 @@ impl LogManager {
             future.update_high_watermark(current.high_watermark());
         }
         future.flush()?;
+        // This is step 2. A flush finds files by their paths, so none may run during the rename.
         future.without_flushes(|| self.move_folder(&future, &topic_partition.to_string()))?;
         // The offset up to which the log is compacted is read first, because the old directory's checkpoint
         // forgets the log once it has left.
@@ -259,17 +259,18 @@ impl LogManager {
         self.set_current(topic_partition, Some(&future));
         self.take_future(topic_partition);
         // The move is done. A later failure concerns the old directory, or only makes the next start slower.
-        if let Err(error) = self.finish_replacement(current.as_deref(), &future, cleaned_to) {
+        if let Err(error) = self.clean_up_after_move(current.as_deref(), &future, cleaned_to) {
             tracing::warn!("{topic_partition}: moved, but the clean-up failed: {error}");
         }
-        // The old log may still be in the cleaner's queue, so it must be closed by now.
+        // Cleaning resumes only after the clean-up has closed the old log, which may still be in the
+        // cleaner's queue.
         self.cleaner.manager.resume(topic_partition);
         Ok(future)
     }
 
     /// Carries the log's checkpoint entries from the old directory to the new one, and deletes the old log.
     /// Each step is tried even if an earlier one has failed.
-    fn finish_replacement(
+    fn clean_up_after_move(
         &self,
         current: Option<&UnifiedLog>,
         future: &UnifiedLog,
@@ -282,15 +283,18 @@ impl LogManager {
         if let Ok(old_dir) = &old_dir {
             old_dir.remember_departure(current.topic_partition());
         }
-
-        let moved = match cleaned_to {
+        let cleaner_offset_carried = match cleaned_to {
             Ok(Some(offset)) => checkpoint_cleaned(future, offset, future.truncations()),
-            other => other.map(|_| ()),
+            Ok(None) => Ok(()),
+            Err(error) => Err(error),
         };
         let checkpointed = self.checkpoint_dir_of(future);
         let forgotten = old_dir.and_then(|old_dir| old_dir.write_checkpoints(&self.logs));
         let deleted = self.set_aside_for_deletion(current);
-        moved.and(checkpointed).and(forgotten).and(deleted)
+        cleaner_offset_carried
+            .and(checkpointed)
+            .and(forgotten)
+            .and(deleted)
     }
 
     fn checkpoint_dir_of(&self, log: &UnifiedLog) -> Result<(), LogError> {
@@ -299,7 +303,8 @@ impl LogManager {
     }
 
     /// Decides between two logs of one partition, and returns the one to keep and the other. Returns `None`
-    /// unless one has all records of the other, as it does after a crash during a swap.
+    /// unless one has all records of the other, as it does after a crash during a swap. The kept log takes
+    /// over the other's log start offset and high watermark, if they are higher.
     pub(super) fn resolve_duplicate(
         &self,
         one: Arc<UnifiedLog>,
@@ -312,31 +317,30 @@ impl LogManager {
         } else {
             (other, one)
         };
-        let last = shorter.log_end_offset() - 1;
+        let last_offset = shorter.log_end_offset() - 1;
+        let is_empty = shorter.log_start_offset() > last_offset;
         // If the old folder could not be renamed, retention in the moved log may since have passed its end.
         let is_deleted = shorter.log_end_offset() <= longer.log_start_offset();
-        // The shorter log has no records of its own if it is empty, if all of it is deleted in the longer
-        // one, or if both have its last record in the same leader epoch.
-        let is_prefix = shorter.log_start_offset() > last
-            || is_deleted
-            || longer.epoch_for_offset(last) == shorter.epoch_for_offset(last);
-        if !have_same_topic_id(&longer, &shorter) || !is_prefix {
+        // If both have the shorter log's last record in the same leader epoch, they agree up to there.
+        let is_prefix = || longer.epoch_for_offset(last_offset) == shorter.epoch_for_offset(last_offset);
+        let is_dispensable = is_empty || is_deleted || is_prefix();
+        if !have_same_topic_id(&longer, &shorter) || !is_dispensable {
             return None;
         }
-        take_over_log_start_offset(&longer, &shorter);
+        take_over_start_and_high_watermark(&longer, &shorter);
         Some((longer, shorter))
     }
 
     fn is_assigned_here(&self, log: &UnifiedLog) -> bool {
-        let is_assigned = self.is_assigned.lock();
-        is_assigned
-            .as_ref()
-            .is_some_and(|is_assigned| (is_assigned.0)(log))
+        match &*self.is_assigned.lock() {
+            Some(IsAssigned(is_assigned)) => is_assigned(log),
+            None => false,
+        }
     }
 
     /// Picks the future log to go on with, and renames the others to `-stray`. There are several if a
     /// cancelled one could not be deleted. They are only copies, so the start goes on.
-    pub(super) fn choose_future(
+    pub(super) fn keep_one_future(
         &self,
         found: &[Arc<UnifiedLog>],
         current: Option<&Arc<UnifiedLog>>,
@@ -372,9 +376,10 @@ impl LogManager {
 }
 
 /// Keeps deleted records deleted. The kept log's checkpoints may date from before the move.
-fn take_over_log_start_offset(kept: &UnifiedLog, dropped: &UnifiedLog) {
+fn take_over_start_and_high_watermark(kept: &UnifiedLog, dropped: &UnifiedLog) {
     let start = kept.log_start_offset().max(dropped.log_start_offset());
     let known = kept.high_watermark().max(dropped.high_watermark());
+    // The log start offset cannot pass the high watermark, so that is raised first.
     kept.update_high_watermark(known.max(start));
     if let Err(error) = kept.maybe_increment_log_start_offset(start.min(kept.high_watermark())) {
         tracing::warn!(
@@ -383,9 +388,6 @@ fn take_over_log_start_offset(kept: &UnifiedLog, dropped: &UnifiedLog) {
         );
     }
 }
-
-/// The bound on `preferred_dirs`.
-const PREFERRED_MAX: usize = 10_000;
 
 fn have_same_topic_id(one: &UnifiedLog, other: &UnifiedLog) -> bool {
     one.topic_id().is_some() && one.topic_id() == other.topic_id()

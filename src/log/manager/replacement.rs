@@ -11,7 +11,8 @@
 //! A follower fetches its log anew if, for example, it is damaged.
 //!
 //! The replacement is durable and at least as long as the old log before step 2, so the checkpoints hold for
-//! both. It must not be called `-future` earlier, because Apache Kafka's start would adopt it.
+//! both. Until then it has the name of a deleted log. If it were called `-future` earlier, Apache Kafka's
+//! start would adopt it although it is incomplete.
 
 use std::sync::Arc;
 
@@ -21,32 +22,32 @@ use crate::log::dirs::folder::{Folder, NAME_LENGTH_MAX};
 use crate::log::error::unless_disk_full;
 use crate::log::{LogError, LogManager, UnifiedLog};
 
-/// The folder of a move has 32 random digits in place of the zero.
+/// Marks a complete replacement. The `-future` folder of a move between log directories has 32 random digits
+/// in place of the zero, so the two cannot be confused.
 const COMPLETE_SUFFIX: &str = ".0-future";
 
 impl LogManager {
     /// Creates an empty log beside `current`. Fails unless the disk has space for a second copy.
     pub(crate) fn create_replacement(&self, current: &UnifiedLog) -> Result<Arc<UnifiedLog>, LogError> {
-        let (partition, dir) = (
-            current.topic_partition(),
-            self.managed_dir(&current.parent_dir())?,
-        );
+        let partition = current.topic_partition();
+        let dir = self.managed_dir(&current.parent_dir())?;
         dir.dir
             .check_space_for(current.size_in_bytes(), "fetching a log anew in")?;
         let name = Folder::deleted_name(partition, self.random_id());
         let config = (*current.config()).clone();
-        // The last argument says that the log is new.
-        let log = self.open_log(&dir, &name, partition.clone(), current.topic_id(), config, true)?;
+        let log = self.create_log(&dir, &name, partition.clone(), current.topic_id(), config)?;
         log.set_follower(true);
-        log.truncate_fully_and_start_at(current.log_start_offset(), None)
-            .inspect_err(|_| self.discard_replacement(&log))?;
+        if let Err(error) = log.truncate_fully_and_start_at(current.log_start_offset(), None) {
+            self.discard_replacement(&log);
+            return Err(error);
+        }
         Ok(log)
     }
 
     pub(crate) fn discard_replacement(&self, replacement: &UnifiedLog) {
         replacement.mark_closed();
         let (folder, now_ms) = (replacement.dir(), self.context.clock.now_ms());
-        // A swap that has failed half-way is left to the next start.
+        // A swap that fails half-way takes the directory offline. The folder is then left to the next start.
         if replacement.log_dir().is_online() {
             replacement
                 .log_dir()
@@ -72,13 +73,7 @@ impl LogManager {
         if current.is_closed() || !Arc::ptr_eq(dir, replacement.log_dir()) {
             return Err(current.closed());
         }
-        if let Some(future) = self.take_future(partition) {
-            tracing::warn!("{partition}: its move is cancelled, because the log was fetched anew");
-            self.cleaner.manager.resume(partition);
-            if future.log_dir().is_online() {
-                self.set_aside_for_deletion(&future)?;
-            }
-        }
+        self.cancel_move_of_replaced(current)?;
         // The cleaner must begin anew, because the leader may have compacted less than the old log was. With
         // the old checkpoint, a tombstone could be dropped while its value is still there.
         let forget_cleanings = || dir.update_cleaner_checkpoint(|offsets| _ = offsets.remove(partition));
@@ -91,7 +86,7 @@ impl LogManager {
             rename(&complete)?;
         }
         current.mark_closed();
-        // A cleaning may have ended meanwhile.
+        // A cleaning of the old log may have ended since the first call, and noted its offset again.
         unless_disk_full(forget_cleanings())?;
         if keeps_old {
             let stray = self.rename_to_stray(current)?;
@@ -109,7 +104,20 @@ impl LogManager {
         Ok(())
     }
 
-    /// Comes before the logs of the directory are loaded.
+    /// Cancels the log's move to another log directory, if there is one. The caller holds `changes`.
+    fn cancel_move_of_replaced(&self, current: &UnifiedLog) -> Result<(), LogError> {
+        let partition = current.topic_partition();
+        if let Some(future) = self.take_future(partition) {
+            tracing::warn!("{partition}: its move is cancelled, because the log was fetched anew");
+            self.cleaner.manager.resume(partition);
+            if future.log_dir().is_online() {
+                self.set_aside_for_deletion(&future)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a crash after step 2 or 3. It comes before the logs of the directory are loaded.
     pub(super) fn finish_interrupted_replacements(&self, dir: &ManagedDir) -> Result<(), LogError> {
         let disk = self.disk();
         let finish = || {
@@ -118,9 +126,11 @@ impl LogManager {
                     continue;
                 };
                 let (complete, plain) = (dir.path().join(&name), dir.path().join(plain));
-                match disk.exists(&plain) {
-                    true => disk.remove_dir_all(&complete)?,
-                    false => disk.rename(&complete, &plain)?,
+                let has_old_log = disk.exists(&plain);
+                if has_old_log {
+                    disk.remove_dir_all(&complete)?;
+                } else {
+                    disk.rename(&complete, &plain)?;
                 }
                 disk.sync_dir(dir.path())?;
             }

@@ -34,6 +34,7 @@ impl LogManager {
             let delay = Duration::from_millis(config.initial_delay_ms);
             self.spawn_rounds("log-scrub", delay, move |manager| {
                 let (cleaner, clock) = (&manager.cleaner, &manager.context.clock);
+                // This sleeps as long as the throttle asks, and returns false once the cleaner is stopped.
                 let pace = |bytes| cleaner.wait(throttle.charge(bytes, clock.monotonic_ms()));
                 let stats = scrub_logs(manager.logs_in(&dir), config.interval_ms, &pace);
                 if stats.segments > 0 {
@@ -65,7 +66,8 @@ impl LogManager {
 fn scrub_logs(logs: impl Iterator<Item = Arc<UnifiedLog>>, interval_ms: i64, pace: Pace<'_>) -> ScrubStats {
     let mut stats = ScrubStats::default();
     for log in logs.filter(|log| !log.is_closed() && log.log_dir().is_online()) {
-        if !log.scrub(interval_ms, pace, &mut stats) {
+        let may_go_on = log.scrub(interval_ms, pace, &mut stats);
+        if !may_go_on {
             break;
         }
     }

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{ManagedDir, in_parallel};
+use super::{ManagedDir, NO_BROKER_EPOCH, in_parallel};
 use crate::log::checkpoint::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use crate::log::{LogError, LogManager};
 
@@ -37,47 +37,63 @@ impl LogManager {
         dir.dir.check_online()?;
         dir.dir.sync_deletions()?;
         self.close_logs(dir)?;
-        if dir.loaded.load(Ordering::Acquire) {
+        let is_loaded = dir.loaded.load(Ordering::Acquire);
+        if is_loaded {
             dir.write_checkpoints(&self.logs)?;
         } else if !dir.had_clean_shutdown {
+            // The recovery of these logs has not finished, so the next start must not trust them.
             return Ok(());
         }
-        // With the epoch -1 in the file, the next start claims no clean shutdown to the controller.
-        let broker_epoch = match broker_epoch {
-            // Records are missing, and the controller has not been told yet.
-            _ if self.has_unreported_loss() => -1,
-            // The broker has not registered, so the controller still knows it by the epoch before.
-            -1 if !dir.loaded.load(Ordering::Acquire) => dir.previous_broker_epoch,
-            epoch => epoch,
+        let broker_epoch = if self.has_unreported_loss() {
+            // Records are missing, and the controller has not been told yet. Without an epoch in the file,
+            // the next start does not tell the controller that this shutdown was clean.
+            NO_BROKER_EPOCH
+        } else if broker_epoch == NO_BROKER_EPOCH && !is_loaded {
+            // The broker has neither registered nor loaded these logs since its last clean shutdown. So the
+            // controller still knows the broker by the epoch of that shutdown.
+            dir.previous_broker_epoch
+        } else {
+            broker_epoch
         };
         let path = dir.path().join(CLEAN_SHUTDOWN);
         dir.dir.write_text(&path, &format_clean_shutdown(broker_epoch))
     }
 
     /// Closes the logs in two passes: the first writes, and the second syncs and renames. With many logs to
-    /// sync, the whole file system is synced instead: before new files replace old ones, and then for their
-    /// names.
+    /// sync, the whole file system is synced instead, twice: between the passes, so that new files are
+    /// durable before they replace old ones, and after the second, so that the renames are durable.
     fn close_logs(&self, dir: &ManagedDir) -> Result<(), LogError> {
-        let mut logs = self.all_and_future_logs();
-        logs.retain(|(log, _)| dir.holds(log));
+        let logs = self.current_and_future_logs_in(dir);
         let threads = self.config.recovery_threads_per_data_dir;
         let unsynced = AtomicUsize::new(0);
-        in_parallel(&logs, threads, |(log, _)| {
-            let needs_sync = !log.is_closed() && log.finish_writing()?;
+        in_parallel(&logs, threads, |log| {
+            if log.is_closed() {
+                return Ok(());
+            }
+            let needs_sync = log.finish_writing()?;
             unsynced.fetch_add(usize::from(needs_sync), Ordering::Relaxed);
             Ok(())
         })?;
-        // An error is final: a later sync of each file could succeed although its pages were lost.
-        let sync_all = || {
-            let lock = dir.lock.lock();
-            let synced = lock.as_ref().map_or(Ok(false), |lock| lock.sync_file_system());
-            synced.map_err(|error| dir.dir.fail(dir.path(), "flushing", error))
+        let is_synced = if unsynced.into_inner() >= SYNCED_TOGETHER_MIN {
+            sync_file_system(dir)?
+        } else {
+            false
         };
-        let is_synced = unsynced.into_inner() >= SYNCED_TOGETHER_MIN && sync_all()?;
-        in_parallel(&logs, threads, |(log, _)| log.finish_closing(is_synced))?;
+        in_parallel(&logs, threads, |log| log.finish_closing(is_synced))?;
         if is_synced {
-            sync_all()?;
+            sync_file_system(dir)?;
         }
         Ok(())
     }
+}
+
+/// Returns false if the file system cannot be synced as a whole. An error takes the directory offline,
+/// because a later sync of each file could succeed although its pages were lost.
+fn sync_file_system(dir: &ManagedDir) -> Result<bool, LogError> {
+    let lock = dir.lock.lock();
+    let Some(lock_file) = lock.as_ref() else {
+        return Ok(false);
+    };
+    let synced = lock_file.sync_file_system();
+    synced.map_err(|error| dir.dir.fail(dir.path(), "flushing", error))
 }

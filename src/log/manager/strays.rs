@@ -1,9 +1,10 @@
 //! What becomes of a log that is on disk but does not belong on this node.
 //!
-//! It is deleted only if its removal is proven. Otherwise it may be the last copy of records whose metadata
-//! was lost, so it stays for ever as a `-stray` folder, and a metric shows its size.
+//! The log is deleted only if the metadata proves that its topic was deleted or its partition was moved.
+//! Otherwise the log may be the last copy of records whose metadata was lost. It then stays for ever as a
+//! `-stray` folder, and a metric shows its size.
 //!
-//! `set_aside_without_sync` is the deletion: it renames the folder to `-delete`, and the files go later.
+//! To delete a log, `set_aside_without_sync` renames its folder to `-delete`. The files go later.
 
 use std::path::{Path, PathBuf};
 
@@ -40,8 +41,8 @@ impl LogManager {
         self.set_aside_without_sync(log)
     }
 
-    /// Marks a log as *spared*: its coming deletion makes it a stray instead. That is for a topic that a
-    /// snapshot of the metadata lacks, which does not prove that it was deleted.
+    /// Marks a log as *spared*: its coming deletion makes it a stray instead. This is used if a
+    /// snapshot of the metadata lacks the log's topic, because that does not prove the topic's deletion.
     pub(crate) fn spare(&self, log: &UnifiedLog) {
         self.spared.lock().insert(log.dir());
     }

@@ -19,44 +19,55 @@ pub(super) struct DirCondition {
     space: Option<DiskSpace>,
 }
 
+/// Keeps the time at which a trouble was first seen, for as long as it lasts.
+fn update_since(since_ms: &mut Option<i64>, has_trouble: bool, now_ms: i64) {
+    if !has_trouble {
+        *since_ms = None;
+    } else if since_ms.is_none() {
+        *since_ms = Some(now_ms);
+    }
+}
+
 impl LogManager {
+    /// Records since when each directory has been full or offline.
     pub(super) fn note_conditions(&self) {
         let now_ms = self.context.clock.monotonic_ms();
         for managed in self.all_dirs() {
             let (dir, condition) = (&managed.dir, &mut *managed.condition.lock());
-            let since = |known: Option<i64>, holds: bool| holds.then_some(known.unwrap_or(now_ms));
-            condition.full_since_ms = since(condition.full_since_ms, dir.is_full());
-            condition.failed_since_ms = since(condition.failed_since_ms, !dir.is_online());
+            update_since(&mut condition.full_since_ms, dir.is_full(), now_ms);
+            update_since(&mut condition.failed_since_ms, !dir.is_online(), now_ms);
         }
     }
 
     /// Only the directory's own thread calls this, because a stalled disk may not answer.
     pub(super) fn measure_space(&self, dir: &ManagedDir) {
-        let space = dir.dir.is_online().then(|| self.disk().space(dir.path()).ok());
-        dir.condition.lock().space = space.flatten();
+        let space = if dir.dir.is_online() {
+            self.disk().space(dir.path()).ok()
+        } else {
+            None
+        };
+        dir.condition.lock().space = space;
     }
 
     /// Covers the directory of the metadata log too. A directory whose space is not known is left out.
     pub(crate) fn collect_space_metrics(&self, page: &mut Page) {
-        let dirs = self.all_dirs();
-        let measured = dirs
-            .iter()
-            .filter_map(|dir| Some((label_of(dir.path()), dir.condition.lock().space?)));
-        let measured = Vec::from_iter(measured);
-        let rows = measured.iter().map(|(label, space)| {
-            let labels = [("logDirectory", label.as_str())];
-            (labels, [space.total_bytes, space.usable_bytes])
-        });
-        let rows = Vec::from_iter(rows);
-        for (column, name) in ["TotalBytes", "UsableBytes"].into_iter().enumerate() {
-            let samples = rows
-                .iter()
-                .map(|(labels, bytes)| (&labels[..], bytes[column] as f64));
-            page.gauge(("kavka.log", "Disk", name), samples);
+        let (mut paths, mut spaces) = (Vec::new(), Vec::new());
+        for dir in self.all_dirs() {
+            let measured = dir.condition.lock().space;
+            if let Some(space) = measured {
+                paths.push(label_of(dir.path()));
+                spaces.push(space);
+            }
         }
+        let labels = Vec::from_iter(paths.iter().map(|path| [("logDirectory", path.as_str())]));
+        let labels = labels.iter().map(|labels| &labels[..]);
+        let total = spaces.iter().map(|space| space.total_bytes as f64);
+        page.gauge(("kavka.log", "Disk", "TotalBytes"), labels.clone().zip(total));
+        let usable = spaces.iter().map(|space| space.usable_bytes as f64);
+        page.gauge(("kavka.log", "Disk", "UsableBytes"), labels.zip(usable));
     }
 
-    /// Adds those of the directories that `is_in_use` which refuse appends.
+    /// Adds the directories that refuse appends because they are full, if `is_in_use` is true for them.
     pub(crate) fn add_full_dirs(&self, list: &mut TroubleList, is_in_use: &dyn Fn(&Path) -> bool) {
         for dir in self.all_dirs() {
             if dir.dir.is_online() && dir.dir.is_full() && is_in_use(dir.path()) {

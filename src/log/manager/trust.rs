@@ -9,6 +9,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::NO_BROKER_EPOCH;
 use crate::io::switches::{Rule, is_off};
 use crate::log::{LogManager, TopicPartition, UnifiedLog};
 
@@ -28,24 +29,27 @@ impl LogManager {
     /// The broker epoch of the last clean shutdown, or -1 unless all directories agree on it and no records
     /// are known to be missing.
     pub fn previous_broker_epoch(&self) -> i64 {
-        if self.dirs.len() < self.config.log_dirs.len() || self.has_unreported_loss() {
-            return -1;
+        let are_all_opened = self.dirs.len() >= self.config.log_dirs.len();
+        if !are_all_opened || self.has_unreported_loss() {
+            return NO_BROKER_EPOCH;
         }
         let mut epochs = self.dirs.iter().map(|dir| dir.previous_broker_epoch);
-        let first = epochs.next().unwrap_or(-1);
+        let first = epochs.next().unwrap_or(NO_BROKER_EPOCH);
         if epochs.all(|epoch| epoch == first) {
             first
         } else {
-            -1
+            NO_BROKER_EPOCH
         }
     }
 
     /// Takes back both claims, for all directories. `finding` says how the partition's log falls short.
     pub(crate) fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
+        // Only a test can switch this rule off.
         if is_off(Rule::UncleanWithoutRecords) {
             return;
         }
-        if !self.has_unreported_loss.swap(true, Ordering::AcqRel) {
+        let was_known = self.has_unreported_loss.swap(true, Ordering::AcqRel);
+        if !was_known {
             tracing::warn!(
                 "{partition}: {finding}. Where there are other replicas, this broker copies the records from \
                  them, and leads only once it has caught up or the logs have been compared"
@@ -68,8 +72,9 @@ impl LogManager {
         self.has_unreported_loss.store(false, Ordering::Release);
     }
 
-    /// Writes the boot markers. It must not be called while a partition has had no leader since this broker
-    /// led it before the start, because the election would then trust a log that may have lost records.
+    /// Writes the boot markers. This must not be called while a partition that this broker led before its
+    /// start is still without a leader. That partition's log may have lost records before the start, and
+    /// after another restart the marker would make the election trust the log.
     pub(crate) fn mark_intact(&self) {
         let _loading = self.loading.lock();
         // A directory without its lock has been shut down.

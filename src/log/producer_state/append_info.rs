@@ -9,6 +9,9 @@ use crate::log::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, end_transaction_marker_of};
 use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
+/// The first offset of a producer's transaction while it has none.
+const NO_OPEN_TRANSACTION: i64 = -1;
+
 /// A COMMIT or ABORT marker and its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkerRecord {
@@ -86,7 +89,8 @@ impl ProducerAppendInfo {
     ) -> Result<(), LogError> {
         let offset = first_offset.message_offset;
         // Only a marker has a transaction version. With 0, a batch may keep the current epoch.
-        self.check_producer_epoch(batch.producer_epoch, offset, 0)?;
+        let transaction_version = 0;
+        self.check_producer_epoch(batch.producer_epoch, offset, transaction_version)?;
         if self.origin == AppendOrigin::Client {
             self.check_sequence(batch.producer_epoch, batch.base_sequence, offset)?;
         }
@@ -130,22 +134,17 @@ impl ProducerAppendInfo {
         let current = self.updated.producer_epoch;
         // A marker of KIP-890 carries the next epoch, which tells it from a late marker of an older
         // transaction.
-        let strict = transaction_version >= 2;
-        let valid = if strict {
-            producer_epoch > current
+        let needs_higher_epoch = transaction_version >= 2;
+        let is_valid = if producer_epoch == current {
+            // Such a marker may have the current epoch if it is a retry, whose transaction has ended already,
+            // or if there is no higher epoch.
+            let has_ended = self.updated.current_txn_first_offset().is_none();
+            !needs_higher_epoch || has_ended || producer_epoch == i16::MAX
         } else {
-            producer_epoch >= current
+            producer_epoch > current
         };
-        if valid {
-            return Ok(());
-        }
-        // A marker with the current epoch is a retry if its transaction has ended already. The highest epoch
-        // passes too, because no marker can carry a higher one.
-        let is_retried_marker = strict
-            && producer_epoch == current
-            && (self.updated.current_txn_first_offset().is_none() || producer_epoch == i16::MAX);
         // A follower accepts whatever its leader has accepted.
-        if is_retried_marker || self.origin == AppendOrigin::Replication {
+        if is_valid || self.origin == AppendOrigin::Replication {
             return Ok(());
         }
         Err(LogError::InvalidProducerEpoch {
@@ -154,7 +153,7 @@ impl ProducerAppendInfo {
                  {current} (TV{transaction_version})",
                 self.producer_id(),
                 self.topic_partition,
-                if strict {
+                if needs_higher_epoch {
                     "not greater than"
                 } else {
                     "smaller than"
@@ -167,6 +166,7 @@ impl ProducerAppendInfo {
         self.check_verified_sequence(first_sequence, offset)?;
         let updated_epoch = self.updated.producer_epoch;
         if producer_epoch != updated_epoch {
+            // A known producer must begin a new epoch with sequence 0.
             if first_sequence != 0 && updated_epoch != NO_PRODUCER_EPOCH {
                 return Err(LogError::OutOfOrderSequence {
                     reason: format!(
@@ -180,6 +180,7 @@ impl ProducerAppendInfo {
             }
             return Ok(());
         }
+        // The batch follows the last one of this append, or else the last one in the log with this epoch.
         let current_last_sequence = if !self.updated.is_empty() {
             self.updated.last_sequence()
         } else if producer_epoch == self.current.producer_epoch {
@@ -203,8 +204,9 @@ impl ProducerAppendInfo {
         })
     }
 
-    /// Of the batches that were verified together, only the first may open the transaction. With transaction
-    /// version 2, an unknown producer must also begin with sequence 0.
+    /// Several batches of a producer may have waited for the same answer of the coordinator. Only the one
+    /// with the lowest sequence may open the transaction. With transaction version 2 (`supports_epoch_bump`),
+    /// a producer without remembered batches must also begin with sequence 0.
     fn check_verified_sequence(&self, first_sequence: i32, offset: i64) -> Result<(), LogError> {
         let Some(verification) = &self.verification else {
             return Ok(());
@@ -259,12 +261,13 @@ impl ProducerAppendInfo {
             });
         self.updated.maybe_update_producer_epoch(producer_epoch);
         self.updated.coordinator_epoch = coordinator_epoch;
-        self.updated.txn_first_offset = -1;
+        self.updated.txn_first_offset = NO_OPEN_TRANSACTION;
         self.updated.last_timestamp = record.timestamp;
         Ok(completed)
     }
 }
 
+/// Sequences wrap around from `i32::MAX` to 0.
 fn in_sequence(last_sequence: i32, next_sequence: i32) -> bool {
     i64::from(next_sequence) == i64::from(last_sequence) + 1
         || (next_sequence == 0 && last_sequence == i32::MAX)

@@ -1,6 +1,10 @@
 //! What a log remembers about one producer: its epoch, its open transaction and its last five batches. Pure.
 
-use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
+use crate::record::record_batch::decrement_sequence;
+use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP};
+
+const NO_OFFSET: i64 = -1;
+const NO_COORDINATOR_EPOCH: i32 = -1;
 
 /// A client has at most this many batches in flight, and may retry any of them until the producer expires.
 pub(super) const NUM_BATCHES_TO_RETAIN: usize = 5;
@@ -16,7 +20,7 @@ pub struct BatchMetadata {
 
 impl BatchMetadata {
     pub fn first_sequence(&self) -> i32 {
-        crate::record::record_batch::decrement_sequence(self.last_sequence, self.offset_delta)
+        decrement_sequence(self.last_sequence, self.offset_delta)
     }
 
     pub fn first_offset(&self) -> i64 {
@@ -46,7 +50,7 @@ impl From<&BatchHeader> for BatchStart {
 /// because a log may know a million producers that each wrote once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RecentBatches {
-    /// Its last offset is -1 if there is no batch.
+    /// Its last offset is `NO_OFFSET` if there is no batch.
     newest: BatchMetadata,
     older: Option<Box<OlderBatches>>,
 }
@@ -62,9 +66,9 @@ impl RecentBatches {
     pub(super) const NONE: Self = Self {
         newest: BatchMetadata {
             last_sequence: NO_SEQUENCE,
-            last_offset: -1,
+            last_offset: NO_OFFSET,
             offset_delta: 0,
-            timestamp: -1,
+            timestamp: NO_TIMESTAMP,
         },
         older: None,
     };
@@ -80,11 +84,13 @@ impl RecentBatches {
 
     pub(super) fn push(&mut self, batch: BatchMetadata) {
         let before = std::mem::replace(&mut self.newest, batch);
-        if before.last_offset < 0 {
+        let was_empty = before.last_offset < 0;
+        if was_empty {
             return;
         }
         let older = self.older.get_or_insert_default();
         if older.length == older.batches.len() {
+            // The oldest batch moves to the end, where it is overwritten.
             older.batches.rotate_left(1);
             older.length -= 1;
         }
@@ -103,7 +109,7 @@ pub struct ProducerStateEntry {
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
     pub last_timestamp: i64,
-    /// This is -1 if no transaction is open.
+    /// This is `NO_OFFSET` if no transaction is open.
     pub(super) txn_first_offset: i64,
     pub(super) batches: RecentBatches,
 }
@@ -113,9 +119,9 @@ impl ProducerStateEntry {
         Self {
             producer_id,
             producer_epoch: NO_PRODUCER_EPOCH,
-            coordinator_epoch: -1,
-            last_timestamp: -1,
-            txn_first_offset: -1,
+            coordinator_epoch: NO_COORDINATOR_EPOCH,
+            last_timestamp: NO_TIMESTAMP,
+            txn_first_offset: NO_OFFSET,
             batches: RecentBatches::NONE,
         }
     }
@@ -135,7 +141,7 @@ impl ProducerStateEntry {
     }
 
     pub fn last_data_offset(&self) -> i64 {
-        self.batches.last().map_or(-1, |batch| batch.last_offset)
+        self.batches.last().map_or(NO_OFFSET, |batch| batch.last_offset)
     }
 
     pub fn last_offset_delta(&self) -> i32 {
@@ -187,12 +193,13 @@ impl ProducerStateEntry {
     /// 50 is simply the next.
     pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let oldest = self.batches().next()?;
-        let is_next =
-            crate::record::record_batch::decrement_sequence(batch.base_sequence, 1) == self.last_sequence();
-        let may_be_forgotten = batch.producer_epoch == self.producer_epoch
-            && !is_next
-            && (0..oldest.first_sequence()).contains(&batch.base_sequence)
-            && self.batches().count() < NUM_BATCHES_TO_RETAIN;
+        let is_next = decrement_sequence(batch.base_sequence, 1) == self.last_sequence();
+        if is_next || batch.producer_epoch != self.producer_epoch {
+            return None;
+        }
+        let is_before_oldest = (0..oldest.first_sequence()).contains(&batch.base_sequence);
+        // If all five batches are remembered, the client cannot be retrying an older one.
+        let may_be_forgotten = is_before_oldest && self.batches().count() < NUM_BATCHES_TO_RETAIN;
         may_be_forgotten.then(|| oldest.first_offset())
     }
 

@@ -46,7 +46,7 @@ impl PartitionFiles {
             let path = self.path_of(offset, FileKind::ProducerSnapshot);
             let reason = match self.disk().read(&path).map(|bytes| decode_snapshot(&bytes)) {
                 Ok(Ok(entries)) => {
-                    // A jump ahead of the wall clock is left out of the time, so that it expires no producer.
+                    // If the wall clock has jumped ahead, that must not make producers expire.
                     state.load_snapshot(offset, entries, self.context.without_jump(self.now_ms()));
                     return Ok(());
                 }
@@ -71,21 +71,33 @@ impl PartitionFiles {
         offsets: Range<i64>,
         after_clean_shutdown: bool,
     ) -> Result<(), LogError> {
-        // These snapshots only save later reading, so a full disk can do without them.
-        let snapshot_at = |state: &mut ProducerState, offset| {
-            state.update_map_end_offset(offset);
-            unless_disk_full(self.take_snapshot(state)).map(drop)
-        };
-        let second_last = segments.len().saturating_sub(2);
         if state.snapshots().is_empty() && after_clean_shutdown {
             // The shutdown would have left a snapshot if the log had any producers.
-            for segment in &segments[second_last..] {
-                snapshot_at(state, segment.base_offset())?;
+            for segment in &segments[segments.len().saturating_sub(2)..] {
+                self.snapshot_at(state, segment.base_offset())?;
             }
-            return snapshot_at(state, offsets.end);
+        } else {
+            self.rewind_to_snapshot(state, &offsets)?;
+            // Unlike in Kafka, the replay also runs if the state was empty before the rewind. The state may
+            // have been empty only because its producers had expired, and their transactions can still be
+            // open at the snapshot or at the log's new end.
+            self.replay_with_snapshots(state, segments, offsets.end)?;
         }
-        // Snapshots outside of the log are void. The state goes back to the newest other one, unless it
-        // already stands at the log's end.
+        self.snapshot_at(state, offsets.end)
+    }
+
+    /// Advances the state to `offset` and writes a snapshot there. The snapshot only saves later reading, so
+    /// a full disk is no error.
+    fn snapshot_at(&self, state: &mut ProducerState, offset: i64) -> Result<(), LogError> {
+        state.update_map_end_offset(offset);
+        unless_disk_full(self.take_snapshot(state))?;
+        Ok(())
+    }
+
+    /// Removes the snapshots that lie outside of the log's `offsets`. A snapshot covers the records below its
+    /// offset, so one at the log's start counts as outside, and one at the end does not. The state then goes
+    /// back to the newest snapshot that is left, unless the state already stands at the log's end.
+    fn rewind_to_snapshot(&self, state: &mut ProducerState, offsets: &Range<i64>) -> Result<(), LogError> {
         for offset in state.snapshots().clone() {
             if offset > offsets.end || offset <= offsets.start {
                 self.remove_snapshot(state, offset)?;
@@ -93,23 +105,32 @@ impl PartitionFiles {
         }
         if offsets.end == state.map_end_offset() {
             state.on_log_start_offset_incremented(offsets.start);
-        } else {
-            self.load_latest_snapshot(state, offsets.start)?;
+            return Ok(());
         }
-        // The batches from there on are replayed. Kafka skips that if the state was empty. But the producers
-        // may only have expired, and their transactions can be open at the snapshot or at the new end.
+        self.load_latest_snapshot(state, offsets.start)
+    }
+
+    /// Replays the batches from the state's map end offset up to `end_offset`. It writes a snapshot before
+    /// it replays each of the last two segments.
+    fn replay_with_snapshots(
+        &self,
+        state: &mut ProducerState,
+        segments: &[Arc<LogSegment>],
+        end_offset: i64,
+    ) -> Result<(), LogError> {
         let first = floor_segment(segments, state.map_end_offset()).unwrap_or(0);
+        let second_last = segments.len().saturating_sub(2);
         for (index, segment) in segments.iter().enumerate().skip(first) {
             let start = segment.base_offset().max(state.map_end_offset());
-            if start >= offsets.end {
+            if start >= end_offset {
                 break;
             }
             if index >= second_last {
-                snapshot_at(state, start)?;
+                self.snapshot_at(state, start)?;
             }
-            self.replay_segment(state, segment, start..offsets.end)?;
+            self.replay_segment(state, segment, start..end_offset)?;
         }
-        snapshot_at(state, offsets.end)
+        Ok(())
     }
 
     /// Brings a scratch state to `end_offset`, where `segments` end, without writing a snapshot. A copy of a
@@ -120,20 +141,12 @@ impl PartitionFiles {
         segments: &[Arc<LogSegment>],
         end_offset: i64,
     ) -> Result<(), LogError> {
-        self.load_latest_snapshot(
-            state,
-            segments.first().map_or(end_offset, |first| first.base_offset()),
-        )?;
-        let offsets = state.map_end_offset()..end_offset;
-        let unseen = segments
-            .iter()
-            .skip(floor_segment(segments, offsets.start).unwrap_or(0));
-        for segment in unseen {
-            self.replay_segment(
-                state,
-                segment,
-                offsets.start.max(segment.base_offset())..end_offset,
-            )?;
+        let start_offset = segments.first().map_or(end_offset, |first| first.base_offset());
+        self.load_latest_snapshot(state, start_offset)?;
+        let seen_to = state.map_end_offset();
+        let first_unseen = floor_segment(segments, seen_to).unwrap_or(0);
+        for segment in segments.iter().skip(first_unseen) {
+            self.replay_segment(state, segment, seen_to.max(segment.base_offset())..end_offset)?;
         }
         Ok(())
     }
@@ -156,11 +169,14 @@ impl PartitionFiles {
             }
             scanner => scanner.map_err(&failed)?.position(),
         };
-        let mut scanner = segment.check_from(position, i64::MAX).map_err(&failed)?;
+        // The scanner would take a batch beyond its end offset for damage, so the loop filters the offsets.
+        let no_end_offset = i64::MAX;
+        let mut scanner = segment.check_from(position, no_end_offset).map_err(&failed)?;
         while let Some((batch, bytes)) = scanner.next_sound().map_err(&failed)? {
-            if offsets.contains(&batch.header.last_offset())
-                && let Some(completed) = replay_batch(state, segment, &batch, &bytes)
-            {
+            if !offsets.contains(&batch.header.last_offset()) {
+                continue;
+            }
+            if let Some(completed) = replay_batch(state, segment, &batch, &bytes) {
                 state.complete_txn(&completed);
             }
         }
@@ -175,21 +191,30 @@ pub(crate) fn replay_batch(
     batch: &PlacedBatch,
     bytes: &Bytes,
 ) -> Option<CompletedTxn> {
-    let header = Some(&batch.header).filter(|header| header.has_producer_id())?;
+    let header = &batch.header;
+    if !header.has_producer_id() {
+        return None;
+    }
     let first_offset = segment.offset_at(header.base_offset, batch.position);
     let mut update = state.prepare_update(header.producer_id, AppendOrigin::Replication);
     // The log does not hold the transaction version with which a marker was written, so it counts as 0.
-    let completed = MarkerRecord::of(header, bytes, 0)
+    let transaction_version = 0;
+    let appended = MarkerRecord::of(header, bytes, transaction_version)
         .and_then(|marker| update.append(header, marker.as_ref(), first_offset));
-    match &completed {
-        Ok(_) => state.update(&update),
+    match appended {
+        Ok(completed) => {
+            state.update(&update);
+            completed
+        }
         // The batch may depend on an earlier one that is damaged.
-        Err(error) => tracing::warn!(
-            "the producer state ignores a batch in {}: {error}",
-            segment.path().display()
-        ),
+        Err(error) => {
+            tracing::warn!(
+                "the producer state ignores a batch in {}: {error}",
+                segment.path().display()
+            );
+            None
+        }
     }
-    completed.ok().flatten()
 }
 
 /// Ends a transaction in the producer state, and adds an aborted one to the segment's transaction index.

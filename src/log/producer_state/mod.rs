@@ -6,8 +6,9 @@
 //! Invariants: an open transaction is both in `ongoing_txns` and in its producer's entry. The state reflects
 //! all batches below `map_end_offset`.
 //!
-//! A transaction's first batch needs a *verification*: the broker takes a guard and then asks the
-//! coordinator. A marker that arrives meanwhile invalidates the guard.
+//! A transaction's first batch needs a *verification*, so that a late batch opens no transaction that nobody
+//! would end. The broker takes a guard from `start_verification`, asks the coordinator, and shows the guard
+//! to `check_verified`. A marker that arrives meanwhile invalidates the guard, and the batch is refused.
 
 mod append_info;
 mod entry;
@@ -62,8 +63,9 @@ pub struct ProducerState {
     producer_id_expiration_ms: i64,
     /// Entries are boxed, because ascending ids leave the nodes of the tree half empty.
     producers: BTreeMap<i64, Box<ProducerStateEntry>>,
+    /// The open transactions, by their first offsets.
     ongoing_txns: BTreeMap<i64, TxnMetadata>,
-    /// Transactions whose markers are not yet below the high watermark. Both maps are keyed by first offset.
+    /// The ended transactions whose markers are not yet below the high watermark, by their first offsets.
     unreplicated_txns: BTreeMap<i64, TxnMetadata>,
     verifications: Verifications,
     map_end_offset: i64,
@@ -88,7 +90,6 @@ impl ProducerState {
             unreplicated_txns: BTreeMap::new(),
             verifications: Verifications::default(),
             map_end_offset: 0,
-
             last_snapshot_offset: 0,
             snapshots,
         }
@@ -150,10 +151,10 @@ impl ProducerState {
                 ),
             });
         }
-        Ok(match self.is_in_transaction(producer_id, producer_epoch) {
-            true => None,
-            false => Some(self.verifications.start(request, now_ms)),
-        })
+        if self.is_in_transaction(producer_id, producer_epoch) {
+            return Ok(None);
+        }
+        Ok(Some(self.verifications.start(request, now_ms)))
     }
 
     /// Refuses a transactional batch that neither belongs to an open transaction nor may open one.
@@ -180,10 +181,10 @@ impl ProducerState {
 
     /// True if the oldest open transaction should have been aborted long ago.
     pub fn has_late_transaction(&self, now_ms: i64) -> bool {
+        let late_after_ms = self.max_transaction_timeout_ms + LATE_TRANSACTION_BUFFER_MS;
         self.oldest_open_transaction().is_some_and(|entry| {
-            entry.last_timestamp > 0
-                && now_ms - entry.last_timestamp
-                    > self.max_transaction_timeout_ms + LATE_TRANSACTION_BUFFER_MS
+            let has_timestamp = entry.last_timestamp > 0;
+            has_timestamp && now_ms - entry.last_timestamp > late_after_ms
         })
     }
 
@@ -230,11 +231,15 @@ impl ProducerState {
     pub fn last_stable_offset(&self, completed: &CompletedTxn) -> i64 {
         // A follower appends many batches at once, so transactions that begin after the marker may be open
         // already. They must not count, because a truncation could remove them and keep the index entry.
-        self.ongoing_txns
+        let mut begun_before = self
+            .ongoing_txns
             .range(..completed.last_offset)
-            .map(|(_, txn)| txn)
-            .find(|txn| txn.producer_id != completed.producer_id)
-            .map_or(completed.last_offset + 1, |txn| txn.first_offset.message_offset)
+            .map(|(_, txn)| txn);
+        match begun_before.find(|txn| txn.producer_id != completed.producer_id) {
+            Some(still_open) => still_open.first_offset.message_offset,
+            // Everything up to and including the marker is stable.
+            None => completed.last_offset + 1,
+        }
     }
 
     pub fn complete_txn(&mut self, completed: &CompletedTxn) {
@@ -247,10 +252,10 @@ impl ProducerState {
     /// The first offset of the oldest transaction that is open or whose marker is not yet replicated.
     pub fn first_unstable_offset(&self) -> Option<LogOffsetMetadata> {
         let unreplicated = self.unreplicated_txns.values().next().map(|txn| txn.first_offset);
-        let undecided = self.ongoing_txns.values().next().map(|txn| txn.first_offset);
-        match (unreplicated, undecided) {
-            (Some(a), Some(b)) => Some(if b.message_offset < a.message_offset { b } else { a }),
-            (a, b) => a.or(b),
+        let ongoing = self.ongoing_txns.values().next().map(|txn| txn.first_offset);
+        match (unreplicated, ongoing) {
+            (Some(ended), Some(open)) if open.message_offset < ended.message_offset => ongoing,
+            _ => unreplicated.or(ongoing),
         }
     }
 
@@ -269,13 +274,18 @@ impl ProducerState {
     }
 
     /// Expires producers among the next few after the id `after`, so that the log's lock is held only
-    /// briefly. Returns the last id that it examined, or `None` when all are done.
+    /// briefly. The caller begins with `None`, and passes each result as the next `after`. The result is
+    /// `None` when all producers are done, and that last call also drops the expired verifications.
     pub fn expire_some(&mut self, after: Option<i64>, now_ms: i64) -> Option<i64> {
         let ids = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let examined = self.producers.range(ids).take(EXPIRED_AT_ONCE_MAX);
-        let last = examined.clone().last().map(|(producer_id, _)| *producer_id);
-        let expired = examined.filter(|(_, entry)| self.is_expired(now_ms, entry));
-        for producer_id in expired.map(|(producer_id, _)| *producer_id).collect::<Vec<_>>() {
+        let (mut last, mut expired) = (None, Vec::new());
+        for (producer_id, entry) in self.producers.range(ids).take(EXPIRED_AT_ONCE_MAX) {
+            last = Some(*producer_id);
+            if self.is_expired(now_ms, entry) {
+                expired.push(*producer_id);
+            }
+        }
+        for producer_id in expired {
             self.producers.remove(&producer_id);
         }
         if last.is_none() {
@@ -324,6 +334,7 @@ impl ProducerState {
 
     pub fn truncate_fully_and_start_at(&mut self, offset: i64) {
         self.clear();
+        // The caller has removed all snapshots, so a new one is due.
         self.last_snapshot_offset = 0;
         self.map_end_offset = offset;
     }
@@ -355,8 +366,8 @@ impl ProducerState {
         self.snapshots.remove(&offset)
     }
 
-    /// Returns the snapshots that a start removes. It keeps those at a segment's base offset, and the newest
-    /// one if it lies above all of these, because a clean shutdown wrote it.
+    /// Returns the snapshots that a start removes. A snapshot at a segment's base offset stays. So does the
+    /// newest snapshot if it lies above the last base offset, because a clean shutdown wrote it.
     pub fn stray_snapshots(snapshots: &BTreeSet<i64>, segment_base_offsets: &[i64]) -> Vec<i64> {
         let mut strays: Vec<i64> = snapshots
             .iter()

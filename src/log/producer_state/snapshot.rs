@@ -1,12 +1,17 @@
 //! The format of a producer `.snapshot` file. As in Kafka, it holds only each producer's last batch. Pure.
 
+use bytes::Buf;
+
 use super::entry::RecentBatches;
 use super::{BatchMetadata, ProducerStateEntry};
 
 const SNAPSHOT_VERSION: i16 = 1;
 
-/// The array of entries begins here with its count of 4 bytes, behind the version and the checksum.
-const SNAPSHOT_ENTRIES_OFFSET: usize = 6;
+/// A snapshot is its version (i16), the CRC-32C of the rest, the number of entries (i32), and the entries.
+const VERSION_AT: usize = 0;
+const CRC_AT: usize = 2;
+const COUNT_AT: usize = 6;
+const ENTRIES_AT: usize = 10;
 
 const SNAPSHOT_ENTRY_SIZE: usize = 46;
 
@@ -21,9 +26,8 @@ pub enum CorruptSnapshot {
     Length,
 }
 
-/// A snapshot is its version (i16), the CRC-32C of the rest, the number of entries (i32), and the entries.
 pub fn encode_snapshot<'a>(entries: impl Iterator<Item = &'a ProducerStateEntry>) -> Vec<u8> {
-    let mut bytes = vec![0u8; SNAPSHOT_ENTRIES_OFFSET + 4];
+    let mut bytes = vec![0u8; ENTRIES_AT];
     let mut count = 0i32;
     for entry in entries {
         count += 1;
@@ -36,60 +40,59 @@ pub fn encode_snapshot<'a>(entries: impl Iterator<Item = &'a ProducerStateEntry>
         bytes.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
         bytes.extend_from_slice(&entry.txn_first_offset.to_be_bytes());
     }
-    bytes[0..2].copy_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
-    bytes[SNAPSHOT_ENTRIES_OFFSET..SNAPSHOT_ENTRIES_OFFSET + 4].copy_from_slice(&count.to_be_bytes());
-    let crc = crc32c::crc32c(&bytes[SNAPSHOT_ENTRIES_OFFSET..]);
-    bytes[2..SNAPSHOT_ENTRIES_OFFSET].copy_from_slice(&crc.to_be_bytes());
+    bytes[VERSION_AT..CRC_AT].copy_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
+    bytes[COUNT_AT..ENTRIES_AT].copy_from_slice(&count.to_be_bytes());
+    let crc = crc32c::crc32c(&bytes[COUNT_AT..]);
+    bytes[CRC_AT..COUNT_AT].copy_from_slice(&crc.to_be_bytes());
     bytes
 }
 
 pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<ProducerStateEntry>, CorruptSnapshot> {
-    let version = i16::from_be_bytes(field(bytes, 0)?);
+    let version = i16::from_be_bytes(field(bytes, VERSION_AT)?);
     if version != SNAPSHOT_VERSION {
         return Err(CorruptSnapshot::Version(version));
     }
-    let stored = u32::from_be_bytes(field(bytes, 2)?);
-    let count = i32::from_be_bytes(field(bytes, SNAPSHOT_ENTRIES_OFFSET)?);
-    let computed = crc32c::crc32c(&bytes[SNAPSHOT_ENTRIES_OFFSET..]);
+    let stored = u32::from_be_bytes(field(bytes, CRC_AT)?);
+    let count = i32::from_be_bytes(field(bytes, COUNT_AT)?);
+    let computed = crc32c::crc32c(&bytes[COUNT_AT..]);
     if stored != computed {
         return Err(CorruptSnapshot::Crc { stored, computed });
     }
-    let entries = &bytes[SNAPSHOT_ENTRIES_OFFSET + 4..];
-    if usize::try_from(count)
-        .ok()
-        .and_then(|count| count.checked_mul(SNAPSHOT_ENTRY_SIZE))
-        != Some(entries.len())
-    {
+    let entries = &bytes[ENTRIES_AT..];
+    let count = usize::try_from(count).map_err(|_| CorruptSnapshot::Length)?;
+    if count.checked_mul(SNAPSHOT_ENTRY_SIZE) != Some(entries.len()) {
         return Err(CorruptSnapshot::Length);
     }
-    entries
+    Ok(entries
         .chunks_exact(SNAPSHOT_ENTRY_SIZE)
         .map(decode_entry)
-        .collect()
+        .collect())
 }
 
-/// The positions follow from the order in which `encode_snapshot` writes the fields.
-fn decode_entry(bytes: &[u8]) -> Result<ProducerStateEntry, CorruptSnapshot> {
-    let last_offset = i64::from_be_bytes(field(bytes, 14)?);
-    let timestamp = i64::from_be_bytes(field(bytes, 26)?);
-    let txn_first_offset = i64::from_be_bytes(field(bytes, 38)?);
+/// `bytes` must be one whole entry.
+fn decode_entry(mut bytes: &[u8]) -> ProducerStateEntry {
+    let producer_id = bytes.get_i64();
+    let producer_epoch = bytes.get_i16();
+    let last_batch = BatchMetadata {
+        last_sequence: bytes.get_i32(),
+        last_offset: bytes.get_i64(),
+        offset_delta: bytes.get_i32(),
+        timestamp: bytes.get_i64(),
+    };
     let mut entry = ProducerStateEntry {
-        producer_id: i64::from_be_bytes(field(bytes, 0)?),
-        producer_epoch: i16::from_be_bytes(field(bytes, 8)?),
-        coordinator_epoch: i32::from_be_bytes(field(bytes, 34)?),
-        last_timestamp: timestamp,
-        txn_first_offset: txn_first_offset.max(-1),
+        producer_id,
+        producer_epoch,
+        last_timestamp: last_batch.timestamp,
+        coordinator_epoch: bytes.get_i32(),
+        // Any negative offset becomes -1, which means that no transaction is open.
+        txn_first_offset: bytes.get_i64().max(-1),
         batches: RecentBatches::NONE,
     };
-    if last_offset >= 0 {
-        entry.batches.push(BatchMetadata {
-            last_sequence: i32::from_be_bytes(field(bytes, 10)?),
-            last_offset,
-            offset_delta: i32::from_be_bytes(field(bytes, 22)?),
-            timestamp,
-        });
+    // A producer without a batch has a negative last offset.
+    if last_batch.last_offset >= 0 {
+        entry.batches.push(last_batch);
     }
-    Ok(entry)
+    entry
 }
 
 fn field<const N: usize>(bytes: &[u8], position: usize) -> Result<[u8; N], CorruptSnapshot> {

@@ -81,10 +81,9 @@ impl Verifications {
     /// Whether `batch`, which is in no open transaction, may open one.
     pub fn allows(&self, batch: &BatchHeader, check: &TransactionCheck) -> bool {
         let current = self.get(batch.producer_id).map(|verification| verification.guard);
-        !check.must_be_verified
-            || !batch.is_transactional()
-            || batch.is_control()
-            || (current.is_some() && current == check.guard)
+        let needs_guard = check.must_be_verified && batch.is_transactional() && !batch.is_control();
+        let has_valid_guard = current.is_some() && current == check.guard;
+        !needs_guard || has_valid_guard
     }
 
     pub fn remove(&mut self, producer_id: i64) {

@@ -1,11 +1,12 @@
 //! Lists a partition's folder, after finishing or undoing a cleaning or a split that a crash interrupted.
 //!
-//! `unified_log/replace.rs` and `split.rs` show the steps and what each of them leaves behind.
+//! Both replace segments. They write the new files as `.cleaned`, rename them to `.swap` once all are
+//! complete, rename the old files to `.deleted`, and at last take the suffix `.swap` away.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::io::disk::{Disk, OpenMode};
@@ -18,6 +19,8 @@ use crate::log::segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, unless
 
 /// Files of segments, by base offset and kind.
 pub(super) type SegmentFiles = BTreeSet<(i64, FileKind)>;
+
+const NO_SUFFIX: &str = "";
 
 const KINDS: [FileKind; 5] = [
     FileKind::Log,
@@ -33,15 +36,17 @@ fn parse_file_name(name: &str) -> Option<(i64, FileKind)> {
     Some((digits.parse().ok().filter(|offset| *offset >= 0)?, kind))
 }
 
-/// Returns the files of the log. Afterwards only one file has a temporary suffix: the gap mark, which says up
-/// to which offset gaps come from compaction, and is named like a `.cleaned` file on purpose.
+/// Removes or renames each file that has a temporary suffix, and returns the files of the log. Only the gap
+/// mark is left alone. That file says up to which offset gaps come from compaction, and is named like a
+/// `.cleaned` file on purpose.
 pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles, LogError> {
     let folder = files.dir.path();
     let entries = files.disk().list(&folder);
     let entries = entries.map_err(|error| files.log_dir.fail(&folder, "listing", error))?;
     let names = entries
         .iter()
-        .filter_map(|(name, is_directory)| name.to_str().filter(|_| !is_directory));
+        .filter(|(_, is_directory)| !is_directory)
+        .filter_map(|(name, _)| name.to_str());
     let with_suffix = |suffix: &str| -> SegmentFiles {
         let stems = names.clone().filter_map(|name| name.strip_suffix(suffix));
         stems
@@ -49,40 +54,58 @@ pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles,
             .filter(|file| *file != GAP_MARK)
             .collect()
     };
-    let path = |(offset, kind), suffix| files.path(&(file_name(offset, kind) + suffix));
 
-    let (mut plain, mut swaps) = (with_suffix(""), with_suffix(SWAP_SUFFIX));
+    let (mut plain, mut swaps) = (with_suffix(NO_SUFFIX), with_suffix(SWAP_SUFFIX));
     // `.swap` files at or above a `.cleaned` file belong to an incomplete replacement (KAFKA-6264).
     if let Some((first_cleaned, _)) = with_suffix(CLEANED_SUFFIX).first() {
         for file in swaps.split_off(&(*first_cleaned, FileKind::Log)) {
-            files.remove(&path(file, SWAP_SUFFIX))?;
+            files.remove(&path_with(files, file, SWAP_SUFFIX))?;
         }
     }
     // These files were about to be removed, or are the unfinished work of an index rebuild or a cleaning.
     for suffix in [DELETED_SUFFIX, REBUILT_SUFFIX, CLEANED_SUFFIX] {
         for file in with_suffix(suffix) {
-            files.remove(&path(file, suffix))?;
+            files.remove(&path_with(files, file, suffix))?;
         }
     }
-    // The remaining `.swap` files are complete. They replace the segments whose offsets they cover.
-    for &swap in swaps.iter().filter(|(_, kind)| *kind == FileKind::Log) {
-        let swap_path = path(swap, SWAP_SUFFIX);
-        let replaced = offsets_in(files.disk(), &swap_path, swap.0)
+    finish_swaps(files, swaps, &mut plain)?;
+    Ok(plain)
+}
+
+/// Puts complete `.swap` files in the place of the segments whose offsets they cover. `plain` lists the files
+/// without a suffix, and is kept up to date.
+fn finish_swaps(
+    files: &PartitionFiles,
+    swaps: SegmentFiles,
+    plain: &mut SegmentFiles,
+) -> Result<(), LogError> {
+    for &(base_offset, _) in swaps.iter().filter(|(_, kind)| *kind == FileKind::Log) {
+        let swap_path = path_with(files, (base_offset, FileKind::Log), SWAP_SUFFIX);
+        let replaced = offsets_in(files.disk(), &swap_path, base_offset)
             .map_err(|error| files.log_dir.fail(&swap_path, "reading", error))?;
-        for file in plain.clone() {
-            if replaced.contains(&file.0) && file.1 != FileKind::ProducerSnapshot {
-                files.remove(&path(file, ""))?;
-                plain.remove(&file);
+        for (offset, kind) in plain.clone() {
+            // Producer snapshots stay. The recovery removes the stray ones later.
+            if replaced.contains(&offset) && kind != FileKind::ProducerSnapshot {
+                files.remove(&files.path_of(offset, kind))?;
+                plain.remove(&(offset, kind));
             }
         }
     }
     for file in swaps {
-        files.rename(&path(file, SWAP_SUFFIX), &path(file, ""))?;
+        files.rename(
+            &path_with(files, file, SWAP_SUFFIX),
+            &path_with(files, file, NO_SUFFIX),
+        )?;
         plain.insert(file);
     }
-    Ok(plain)
+    Ok(())
 }
 
+fn path_with(files: &PartitionFiles, (offset, kind): (i64, FileKind), suffix: &str) -> PathBuf {
+    files.path(&(file_name(offset, kind) + suffix))
+}
+
+/// The offsets that a `.log` file covers, up to its first unreadable header.
 fn offsets_in(disk: &dyn Disk, path: &Path, base_offset: i64) -> io::Result<Range<i64>> {
     let file = disk.open(path, OpenMode::Read)?;
     let mut scanner = BatchScanner::new(Arc::clone(&file), 0..file.len()?, HEADER_READ_BYTES);

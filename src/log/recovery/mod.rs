@@ -35,6 +35,9 @@ use super::unified_log::RecoveredLog;
 use super::unified_log::epochs::EpochFile;
 use super::{LogConfig, LogError, TopicPartition, UnifiedLog};
 
+/// Stands for the end of a walk or a check that no offset limits.
+const NO_END_OFFSET: i64 = i64::MAX;
+
 /// What the log directory's checkpoints say about a log. An offset is 0 if they do not mention the log.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CheckpointedOffsets {
@@ -89,14 +92,8 @@ impl LogLoader {
     pub fn load(mut self, had_clean_shutdown: bool) -> Result<Arc<UnifiedLog>, LogError> {
         self.open_segments(had_clean_shutdown)?;
         let has_epoch_file = self.read_epochs()?;
-        // The offset behind the last batch. It is `None` without a segment, or if the tail is torn or
-        // damaged.
-        let found_end = match self.segments.last() {
-            Some(last) => {
-                unless_damaged(last.read_next_offset()).map_err(self.files.failed("reading", last))?
-            }
-            None => None,
-        };
+        // This is the log end as the files have it. A recovery of the last segment replaces it below.
+        let found_end = self.read_end_offset()?;
         let is_clean = had_clean_shutdown && self.is_as_it_was_closed(found_end);
         if !is_clean {
             // The process that died may not have synced the files that it made.
@@ -107,27 +104,42 @@ impl LogLoader {
         self.split_overflowed_segments(found_end)?;
         let recovered_end = self.recover_segments(is_clean)?;
         let log_end_offset = self.ensure_active_segment(recovered_end.or(found_end))?;
+        // A clean shutdown has flushed the whole log. After a crash, only the checkpointed part counts.
         let recovery_point = match is_clean {
             true => log_end_offset,
             false => log_end_offset.min(self.checkpointed.recovery_point),
         };
-        // The recovery has read only the unflushed batches, so the epochs of the others are still missing.
+        // Without an epoch file, only the epochs of the batches that the recovery has read are known. The
+        // flushed batches are not among those, so all are read now.
         if !has_epoch_file && recovery_point > self.segments[0].base_offset() {
-            self.epochs = self.epochs_of_batches(i64::MAX)?;
+            self.epochs = self.epochs_of_batches(NO_END_OFFSET)?;
             self.epoch_file.is_stale = true;
         }
         self.restore_first_epochs()?;
         self.finish(is_clean, recovery_point, log_end_offset)
     }
 
+    /// The offset behind the last batch. It is `None` without a segment, or if the tail is torn or damaged.
+    fn read_end_offset(&self) -> Result<Option<i64>, LogError> {
+        let Some(last) = self.segments.last() else {
+            return Ok(None);
+        };
+        unless_damaged(last.read_next_offset()).map_err(self.files.failed("reading", last))
+    }
+
     /// Fills `segments` and `snapshots`, and marks the indexes that need a rebuild as unusable.
     fn open_segments(&mut self, had_clean_shutdown: bool) -> Result<(), LogError> {
         let files = &self.files;
         let found = list_segment_files(files)?;
-        let closed_at = Some(self.checkpointed.recovery_point).filter(|end| had_clean_shutdown && *end > 0);
         // The walk goes backwards, so that each segment's end is known: it is the base offset of the next
-        // one.
-        let mut end_offset = closed_at.unwrap_or(i64::MAX);
+        // one. The end of the last segment is known only if a clean shutdown has left a recovery point.
+        let recovery_point = self.checkpointed.recovery_point;
+        let is_end_known = had_clean_shutdown && recovery_point > 0;
+        let mut end_offset = if is_end_known {
+            recovery_point
+        } else {
+            NO_END_OFFSET
+        };
         for &(base_offset, kind) in found.iter().rev() {
             let has = |kind| found.contains(&(base_offset, kind));
             let path = files.path_of(base_offset, kind);
@@ -141,11 +153,11 @@ impl LogLoader {
                 let segment =
                     LogSegment::open(files, base_offset, &self.config, has(FileKind::TransactionIndex))
                         .map_err(failed)?;
-                if !has(FileKind::OffsetIndex)
-                    || !has(FileKind::TimeIndex)
-                    || !segment.txn_index.sanity_check(end_offset).map_err(failed)?
-                    || segment.has_stale_indexes().map_err(failed)?
-                {
+                let has_index_files = has(FileKind::OffsetIndex) && has(FileKind::TimeIndex);
+                let are_indexes_usable = has_index_files
+                    && segment.txn_index.sanity_check(end_offset).map_err(failed)?
+                    && !segment.has_stale_indexes().map_err(failed)?;
+                if !are_indexes_usable {
                     segment.mark_indexes_unusable();
                 }
                 self.segments.push(segment);
@@ -160,7 +172,7 @@ impl LogLoader {
     /// then needs a recovery. Kafka would append after a torn tail, and lose those records at the next crash.
     fn is_as_it_was_closed(&self, found_end: Option<i64>) -> bool {
         let closed_at = self.checkpointed.recovery_point;
-        // A log directory may come without checkpoints.
+        // `closed_at` is 0 in a log directory that came without checkpoints, so any end is accepted then.
         if self.segments.is_empty() || found_end.is_some_and(|end| end == closed_at || closed_at == 0) {
             return true;
         }
@@ -171,7 +183,8 @@ impl LogLoader {
         false
     }
 
-    /// Starts an empty log if the segments end below the log start. Returns the log end offset.
+    /// Starts an empty log if there are no segments (`end` is `None`), or if the segments end below the log
+    /// start, in which case they are deleted. Returns the log end offset.
     fn ensure_active_segment(&mut self, end: Option<i64>) -> Result<i64, LogError> {
         let start = self.checkpointed.log_start_offset;
         if let Some(end) = end {
@@ -181,7 +194,8 @@ impl LogLoader {
             let partition = &self.topic_partition;
             tracing::warn!("{partition}: the log ends at {end}, below its start {start}; emptying it");
             self.delete_segments_from(0)?;
-            self.epoch_file.is_stale |= self.epochs.truncate_from_end(0);
+            let had_epochs = self.epochs.truncate_from_end(0);
+            self.epoch_file.is_stale |= had_epochs;
         }
         self.segments
             .push(self.files.create_segment(start, &self.config)?);
@@ -213,15 +227,20 @@ impl LogLoader {
     /// Returns false if the file is missing or damaged.
     fn read_epochs(&mut self) -> Result<bool, LogError> {
         let path = self.files.path(LEADER_EPOCH_CHECKPOINT);
-        match self.files.log_dir.read_text(&path)?.as_deref().map(parse_epochs) {
-            None => return Ok(false),
-            Some(Ok(entries)) => self.epochs = LeaderEpochCache::from_entries(entries),
-            Some(Err(error)) => {
+        let Some(text) = self.files.log_dir.read_text(&path)? else {
+            return Ok(false);
+        };
+        match parse_epochs(&text) {
+            Ok(entries) => {
+                self.epochs = LeaderEpochCache::from_entries(entries);
+                Ok(true)
+            }
+            Err(error) => {
                 tracing::warn!("rebuilding {} from the batches: {error}", path.display());
                 self.epoch_file.is_stale = true;
+                Ok(false)
             }
         }
-        Ok(!self.epoch_file.is_stale)
     }
 
     /// Reads the epochs of the batches below `end_offset`.
@@ -233,20 +252,22 @@ impl LogLoader {
             .take_while(|segment| segment.base_offset() < end_offset)
         {
             let failed = self.files.failed("reading", segment);
-            let mut scanner = segment.check_from(0, i64::MAX).map_err(&failed)?;
+            let mut scanner = segment.check_from(0, NO_END_OFFSET).map_err(&failed)?;
             while let Some((PlacedBatch { header, .. }, _)) = scanner.next_sound().map_err(&failed)?
                 && header.base_offset < end_offset
             {
-                if Some(header.partition_leader_epoch) > epochs.latest_epoch() {
-                    epochs.assign(header.partition_leader_epoch, header.base_offset);
+                let epoch = header.partition_leader_epoch;
+                if epochs.latest_epoch().is_none_or(|latest| epoch > latest) {
+                    epochs.assign(epoch, header.base_offset);
                 }
             }
         }
         Ok(epochs)
     }
 
-    /// A crash can take the log start offset back after the epoch file has forgotten the deleted records.
-    /// Without their epochs, a leader could not see that a follower's log diverges among them.
+    /// Reads the epochs of the first batches again if the known epochs begin above the log start offset. That
+    /// happens when records are deleted, the epoch file drops their epochs, and a crash then brings back the
+    /// old log start offset. Without those epochs, a leader could not see a follower's log diverge there.
     fn restore_first_epochs(&mut self) -> Result<(), LogError> {
         let segment = &self.segments[0];
         let log_start_offset = self.checkpointed.log_start_offset.max(segment.base_offset());
@@ -255,13 +276,11 @@ impl LogLoader {
             return Ok(());
         };
         let first_batch = segment
-            .check_from(0, i64::MAX)
-            .and_then(|mut scanner| Ok(scanner.next_sound()?.map(|(batch, _)| batch.header)));
+            .check_from(0, NO_END_OFFSET)
+            .and_then(|mut scanner| scanner.next_sound())
+            .map_err(self.files.failed("reading", segment))?;
         // Old message formats never had epochs, and must not be read again at every start.
-        if first_batch
-            .map_err(self.files.failed("reading", segment))?
-            .is_some_and(|header| header.partition_leader_epoch < 0)
-        {
+        if first_batch.is_some_and(|(batch, _)| batch.header.partition_leader_epoch < 0) {
             return Ok(());
         }
         let restored = self.epochs_of_batches(first_known)?;
@@ -272,17 +291,35 @@ impl LogLoader {
 
     /// Drops the epochs that lie outside the log.
     fn trim_epochs(&mut self, log_end_offset: i64) {
-        self.epoch_file.is_stale |= self.epochs.truncate_from_end(log_end_offset.saturating_add(1));
+        // First go the epochs that begin above the log end. The `+ 1` spares one that begins right at it.
+        let had_later_epochs = self.epochs.truncate_from_end(log_end_offset.saturating_add(1));
         // A leader that wrote nothing left its epoch right at the log end. Every start drops such an epoch,
-        // so this alone does not make the file stale.
+        // so this alone does not make the file stale. `epoch_file` only notes that the file still has it.
         let latest_epoch = self.epochs.latest_epoch();
-        if self.epochs.truncate_from_end(log_end_offset) {
+        let had_empty_epoch = self.epochs.truncate_from_end(log_end_offset);
+        if had_empty_epoch {
             self.epoch_file.dropped_epoch = latest_epoch;
             self.epoch_file.differs_from = Some(log_end_offset);
         }
-        self.epoch_file.is_stale |= self
+        let had_earlier_epochs = self
             .epochs
             .truncate_from_start(self.checkpointed.log_start_offset);
+        self.epoch_file.is_stale |= had_later_epochs || had_earlier_epochs;
+    }
+
+    /// Only a log that keeps old segments in remote storage can start below its first segment. Its topic then
+    /// has a tier policy, or had one, which a file in the folder (the tier mark) remembers.
+    fn log_start_offset(&self) -> i64 {
+        let is_tiered = self
+            .files
+            .context
+            .tier_policy(&self.topic_partition.topic)
+            .is_some();
+        let checkpointed = self.checkpointed.log_start_offset;
+        match is_tiered || self.files.has_tier_mark() {
+            true => checkpointed,
+            false => checkpointed.max(self.segments[0].base_offset()),
+        }
     }
 
     fn new_producer_state(&self) -> ProducerState {
@@ -308,23 +345,17 @@ impl LogLoader {
             .iter()
             .map(|segment| segment.base_offset())
             .collect();
-        let is_tiered = self
-            .files
-            .context
-            .tier_policy(&self.topic_partition.topic)
-            .is_some();
-        // Only a log that is tiered, or whose tier mark says that it was, can start below its first segment.
-        let offsets = match is_tiered || self.files.has_tier_mark() {
-            true => self.checkpointed.log_start_offset..log_end_offset,
-            false => self.checkpointed.log_start_offset.max(bases[0])..log_end_offset,
-        };
+        let offsets = self.log_start_offset()..log_end_offset;
         let mut producer_state = self.new_producer_state();
         for stray in ProducerState::stray_snapshots(&self.snapshots, &bases) {
             self.files.remove_snapshot(&mut producer_state, stray)?;
         }
         self.files
             .rebuild_producers(&mut producer_state, &self.segments, offsets.clone(), is_clean)?;
-        let recovery_point = recovery_point.min(self.first_unsynced.unwrap_or(i64::MAX));
+        // The next flush has to begin at the first segment whose indexes are not durable.
+        let recovery_point = self
+            .first_unsynced
+            .map_or(recovery_point, |first| first.min(recovery_point));
         let log = UnifiedLog::from_recovered(RecoveredLog {
             topic_id: self.read_topic_id()?,
             topic_partition: self.topic_partition,

@@ -13,7 +13,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{CheckpointedOffsets, LogLoader};
+use super::{CheckpointedOffsets, LogLoader, NO_END_OFFSET};
 use crate::io::disk::is_inaccessible;
 use crate::io::switches::{Rule, is_off};
 use crate::log::LogError;
@@ -21,8 +21,13 @@ use crate::log::error::unless_disk_full;
 use crate::log::producer_state::ProducerState;
 use crate::log::producer_state::files::{complete_transaction, replay_batch};
 use crate::log::segment::damage::DamagedRange;
-use crate::log::segment::floor_segment;
+use crate::log::segment::{LogSegment, floor_segment};
 use crate::record::BatchHeader;
+
+/// For a durable segment. One that cannot be opened must not fail the start, so its first read reports it.
+fn needs_new_indexes(segment: &LogSegment) -> bool {
+    segment.has_unusable_indexes() && !segment.file().is_err_and(|error| is_inaccessible(&error))
+}
 
 impl LogLoader {
     /// Recovers the segments that need it, in order. `is_clean` means that a clean shutdown has flushed them
@@ -34,19 +39,18 @@ impl LogLoader {
         };
         let progress = Arc::clone(&self.files.context.recovery);
         let unflushed = progress.segments.add(self.segments.len() - first_unflushed);
+        // The loop walks a copy of the list. Where the log ends, the later segments leave the list itself.
         for (index, segment) in self.segments.clone().iter().enumerate() {
             let is_durable = index < first_unflushed;
-            // An old segment that cannot be opened must not fail the start. Its first read reports it.
-            let is_lost = || segment.file().is_err_and(|error| is_inaccessible(&error));
-            if is_durable && (!segment.has_unusable_indexes() || is_lost()) {
+            if is_durable && !needs_new_indexes(segment) {
                 continue;
             }
             let end_offset = self.recover_segment(index, is_durable)?;
             if !is_durable {
                 unflushed.finish_one();
-            }
-            if !is_durable && let Some(next) = self.segments.get(index + 1) {
-                self.handle_hole(index, end_offset..next.base_offset())?;
+                if let Some(next) = self.segments.get(index + 1) {
+                    self.handle_gap(index, end_offset..next.base_offset())?;
+                }
             }
             if index + 1 == self.segments.len() {
                 return Ok(Some(end_offset));
@@ -55,12 +59,8 @@ impl LogLoader {
         Ok(None)
     }
 
-    /// Judges the gap `offsets` behind the segment at `index`: it is harmless, or is reported as damage, or
-    /// ends the log.
-    ///
-    /// A power loss can take whole batches from the end of one segment and leave the next segment. Leader
-    /// epochs do not reveal such a hole, so a replica would keep it for ever. The log therefore ends there.
-    fn handle_hole(&mut self, index: usize, offsets: Range<i64>) -> Result<(), LogError> {
+    /// Judges the gap `offsets` behind the segment at `index`. A gap that is surely no hole is left alone.
+    fn handle_gap(&mut self, index: usize, offsets: Range<i64>) -> Result<(), LogError> {
         let cleaned_to = self.files.log_dir.cleaned_to(&self.topic_partition)?;
         let CheckpointedOffsets {
             recovery_point,
@@ -68,25 +68,39 @@ impl LogLoader {
             ..
         } = self.checkpointed;
         // A gap is no hole if it ends within the part of the log that is flushed, deleted or cleaned.
-        if offsets.is_empty()
-            || offsets.end <= recovery_point.max(log_start_offset).max(cleaned_to.unwrap_or(0))
-        {
+        let harmless_end = recovery_point.max(log_start_offset).max(cleaned_to.unwrap_or(0));
+        if offsets.is_empty() || offsets.end <= harmless_end {
             return Ok(());
         }
+        let mut mark = self.files.read_gap_mark()?;
         // Only a simulation switches the rule off.
-        let mark = self
-            .files
-            .read_gap_mark()?
-            .filter(|_| !is_off(Rule::TellHolesFromGaps));
+        if is_off(Rule::TellHolesFromGaps) {
+            mark = None;
+        }
         if mark.is_some_and(|mark| offsets.end <= mark) {
             return Ok(());
         }
-        let segment = &self.segments[index];
         let was_compacted = self.config.is_compacted() || self.has_seen_gaps || cleaned_to.is_some();
+        self.report_gap_or_end_log(index, offsets, mark, was_compacted)
+    }
+
+    /// Handles a gap that may be a hole. `mark` is the log's gap mark, if it has one.
+    ///
+    /// A power loss can take whole batches from the end of one segment and leave the next segment. Leader
+    /// epochs do not reveal that hole, so a replica would keep it for ever. The log therefore ends there.
+    fn report_gap_or_end_log(
+        &mut self,
+        index: usize,
+        offsets: Range<i64>,
+        mark: Option<i64>,
+        was_compacted: bool,
+    ) -> Result<(), LogError> {
+        let (segment, recovery_point) = (&self.segments[index], self.checkpointed.recovery_point);
         let may_be_compaction = mark.is_none() && was_compacted;
         // A follower leaves a gap if its leader's next batch lies beyond the offsets that a segment can
         // index.
         let may_be_too_wide = mark.is_none() && !segment.fits(offsets.end);
+        // A power loss takes no flushed records, so a loss below the recovery point has another cause.
         let first_lost = offsets.start.max(mark.unwrap_or(0));
         let may_be_flushed = first_lost < recovery_point || self.checkpointed.is_recovery_point_lost;
         // Records may be lost, so the boot marker goes: the directory must no longer count as intact.
@@ -96,6 +110,7 @@ impl LogLoader {
         }
         // A gap that may have another cause than a power loss is only reported, for another replica to fill.
         if may_be_compaction || may_be_too_wide || may_be_flushed {
+            // The missing records have left no bytes, so the range of bytes is empty.
             let bytes = segment.size()..segment.size();
             segment.report_damage(DamagedRange { bytes, offsets });
             return Ok(());
@@ -112,8 +127,10 @@ impl LogLoader {
         let segment = Arc::clone(&self.segments[index]);
         let (base_offset, path) = (segment.base_offset(), segment.path());
         let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
-        let is_whole = is_durable || self.checkpointed.is_intact && next_base.is_some();
-        // Later snapshots stay only if the segment is whole. Otherwise they may describe lost records.
+        let is_whole = is_durable || (self.checkpointed.is_intact && next_base.is_some());
+        // `producers_before` deletes each snapshot in `self.snapshots` that lies beyond the base offset,
+        // because it may describe lost records. A whole segment has lost none, so the later snapshots are
+        // taken off that list until the end of this function.
         let mut later_snapshots = BTreeSet::new();
         if is_whole {
             later_snapshots = self.snapshots.split_off(&base_offset.saturating_add(1));
@@ -123,22 +140,17 @@ impl LogLoader {
         } else if segment.size() > 0 {
             tracing::info!("recovering the unflushed segment {}", path.display());
         }
-        // The replay begins with the producers as they were before this segment. `false` stands for a start
-        // after a crash.
-        let mut state = self.new_producer_state();
-        let earlier = self.checkpointed.log_start_offset..base_offset;
-        self.files
-            .rebuild_producers(&mut state, &self.segments[..=index], earlier, false)?;
-
-        let replayed = match next_base.filter(|_| is_whole) {
-            Some(end_offset) => self.replay_whole_segment(index, is_durable, end_offset, &mut state),
-            None => self.replay_batches(index, is_durable, &mut state),
+        let mut state = self.producers_before(index)?;
+        let replayed = match next_base {
+            Some(base) if is_whole => self.replay_whole_segment(index, is_durable, base, &mut state),
+            _ => self.replay_batches(index, is_durable, &mut state),
         };
         let size = replayed.map_err(self.files.failed("recovering", &segment))?;
+        // As in Kafka, the map end offset is the offset up to which the producer state has seen the log.
         let end_offset = state.map_end_offset();
-        // The log ends here if the replay stopped early, or if the next segment overlaps this one. Such a
-        // segment was deleted once, and a power loss has brought it back.
-        if size < segment.size() || next_base.is_some_and(|next| next < end_offset) {
+        // A next segment that overlaps this one was deleted once, and a power loss has brought it back.
+        let is_overlapped = next_base.is_some_and(|next| next < end_offset);
+        if size < segment.size() || is_overlapped {
             tracing::warn!(
                 "{} is torn or damaged at byte {size}; the log ends at offset {end_offset}",
                 path.display()
@@ -147,19 +159,41 @@ impl LogLoader {
             let cut = segment.set_size(size).and_then(|()| segment.flush_log());
             cut.map_err(self.files.failed("recovering", &segment))?;
         }
-
-        let write_failed = self.files.write_failed("recovering", &segment);
-        unless_disk_full(segment.seal().map_err(&write_failed))?;
-        // No flush visits a segment below the recovery point. So if a full disk refuses its indexes,
-        // `first_unsynced` lowers the recovery point.
-        if is_durable && !unless_disk_full(segment.flush_indexes().map_err(&write_failed))? {
-            self.first_unsynced.get_or_insert(base_offset);
-        }
+        self.seal_recovered(&segment, is_durable)?;
         if !later_snapshots.contains(&end_offset) {
             unless_disk_full(self.files.take_snapshot(&mut state))?;
         }
-        self.snapshots = state.snapshots() | &later_snapshots;
+        self.snapshots = state.snapshots().union(&later_snapshots).copied().collect();
         Ok(end_offset)
+    }
+
+    /// The producers as they were before the segment at `index`.
+    fn producers_before(&self, index: usize) -> Result<ProducerState, LogError> {
+        let mut state = self.new_producer_state();
+        let earlier = self.checkpointed.log_start_offset..self.segments[index].base_offset();
+        let after_clean_shutdown = false;
+        self.files.rebuild_producers(
+            &mut state,
+            &self.segments[..=index],
+            earlier,
+            after_clean_shutdown,
+        )?;
+        Ok(state)
+    }
+
+    /// Writes the rebuilt indexes, as far as the disk has space.
+    fn seal_recovered(&mut self, segment: &LogSegment, is_durable: bool) -> Result<(), LogError> {
+        let write_failed = self.files.write_failed("recovering", segment);
+        unless_disk_full(segment.seal().map_err(&write_failed))?;
+        // No flush visits a segment below the recovery point, so its indexes are synced here. If a full disk
+        // refuses them, the recovery point is later lowered to `first_unsynced`.
+        if is_durable {
+            let is_synced = unless_disk_full(segment.flush_indexes().map_err(&write_failed))?;
+            if !is_synced {
+                self.first_unsynced.get_or_insert(segment.base_offset());
+            }
+        }
+        Ok(())
     }
 
     /// Like `replay_batches`, but if the segment has damage, its old transaction index is put back. The
@@ -169,12 +203,12 @@ impl LogLoader {
         &mut self,
         index: usize,
         is_durable: bool,
-        end_offset: i64,
+        next_base: i64,
         state: &mut ProducerState,
     ) -> io::Result<u64> {
         let segment = Arc::clone(&self.segments[index]);
         let txn_index = &segment.txn_index;
-        let aborted = match txn_index.is_present() && txn_index.sanity_check(end_offset)? {
+        let aborted = match txn_index.is_present() && txn_index.sanity_check(next_base)? {
             true => txn_index.all()?,
             false => Vec::new(),
         };
@@ -195,6 +229,7 @@ impl LogLoader {
     ) -> io::Result<u64> {
         let segment = &*Arc::clone(&self.segments[index]);
         let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
+        // The page cache may hold unflushed records that never reached the device, so they are read anew.
         if !is_durable && segment.size() > 0 {
             segment.drop_cache_from(self.checkpointed.recovery_point)?;
         }
@@ -204,12 +239,15 @@ impl LogLoader {
         if segment.size() == 0 {
             return Ok(0);
         }
-        // Everything below `durable_end` was flushed. `known_end` is where the segment ends, if it is whole.
-        let durable_end = next_base
-            .filter(|_| is_durable)
-            .unwrap_or(self.checkpointed.recovery_point);
-        let known_end = next_base.filter(|_| is_durable || self.checkpointed.is_intact);
-        let mut scanner = segment.check_from(0, known_end.unwrap_or(i64::MAX))?;
+        // Everything below `durable_end` was flushed. A batch that reaches `offset_limit` counts as damaged.
+        // Only a whole segment has that limit, because only it surely ends where the next one begins.
+        let recovery_point = self.checkpointed.recovery_point;
+        let (durable_end, offset_limit) = match next_base {
+            Some(next_base) if is_durable => (next_base, next_base),
+            Some(next_base) if self.checkpointed.is_intact => (recovery_point, next_base),
+            _ => (recovery_point, NO_END_OFFSET),
+        };
+        let mut scanner = segment.check_from(0, offset_limit)?;
         let mut size = 0;
         while size < segment.size() {
             if let Some((batch, bytes)) = scanner.next_if_sound()? {
@@ -240,9 +278,12 @@ impl LogLoader {
     fn replay_epoch(&mut self, header: &BatchHeader, durable_end: i64) {
         let (epoch, offset) = (header.partition_leader_epoch, header.base_offset);
         let is_new = match offset < durable_end {
-            true => Some(epoch) > self.epochs.latest_epoch(),
+            true => self.epochs.latest_epoch().is_none_or(|latest| epoch > latest),
             false => Some(epoch) != self.epochs.epoch_for_offset(offset),
         };
-        self.epoch_file.is_stale |= is_new && self.epochs.assign(epoch, offset);
+        if is_new {
+            let has_changed = self.epochs.assign(epoch, offset);
+            self.epoch_file.is_stale |= has_changed;
+        }
     }
 }

@@ -9,6 +9,9 @@
 //!  4  pieces.swap -> pieces                          renames what is left
 //! ```
 //!
+//! The *pieces* are the new segments. In step 2 the first piece is renamed last, so a `.swap` file with a
+//! higher base offset than a `.cleaned` file shows that the step is unfinished.
+//!
 //! Each step is durable before the next one. The pieces have no offset index, so a start recovers them. If
 //! the disk has no space for the pieces, the start fails.
 
@@ -21,6 +24,14 @@ use crate::log::LogError;
 use crate::log::dirs::partition_files::{CLEANED_SUFFIX, SWAP_SUFFIX};
 use crate::log::segment::batch_scanner::{BULK_READ_BYTES, PlacedBatch, unless_damaged};
 use crate::log::segment::{LogSegment, Segments, fits_in_segment};
+
+const NO_SUFFIX: &str = "";
+
+/// Where one of the new segments begins in the old one.
+struct PieceStart {
+    base_offset: i64,
+    position: u64,
+}
 
 impl LogLoader {
     /// `log_end_offset` is `None` if the tail of the last segment cannot be read.
@@ -41,22 +52,15 @@ impl LogLoader {
         Ok(())
     }
 
-    fn split(&self, old: &Arc<LogSegment>, starts: &[(i64, u64)]) -> Result<Segments, LogError> {
+    /// Goes through the four steps of the table above.
+    fn split(&self, old: &Arc<LogSegment>, starts: &[PieceStart]) -> Result<Segments, LogError> {
         tracing::warn!("splitting {}: its offsets overflow", old.path().display());
         let files = &self.files;
         let mut pieces = Segments::new();
-        for (index, &(base_offset, position)) in starts.iter().enumerate() {
-            let end = starts.get(index + 1).map_or(old.size(), |next| next.1);
-            let written =
-                LogSegment::create(files, base_offset, &self.config, CLEANED_SUFFIX).and_then(|piece| {
-                    pieces.push(Arc::clone(&piece));
-                    copy_piece(old, position..end, &piece)
-                });
-            if let Err(error) = written {
-                // If this fails too, the next start removes them.
-                let _ = pieces.iter().try_for_each(|piece| piece.remove_files());
-                return Err(files.log_dir.write_failed(&old.path(), "splitting", error));
-            }
+        if let Err(error) = self.write_pieces(old, starts, &mut pieces) {
+            // If this fails too, the next start removes them.
+            let _ = pieces.iter().try_for_each(|piece| piece.remove_files());
+            return Err(files.log_dir.write_failed(&old.path(), "splitting", error));
         }
         files.sync_folder()?;
         for piece in pieces.iter().rev() {
@@ -65,9 +69,20 @@ impl LogLoader {
         files.delete_segment(old, &self.config)?;
         files.sync_folder()?;
         for piece in &pieces {
-            files.rename_segment(piece, "")?;
+            files.rename_segment(piece, NO_SUFFIX)?;
         }
         Ok(pieces)
+    }
+
+    /// Each piece joins `pieces` before it is filled, so that the caller can remove it after an error.
+    fn write_pieces(&self, old: &LogSegment, starts: &[PieceStart], pieces: &mut Segments) -> io::Result<()> {
+        for (index, start) in starts.iter().enumerate() {
+            let end = starts.get(index + 1).map_or(old.size(), |next| next.position);
+            let piece = LogSegment::create(&self.files, start.base_offset, &self.config, CLEANED_SUFFIX)?;
+            pieces.push(Arc::clone(&piece));
+            copy_piece(old, start.position..end, &piece)?;
+        }
+        Ok(())
     }
 }
 
@@ -86,19 +101,31 @@ fn copy_piece(old: &LogSegment, range: Range<u64>, piece: &LogSegment) -> io::Re
     piece.set_modified_ms(old.modified_ms()?)
 }
 
-/// The base offset and position of each piece. A piece starts only at a batch that ends before the next batch
-/// or segment begins, so that a flipped bit in an offset splits nothing.
-fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<(i64, u64)>> {
-    let mut starts = vec![(segment.base_offset(), 0)];
+/// A piece starts only at a batch that is seen to end before the next batch or segment begins, so that a
+/// flipped bit in an offset splits nothing. The walk ends at damage, and at a batch that is out of order.
+fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<PieceStart>> {
+    let mut base_offset = segment.base_offset();
+    let mut starts = vec![PieceStart {
+        base_offset,
+        position: 0,
+    }];
     let mut scanner = segment.scan_from(0, BULK_READ_BYTES)?;
-    // The walk ends at damage, at a batch that overtakes what follows it, and at one below the last piece.
-    while let Some(PlacedBatch { header, position }) = unless_damaged(scanner.next_header())?.flatten()
-        && let Some(next) = unless_damaged(scanner.peek())?
-        && next.map(|next| next.header.base_offset).or(next_base) >= Some(header.next_offset())
-        && header.base_offset >= starts[starts.len() - 1].0
-    {
-        if !fits_in_segment(starts[starts.len() - 1].0, header.last_offset()) {
-            starts.push((header.base_offset, position));
+    // The outer `None` means damage, and the inner one the end of the segment.
+    while let Some(PlacedBatch { header, position }) = unless_damaged(scanner.next_header())?.flatten() {
+        let Some(next_batch) = unless_damaged(scanner.peek())? else {
+            break;
+        };
+        let next_start = next_batch.map(|next| next.header.base_offset).or(next_base);
+        let ends_before_next = next_start.is_some_and(|start| header.next_offset() <= start);
+        if !ends_before_next || header.base_offset < base_offset {
+            break;
+        }
+        if !fits_in_segment(base_offset, header.last_offset()) {
+            base_offset = header.base_offset;
+            starts.push(PieceStart {
+                base_offset,
+                position,
+            });
         }
     }
     Ok(starts)

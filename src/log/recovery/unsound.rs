@@ -12,12 +12,13 @@
 
 use std::io;
 
-use super::LogLoader;
+use super::{LogLoader, NO_END_OFFSET};
 use crate::log::segment::LogSegment;
 use crate::log::segment::damage::{CheckingScanner, DamagedRange};
 use crate::record::{LOG_OVERHEAD, crc_is_valid};
 
-/// No request is larger, unless `socket.request.max.bytes` was raised.
+/// A larger damaged range is not taken for an unfinished write, because no request is larger unless
+/// `socket.request.max.bytes` was raised.
 const UNFINISHED_BYTES_MAX: u64 = 100 * 1024 * 1024;
 
 impl LogLoader {
@@ -34,32 +35,38 @@ impl LogLoader {
         let is_intact = self.checkpointed.is_intact;
         // In the active segment of an intact directory, this may be the write during which the process ended.
         let is_cut_short = is_intact && next.is_none() && scanner.is_cut_short()?;
-        let is_flushed = offset < durable_end || next.is_some_and(|next| next.base_offset() == durable_end);
+        let is_whole_segment_flushed = next.is_some_and(|next| next.base_offset() == durable_end);
+        let is_flushed = offset < durable_end || is_whole_segment_flushed;
+        let is_closed_and_intact = is_intact && next.is_some();
         // Only in these three cases can the damage be something other than the loss of unflushed records.
-        if is_flushed || is_cut_short || is_intact && next.is_some() {
-            let range = scanner.skip_damage()?;
-            // The first row of the table: all of the damaged range was flushed.
-            if range.offsets.end <= durable_end {
+        let may_have_other_cause = is_flushed || is_cut_short || is_closed_and_intact;
+        if !may_have_other_cause {
+            self.give_up_intactness()?;
+            return Ok(None);
+        }
+        let range = scanner.skip_damage()?;
+        // The first row of the table: all of the damaged range was flushed.
+        if range.offsets.end <= durable_end {
+            return Ok(Some(range));
+        }
+        // The second row. It holds only if the epoch of the next sound batch is already known. Otherwise a
+        // damaged batch may have begun that epoch. The epoch would then seem to begin behind the damage, and
+        // replicas would not see where they diverge.
+        if is_intact && let Some(next) = next {
+            let epoch = match range.bytes.end < segment.size() {
+                true => scanner.next_epoch()?,
+                // The damage reaches the end of this segment, so the first batch of the next one counts.
+                false => next.check_from(0, NO_END_OFFSET)?.next_epoch()?,
+            };
+            if epoch.is_some() && epoch == self.epochs.epoch_for_offset(range.offsets.end) {
                 return Ok(Some(range));
             }
-            // The second row, if the epoch of the next sound batch is already known.
-            if let Some(next) = next.filter(|_| is_intact) {
-                let epoch = match range.bytes.end < segment.size() {
-                    true => scanner.next_epoch()?,
-                    // The damage reaches the end of this segment, so the first batch of the next one counts.
-                    false => next.check_from(0, i64::MAX)?.next_epoch()?,
-                };
-                // Replicas would not see where they diverge if an epoch seemed to begin behind the damage.
-                if epoch.is_some() && epoch == self.epochs.epoch_for_offset(range.offsets.end) {
-                    return Ok(Some(range));
-                }
-            }
-            // An unfinished write was never acknowledged, so the log ends and the directory stays intact.
-            if is_cut_short && is_unfinished(segment, &range)? {
-                return Ok(None);
-            }
         }
-        self.give_up_intactness()?;
+        // The third row. An unfinished write was never acknowledged, so with it the directory stays intact.
+        let is_unfinished_write = is_cut_short && is_unfinished(segment, &range)?;
+        if !is_unfinished_write {
+            self.give_up_intactness()?;
+        }
         Ok(None)
     }
 
@@ -86,6 +93,7 @@ fn is_unfinished(segment: &LogSegment, range: &DamagedRange) -> io::Result<bool>
         return Ok(true);
     };
     // If the checksum is right with the length that the file gives, only the length field was damaged.
+    // That field is the last 4 bytes of the `LOG_OVERHEAD`, and counts the bytes after it.
     bytes[LOG_OVERHEAD - 4..LOG_OVERHEAD].copy_from_slice(&(length as u32).to_be_bytes());
     Ok(!crc_is_valid(&bytes))
 }

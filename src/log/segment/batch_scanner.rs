@@ -131,8 +131,11 @@ impl BatchScanner {
     }
 
     pub fn next_header(&mut self) -> Result<Option<PlacedBatch>, ScanError> {
-        let batch = self.peek()?;
-        Ok(batch.inspect(|batch| self.skip(batch.header.size_in_bytes())))
+        let Some(batch) = self.peek()? else {
+            return Ok(None);
+        };
+        self.skip(batch.header.size_in_bytes());
+        Ok(Some(batch))
     }
 
     pub fn next_batch(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {

@@ -52,7 +52,9 @@ impl CheckingScanner {
             return Ok(None);
         };
         // A gap before this batch may be from compaction, or from damage to its base offset. It is damage if
-        // the next batch begins within that gap or within this batch.
+        // the next batch begins within that gap or within this batch. For example, after offset 9 a batch at
+        // 50 is damaged if the next one is at 11. A next batch at 10 proves nothing against this one, because
+        // it would leave this batch no offset at all. That is the reason for the `+ 1`.
         if header.base_offset > self.offsets.start
             && let Some(next) = unless_damaged(ahead.peek())?.flatten()
             && (self.offsets.start + 1..=header.last_offset()).contains(&next.header.base_offset)
@@ -105,20 +107,26 @@ impl CheckingScanner {
         let position = start.position();
         // The batch's own length is tried first, because a record's value may itself hold a batch.
         unless_damaged(self.scanner.next_header())?;
-        let mut end_offset = self.offset_if_damage_ends()?;
-        // That length leads to no sound batch, so one is searched for byte by byte.
-        if end_offset.is_none() {
-            self.scanner = start;
-        }
-        loop {
-            if let Some(end_offset) = end_offset {
-                return Ok(DamagedRange {
-                    bytes: position..self.scanner.position(),
-                    offsets: self.offsets.start..end_offset,
-                });
+        let end_offset = match self.offset_if_damage_ends()? {
+            Some(end_offset) => end_offset,
+            None => {
+                self.scanner = start;
+                self.skip_bytes_until_damage_ends()?
             }
+        };
+        Ok(DamagedRange {
+            bytes: position..self.scanner.position(),
+            offsets: self.offsets.start..end_offset,
+        })
+    }
+
+    /// Tries one byte after the other as the start of a batch. Returns the offset at which the log goes on.
+    fn skip_bytes_until_damage_ends(&mut self) -> io::Result<i64> {
+        loop {
             self.scanner.skip(1);
-            end_offset = self.offset_if_damage_ends()?;
+            if let Some(end_offset) = self.offset_if_damage_ends()? {
+                return Ok(end_offset);
+            }
         }
     }
 
@@ -136,8 +144,10 @@ impl CheckingScanner {
         };
         (self.scanner, self.offsets) = before;
         // The header of a compressed message of the old formats has only the offset of its last record.
-        let first_offset = (header.magic < 2).then(|| legacy::base_offset(&bytes).ok());
-        let first_offset = first_offset.flatten().unwrap_or(header.base_offset);
+        let first_offset = match header.magic < 2 {
+            true => legacy::base_offset(&bytes).unwrap_or(header.base_offset),
+            false => header.base_offset,
+        };
         Ok(Some(first_offset.clamp(self.offsets.start, header.base_offset)))
     }
 }
@@ -157,6 +167,7 @@ impl LogSegment {
     pub fn check_towards(&self, offset: i64, end_offset: i64) -> io::Result<CheckingScanner> {
         let mut indexed = self.scan_towards(offset)?;
         let mut checking = self.check_from(indexed.position(), end_offset)?;
+        // A walk from the middle of the segment expects the offsets from its first batch on.
         if indexed.position() > 0
             && let Some(batch) = unless_damaged(indexed.peek())?.flatten()
         {
@@ -196,8 +207,9 @@ impl LogSegment {
 
     /// The bytes around `offset` that are free of known damage. Fails if the offset itself is damaged.
     pub(super) fn undamaged_bytes_around(&self, offset: i64) -> Result<Range<u64>, ScanError> {
-        // A read from a gap at the end of the previous segment begins with this one's first batch. If that is
-        // damaged, an empty answer would look like the end of the log.
+        // An offset below the base offset lies in a gap at the end of the previous segment, and its read
+        // begins with this segment's first batch. If that batch is damaged, the read must fail too, because
+        // an empty answer would look like the end of the log.
         let offset = offset.max(self.base_offset);
         let mut bytes = 0..u64::MAX;
         let state = self.state.lock();

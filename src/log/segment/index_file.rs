@@ -25,7 +25,7 @@ const SEARCH_BLOCK_ENTRIES: usize = 256;
 const UNWRITTEN_MAX: usize = 64;
 const RECENT_MAX: usize = 128;
 
-/// The number of entries before the file is first read.
+/// Stands in for the number of entries until the file is first read.
 const UNKNOWN: usize = usize::MAX;
 
 /// An index file with entries of `N` bytes.
@@ -43,8 +43,9 @@ struct CachedEntries<const N: usize> {
     recent: Vec<[u8; N]>,
     /// This many entries at the end of `recent` are not in the file yet.
     unwritten: usize,
-    /// The block that the last search read, with its first slot. A lagging reader usually needs it again.
-    searched: (usize, Vec<[u8; N]>),
+    /// The block that the last search read. A lagging reader usually needs it again.
+    searched: Vec<[u8; N]>,
+    first_searched_slot: usize,
     /// Counts truncations, so that a search does not cache a block that was cut off meanwhile.
     truncations: u64,
 }
@@ -57,8 +58,24 @@ impl<const N: usize> CachedEntries<N> {
     }
 
     fn forget_searched(&mut self) {
-        self.searched = (0, Vec::new());
+        self.searched = Vec::new();
+        self.first_searched_slot = 0;
         self.truncations += 1;
+    }
+
+    /// Returns `None` if the file has to be searched. `first_recent` is the slot at which `recent` begins.
+    fn find_around(
+        &self,
+        first_recent: usize,
+        is_at_or_before: impl Fn(&[u8; N]) -> bool,
+    ) -> Option<Neighbours<N>> {
+        let count = self.recent.partition_point(&is_at_or_before);
+        if count > 0 {
+            return Some(Neighbours::of(&self.recent, first_recent, count));
+        }
+        let count = self.searched.partition_point(&is_at_or_before);
+        let has_both_neighbours = count > 0 && count < self.searched.len();
+        has_both_neighbours.then(|| Neighbours::of(&self.searched, self.first_searched_slot, count))
     }
 }
 
@@ -127,25 +144,33 @@ impl<const N: usize> IndexFile<N> {
         }
         let file = self.handle.get()?;
         let slots = (file.len()? / N as u64) as usize;
-        let is_padding = |slot: usize| self.read_written(slot).map(|entry| entry == [0; N]);
-        // Zeros can only follow the entries, so a binary search finds where they begin.
-        let mut entries = slots;
-        if slots > 0 && is_padding(slots - 1)? {
-            let (mut low, mut high) = (0, slots - 1);
-            while low < high {
-                let middle = low + (high - low) / 2;
-                if is_padding(middle)? {
-                    high = middle;
-                } else {
-                    low = middle + 1;
-                }
-            }
-            entries = low;
-        }
-        let last = entries.checked_sub(1).map(|slot| self.read_written(slot));
-        cached.reset_to(last.transpose()?);
+        let entries = self.count_before_padding(slots)?;
+        let last = match entries {
+            0 => None,
+            _ => Some(self.read_written(entries - 1)?),
+        };
+        cached.reset_to(last);
         self.entries.store(entries, Ordering::Release);
         Ok(entries)
+    }
+
+    /// Counts the entries in a file of so many `slots`. Zeros can only follow the entries, so a binary search
+    /// finds where they begin.
+    fn count_before_padding(&self, slots: usize) -> io::Result<usize> {
+        let is_padding = |slot: usize| self.read_written(slot).map(|entry| entry == [0; N]);
+        if slots == 0 || !is_padding(slots - 1)? {
+            return Ok(slots);
+        }
+        let (mut low, mut high) = (0, slots - 1);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if is_padding(middle)? {
+                high = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+        Ok(low)
     }
 
     fn read_written(&self, slot: usize) -> io::Result<[u8; N]> {
@@ -179,7 +204,8 @@ impl<const N: usize> IndexFile<N> {
         Ok(entries)
     }
 
-    /// Like `push`, but it also writes the waiting entries once they are `UNWRITTEN_MAX`.
+    /// Like `push`, but it also writes the unwritten entries once there are `UNWRITTEN_MAX` of them, and
+    /// keeps the entries in memory within `RECENT_MAX`.
     pub fn append(&self, entry: [u8; N]) -> io::Result<()> {
         let entries = self.push(entry)?;
         let mut cached = self.cached.lock();
@@ -192,6 +218,7 @@ impl<const N: usize> IndexFile<N> {
             self.entries.store(entries - 1, Ordering::Release);
             return Err(error);
         }
+        // The newest `UNWRITTEN_MAX` entries stay in memory, and they include all that are unwritten.
         if cached.recent.len() > RECENT_MAX {
             let surplus = cached.recent.len() - UNWRITTEN_MAX;
             cached.recent.drain(..surplus);
@@ -228,34 +255,37 @@ impl<const N: usize> IndexFile<N> {
         is_at_or_before: impl Fn(&[u8; N]) -> bool,
     ) -> io::Result<Neighbours<N>> {
         let entries = self.entries()?;
-        // The entries in memory are tried first. Otherwise the target lies in the slots `low..high` of the
-        // file.
-        let (mut low, mut high, guess, first_recent, truncations) = {
-            let cached = self.cached.lock();
-            let first_recent = self.entries.load(Ordering::Acquire) - cached.recent.len();
-            let count = cached.recent.partition_point(&is_at_or_before);
-            if count > 0 {
-                return Ok(Neighbours::of(&cached.recent, first_recent, count));
-            }
-            let (start, searched) = &cached.searched;
-            match searched.partition_point(&is_at_or_before) {
-                count if count > 0 && count < searched.len() => {
-                    return Ok(Neighbours::of(searched, *start, count));
-                }
-                _ => {}
-            }
-            let guess = cached.recent.last().map_or(0, |last| guess(last, entries));
-            (0, first_recent, guess, first_recent, cached.truncations)
-        };
-        // The block around the guess is tried next. If the target is not inside, it still narrows the range.
+        let cached = self.cached.lock();
+        let first_recent = self.entries.load(Ordering::Acquire) - cached.recent.len();
+        if let Some(around) = cached.find_around(first_recent, &is_at_or_before) {
+            return Ok(around);
+        }
+        let guessed_slot = cached.recent.last().map_or(0, |last| guess(last, entries));
+        let truncations = cached.truncations;
+        drop(cached);
+        self.search_file(first_recent, guessed_slot, truncations, is_at_or_before)
+    }
+
+    /// Searches the slots below `first_recent` without the lock. `truncations` was counted under the lock.
+    fn search_file(
+        &self,
+        first_recent: usize,
+        guessed_slot: usize,
+        truncations: u64,
+        is_at_or_before: impl Fn(&[u8; N]) -> bool,
+    ) -> io::Result<Neighbours<N>> {
+        // The target lies in the slots `low..high`.
+        let (mut low, mut high) = (0, first_recent);
+        // The block around the guess is tried first. If the target is not inside, it still narrows the range.
         if high > SEARCH_BLOCK_ENTRIES {
             // Most of the block lies after the guess, because readers move forward.
-            let start = guess
+            let start = guessed_slot
                 .saturating_sub(SEARCH_BLOCK_ENTRIES / 4)
                 .min(high - SEARCH_BLOCK_ENTRIES);
             let block = self.read_block(start..start + SEARCH_BLOCK_ENTRIES)?;
             match block.partition_point(&is_at_or_before) {
                 0 => high = start,
+                // The block's last entry stays in the range, because it may be the one before the target.
                 count if count == block.len() => low = start + count - 1,
                 count => return Ok(self.cache_block(start, block, count, truncations)),
             }
@@ -291,16 +321,19 @@ impl<const N: usize> IndexFile<N> {
             return around;
         }
         let first_recent = self.entries.load(Ordering::Acquire) - cached.recent.len();
+        // If the block ends where the recent entries begin, the first of those follows its last entry.
         if around.after.is_none() && start + block.len() == first_recent {
             around.after = cached.recent.first().copied();
         }
-        cached.searched = (start, block);
+        cached.searched = block;
+        cached.first_searched_slot = start;
         around
     }
 
     /// Keeps the leading entries that satisfy `is_kept`. It writes nothing, so it works on a full disk.
     pub fn retain(&self, is_kept: impl Fn(&[u8; N]) -> bool) -> io::Result<()> {
         let known = self.entries()?;
+        // The cut is guessed to lie at the end.
         let last_kept = self.find_around(|_, entries| entries, is_kept)?.before;
         let kept = last_kept.map_or(0, |(slot, _)| slot + 1);
         let mut cached = self.cached.lock();
@@ -319,7 +352,8 @@ impl<const N: usize> IndexFile<N> {
         self.handle.get()?.set_len((kept * N) as u64)
     }
 
-    /// Empties the file, or creates it. Returns false, without opening it, if it was empty already.
+    /// Empties the file, or creates it. Returns whether that has changed the file. A file that is empty
+    /// already is not opened.
     pub fn reset(&self) -> io::Result<bool> {
         let mut cached = self.cached.lock();
         self.entries.store(0, Ordering::Release);
@@ -331,7 +365,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(!is_empty)
     }
 
-    /// Writes the pending entries, and cuts off the zeros of Kafka's preallocation.
+    /// Writes the unwritten entries, and cuts off the zeros of Kafka's preallocation.
     pub fn trim_to_valid_size(&self) -> io::Result<()> {
         let expected = (self.entries()? * N) as u64;
         self.write_unwritten(&mut self.cached.lock())?;
@@ -341,7 +375,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
-    /// If the disk is full, this fails and the entries stay pending.
+    /// If the disk is full, this fails and the entries stay in memory, still unwritten.
     pub fn write_pending(&self) -> io::Result<()> {
         self.write_unwritten(&mut self.cached.lock())
     }

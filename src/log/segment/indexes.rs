@@ -11,8 +11,9 @@
 //! | any | an index is unreadable or wrong | Unusable |
 //! | any | `start_rebuild` | Rebuilding |
 //!
-//! Below the recovery point, a start rebuilds indexes only if a file is missing. The offset index therefore
-//! serves as the mark of completeness: a rebuild removes it first and gives the new one its name last.
+//! Below the recovery point, a start rebuilds indexes only if a file is missing. So a rebuild first removes
+//! the offset index, writes the new one as `.rebuilt`, and gives it its name last. If a crash interrupts
+//! that, the next start finds no offset index and rebuilds again.
 
 use std::io;
 
@@ -87,8 +88,9 @@ impl LogSegment {
         Ok(self.with_indexes(sizes)?.unwrap_or_default())
     }
 
-    /// Raises `max`, the largest timestamp so far, by the batch. As in Kafka, the batch gets index entries if
-    /// more than `index.interval.bytes` lie between the last indexed batch and this one.
+    /// As in Kafka, the batch gets index entries if more than `index.interval.bytes` lie between the last
+    /// indexed batch and this one. The caller carries `max`, the segment's largest timestamp so far, from
+    /// batch to batch, and this method raises it if the batch has a larger one.
     pub fn index_batch(&self, batch: &PlacedBatch, max: &mut TimestampOffset) -> io::Result<()> {
         max.raise_to(&batch.header);
         let mut distance = self.state.lock().bytes_since_index_entry;
@@ -101,6 +103,7 @@ impl LogSegment {
             });
             match added {
                 Ok(_) => distance = 0,
+                // The distance stays above the interval, so the next batch tries again.
                 Err(error) if is_no_space(&error) => {}
                 Err(error) => return Err(error),
             }
@@ -124,8 +127,12 @@ impl LogSegment {
         Ok(())
     }
 
-    /// Empties both indexes and the transaction index for a recovery. `is_durable` says that the segment lies
-    /// below the recovery point, where the next start would not repeat an interrupted recovery.
+    /// Empties both indexes and the transaction index for a recovery. If the `.log` file is large enough for
+    /// preallocation, this also sets its tail to `Unknown`, so that any space behind its end is released
+    /// later.
+    ///
+    /// `is_durable` says that the segment lies below the recovery point, where the next start would not
+    /// repeat an interrupted recovery.
     pub fn start_recovery(&self, is_durable: bool) -> io::Result<()> {
         if self.size() >= PREALLOCATE_FROM {
             // A killed process may have left disk space preallocated behind the end of a file of this size.
@@ -134,10 +141,15 @@ impl LogSegment {
         if is_durable {
             self.start_rebuild()?;
         } else {
-            let changed = self.offset_index.file().reset()? | self.time_index.file().reset()?;
-            // After two crashes in a row, an index may be empty in the page cache only. An empty segment is
-            // spared the sync, because `has_stale_indexes` covers it.
-            let needs_sync = changed || self.size() > 0 || self.txn_index.is_present();
+            let had_offsets = self.offset_index.file().reset()?;
+            let had_times = self.time_index.file().reset()?;
+            // An index that looks empty may still need a sync. An earlier recovery may have emptied it
+            // without one, and a power loss would then bring the old entries back. A segment without batches
+            // can take that risk, because `has_stale_indexes` finds such entries at the next start. That
+            // check ignores the transaction index, which is emptied below, and which `flush_indexes` does not
+            // sync in the state `Synced`. So a present transaction index also calls for a sync.
+            let has_content = self.size() > 0 || self.txn_index.is_present();
+            let needs_sync = had_offsets || had_times || has_content;
             self.state.lock().indexes = match needs_sync {
                 true => IndexState::Unsynced,
                 false => IndexState::Synced,
@@ -165,8 +177,8 @@ impl LogSegment {
         self.log.sync_folder()
     }
 
-    /// Writes the entries that wait in memory. Unusable indexes are left for the next start to rebuild. To
-    /// make it do so, this removes the offset index.
+    /// Writes the entries that wait in memory. If the indexes are unusable, it removes the offset index
+    /// instead, so that the next start rebuilds them.
     pub fn write_pending_entries(&self) -> io::Result<()> {
         self.handles()
             .try_for_each(|handle| handle.check_no_sync_failed())?;
@@ -175,30 +187,29 @@ impl LogSegment {
             self.offset_index.file().write_pending()?;
             self.time_index.file().write_pending()
         })?;
-        written.map_or_else(|| self.remove_offset_index(), Ok)
+        match written {
+            Some(()) => Ok(()),
+            None => self.remove_offset_index(),
+        }
     }
 
     /// Makes all three indexes durable.
     pub fn flush_indexes(&self) -> io::Result<()> {
         self.write_pending_entries()?;
-        // The state changes before the sync, so that an entry that is added meanwhile counts as unsynced.
+        // The state becomes `Synced` before the sync, so that an entry that is added meanwhile makes it
+        // `Unsynced` again.
         let was_unsynced = self.change_index_state(IndexState::Unsynced, IndexState::Synced);
-        if !was_unsynced && !self.has_unsynced_indexes() {
+        // `has_unsynced_indexes` is true in every state but `Synced`. So it also covers `Rebuilding` and
+        // `Unusable`, which the line above leaves as they are. With `Unusable`, only the transaction index is
+        // synced.
+        let needs_sync = was_unsynced || self.has_unsynced_indexes();
+        if !needs_sync {
             return Ok(());
         }
         let synced = self.with_indexes(|| {
             self.offset_index.file().sync()?;
             self.time_index.file().sync()
         });
-        // A sync that finds no space may have lost pages for good, so callers must not retry it. They would
-        // if they saw that kind of error.
-        let hide_no_space = |error| {
-            if is_no_space(&error) {
-                io::Error::other(error)
-            } else {
-                error
-            }
-        };
         synced
             .and_then(|_| self.txn_index.sync())
             .map_err(hide_no_space)?;
@@ -207,5 +218,15 @@ impl LogSegment {
             self.change_index_state(IndexState::Rebuilding, IndexState::Synced);
         }
         Ok(())
+    }
+}
+
+/// A sync that finds no space may have lost pages for good, so it must not be retried. Callers do retry after
+/// a full disk, so the error gets another kind.
+fn hide_no_space(error: io::Error) -> io::Error {
+    if is_no_space(&error) {
+        io::Error::other(error)
+    } else {
+        error
     }
 }

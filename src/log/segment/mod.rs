@@ -44,6 +44,8 @@ use crate::record::BatchHeader;
 const PREALLOCATE_FROM: u64 = 1024 * 1024;
 const PREALLOCATE_MAX: u64 = 16 * 1024 * 1024;
 
+const NEVER_SCRUBBED: i64 = i64::MIN;
+
 /// A log's segments in the order of their base offsets. The last one is the active segment.
 pub(crate) type Segments = Vec<Arc<LogSegment>>;
 
@@ -67,8 +69,7 @@ enum FileTail {
     Torn,
 }
 
-/// The changing state of a segment. Any `tail` can go with any `indexes`, because they describe different
-/// files. Its lock is never held during I/O.
+/// The changing state of a segment. Its lock is never held during I/O.
 #[derive(Debug, Default)]
 struct SegmentState {
     tail: FileTail,
@@ -78,6 +79,7 @@ struct SegmentState {
     /// Both timestamps are `None` until they are first needed.
     first_batch_timestamp: Option<i64>,
     max_timestamp: Option<TimestampOffset>,
+    /// The segment's size when `check_idle` was last called.
     size_at_idle_check: Option<u64>,
     /// The stretches in which batches were found to be corrupt or missing.
     damage: Vec<DamagedRange>,
@@ -97,7 +99,7 @@ pub(crate) struct LogSegment {
     roll_jitter_ms: i64,
     state: Mutex<SegmentState>,
     /// When the scrub, the background search for damage, last read the segment, on the monotonic clock;
-    /// `i64::MIN` if it has not.
+    /// `NEVER_SCRUBBED` if it has not.
     pub scrubbed_ms: AtomicI64,
 }
 
@@ -119,7 +121,7 @@ impl LogSegment {
                 created_ms: files.now_ms(),
                 ..SegmentState::default()
             }),
-            scrubbed_ms: AtomicI64::new(i64::MIN),
+            scrubbed_ms: AtomicI64::new(NEVER_SCRUBBED),
         }
     }
 
@@ -130,7 +132,8 @@ impl LogSegment {
         config: &LogConfig,
         suffix: &'static str,
     ) -> io::Result<Arc<Self>> {
-        let segment = Self::new(files, base_offset, config, false);
+        let has_txn_index = false;
+        let segment = Self::new(files, base_offset, config, has_txn_index);
         segment.handles().for_each(|handle| handle.set_suffix(suffix));
         segment.mark_indexes_unsynced();
         let create_files = || {
@@ -142,8 +145,11 @@ impl LogSegment {
             segment.time_index.file().create()?;
             segment.log.create()
         };
-        // If the removal fails too, the next start deals with the empty files.
-        create_files().inspect_err(|_| drop(segment.remove_files()))?;
+        if let Err(error) = create_files() {
+            // If the removal fails too, the next start deals with the empty files.
+            let _ = segment.remove_files();
+            return Err(error);
+        }
         Ok(Arc::new(segment))
     }
 
@@ -197,6 +203,7 @@ impl LogSegment {
     /// If the disk is full, the segment stays as it was.
     pub fn append(&self, batches: &[(BatchHeader, Bytes)], parts: &[&[u8]]) -> io::Result<()> {
         self.cut_torn_tail()?;
+        // Aborted transactions that a full disk has kept out of the index are written first.
         self.txn_index.write_pending()?;
         let mut max_timestamp = self.max_timestamp()?;
         let mut position = self.size();
@@ -250,11 +257,15 @@ impl LogSegment {
             _ => return,
         };
         let step = (size / 4).min(PREALLOCATE_MAX).max(length);
-        let tail = match has_plenty_of_space().then(|| self.file()?.reserve(from, step)) {
-            // A disk that is short of space is asked again after `step` bytes.
-            None | Some(Ok(())) => FileTail::Preallocated(from + step),
-            Some(Err(_)) => FileTail::Unknown,
-        };
+        // A disk that is short of space is left alone. The bytes are noted as preallocated all the same, so
+        // that `has_plenty_of_space` is called again only after `step` bytes.
+        let mut tail = FileTail::Preallocated(from + step);
+        if has_plenty_of_space() {
+            let reserved = self.file().and_then(|file| file.reserve(from, step));
+            if reserved.is_err() {
+                tail = FileTail::Unknown;
+            }
+        }
         self.state.lock().tail = tail;
     }
 
@@ -310,8 +321,8 @@ impl LogSegment {
         self.release_preallocated_space()
     }
 
-    /// Seals the active segment at a shutdown. One whose largest timestamp this process never needed has had
-    /// no append, so it is sealed already.
+    /// Seals the active segment at a shutdown. Every append sets `max_timestamp`. While that is `None`, this
+    /// process has not appended to the segment, so the segment is sealed already.
     pub fn seal_if_used(&self) -> io::Result<()> {
         if self.state.lock().max_timestamp.is_some() {
             self.seal()?;
@@ -322,28 +333,29 @@ impl LogSegment {
     /// Returns the first offset and the position from which a truncation to `offset` removes everything.
     /// It changes nothing, so damage that it meets cannot leave a truncation half done.
     pub fn find_cut(&self, offset: i64) -> Result<(i64, u64), ScanError> {
-        // A gap is a damaged range whose records were lost without a trace. It has no bytes, so no search
-        // meets it. Like other damage it is cut off as a whole, or its rest would no longer be known as lost.
+        // If `offset` lies in a damaged range, the cut moves down to the start of that range. Otherwise the
+        // log would end within the range, and the range's lower part would no longer be known as lost. A gap
+        // is a damaged range without bytes. `translate_offset` reports no gaps, so they are looked for here.
         let is_cut_gap = |range: &DamagedRange| range.bytes.is_empty() && range.offsets.contains(&offset);
         let gap = self.damaged_ranges().into_iter().find(is_cut_gap);
         let offset = gap.map_or(offset, |gap| gap.offsets.start);
-        let cut = match self.translate_offset(offset) {
+        let (offset, position) = match self.translate_offset(offset) {
             Ok(batch) => (offset, batch.map_or(self.size(), |batch| batch.position)),
             Err(ScanError::Damaged(range)) => (range.offsets.start, range.bytes.start),
             Err(error) => return Err(error),
         };
         // A cut that keeps some batches needs the transaction index. It is read now, so that damage to it
         // shows before anything is changed.
-        if cut.1 > 0 {
+        if position > 0 {
             self.txn_index.all()?;
         }
-        Ok(cut)
+        Ok((offset, position))
     }
 
     /// Durably removes everything from the result of `find_cut` on.
     pub fn truncate(&self, (offset, position): (i64, u64), now_ms: i64) -> io::Result<()> {
         if position == 0 && !self.damaged_ranges().is_empty() {
-            // The file may be missing or belong to another user.
+            // The damage may be that the file is missing or belongs to another user, so it is made anew.
             self.log.remove()?;
             self.log.create()?;
         }
@@ -357,21 +369,24 @@ impl LogSegment {
             self.time_index.truncate_to(offset)
         })?;
         self.set_size(position)?;
-        self.scrubbed_ms.store(i64::MIN, Ordering::Relaxed);
-        {
-            // Only damage below the cut stays. The second term drops an empty range at the cut itself.
-            let mut state = self.state.lock();
-            state
-                .damage
-                .retain(|range| range.offsets.end <= offset && range.offsets.start < offset);
-            state.bytes_since_index_entry = 0;
-            if position == 0 {
-                state.created_ms = now_ms;
-                state.first_batch_timestamp = None;
-            }
-        }
+        self.scrubbed_ms.store(NEVER_SCRUBBED, Ordering::Relaxed);
+        self.forget_truncated(offset, position, now_ms);
         self.recompute_max_timestamp()?;
         self.flush_log()
+    }
+
+    /// Drops what `state` knows about the batches that were cut off at `offset` and `position`.
+    fn forget_truncated(&self, offset: i64, position: u64, now_ms: i64) {
+        let mut state = self.state.lock();
+        // Only damage below the cut stays. The second term drops an empty range at the cut itself.
+        state
+            .damage
+            .retain(|range| range.offsets.end <= offset && range.offsets.start < offset);
+        state.bytes_since_index_entry = 0;
+        if position == 0 {
+            state.created_ms = now_ms;
+            state.first_batch_timestamp = None;
+        }
     }
 
     /// Makes the records durable.
@@ -417,9 +432,9 @@ impl LogSegment {
         self.handles().try_for_each(|handle| handle.change_suffix(suffix))
     }
 
-    /// True if the `.log` file already has the suffix `.deleted`. A long truncation renames segments that the
-    /// log still lists, and the deletion of an older segment with the same name may then take their files. So
-    /// a missing file of such a segment is no damage.
+    /// True if the `.log` file already has the suffix `.deleted`, which a truncation of many segments gives
+    /// it while the log still lists the segment. Such a file may vanish without a fault of the disk: an older
+    /// segment with the same base offset may be waiting for its deletion, which removes files of that name.
     pub(crate) fn is_named_as_deleted(&self) -> bool {
         self.path().to_string_lossy().ends_with(DELETED_SUFFIX)
     }

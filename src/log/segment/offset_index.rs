@@ -44,7 +44,8 @@ fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
 impl OffsetIndex {
     /// The last entry at or below `target`, or the segment's start if there is none.
     pub fn lookup(&self, target: i64) -> io::Result<OffsetPosition> {
-        Ok(self.lookup_around(target)?.0)
+        let (before, _) = self.lookup_around(target)?;
+        Ok(before)
     }
 
     /// Returns the result of `lookup` and the entry after it.
@@ -60,9 +61,9 @@ impl OffsetIndex {
         if last.offset <= target {
             return Ok((last, None));
         }
-        let guess = |last: &[u8; ENTRY_SIZE], entries| {
-            let last_offset = self.parse(last).offset;
-            estimate_slot(target - self.base_offset, last_offset - self.base_offset, entries)
+        let guess = |last_entry: &[u8; ENTRY_SIZE], entry_count| {
+            let offset_span = self.parse(last_entry).offset - self.base_offset;
+            estimate_slot(target - self.base_offset, offset_span, entry_count)
         };
         let found = self
             .file
@@ -81,6 +82,7 @@ impl OffsetIndex {
 
     /// Adds the batch at `position` whose last offset is `offset`. It must follow the last entry.
     pub fn append(&self, offset: i64, position: u32) -> io::Result<()> {
+        // For an empty index `last_offset` gives the base offset, which the first entry may still have.
         if offset <= self.last_offset()? && self.file.entries()? > 0 {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,

@@ -13,35 +13,39 @@ use crate::io::disk::{FileSlice, TruncationGuard};
 use crate::log::FetchDataInfo;
 use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD};
 
-/// The first batch of an append. The upper half of the number is its base offset less that of the segment,
-/// and the lower half its position. With all bits set, it names no offset that a segment can hold.
+/// Where the first batch of the last append lies, packed into one atomic. The upper 32 bits hold its offset
+/// relative to the segment's base offset, and the lower 32 bits its position.
 #[derive(Debug)]
 pub(super) struct LastAppend(AtomicU64);
 
+/// No batch packs to this value, because a relative offset is at most `i32::MAX`.
+const NO_APPEND: u64 = u64::MAX;
+
 impl Default for LastAppend {
     fn default() -> Self {
-        Self(AtomicU64::new(u64::MAX))
+        Self(AtomicU64::new(NO_APPEND))
     }
 }
 
 impl LastAppend {
     pub(super) fn set(&self, relative_offset: i64, position: u64) {
-        match (i32::try_from(relative_offset), u32::try_from(position)) {
-            (Ok(0..), Ok(_)) => self
-                .0
-                .store((relative_offset as u64) << 32 | position, Ordering::Release),
-            _ => self.forget(),
-        }
+        let fits = (0..=i64::from(i32::MAX)).contains(&relative_offset) && position <= u64::from(u32::MAX);
+        let packed = match fits {
+            true => ((relative_offset as u64) << 32) | position,
+            false => NO_APPEND,
+        };
+        self.0.store(packed, Ordering::Release);
     }
 
     pub(super) fn forget(&self) {
-        self.0.store(u64::MAX, Ordering::Release);
+        self.0.store(NO_APPEND, Ordering::Release);
     }
 
+    /// Returns the position if the last append began at this offset.
     fn position_of(&self, relative_offset: i64) -> Option<u64> {
-        let both = self.0.load(Ordering::Acquire);
-        (i32::try_from(relative_offset).ok().map(i64::from) == Some((both >> 32) as i64))
-            .then_some(both & u64::from(u32::MAX))
+        let packed = self.0.load(Ordering::Acquire);
+        let (appended_offset, position) = ((packed >> 32) as i64, packed & u64::from(u32::MAX));
+        (packed != NO_APPEND && appended_offset == relative_offset).then_some(position)
     }
 }
 
@@ -61,9 +65,9 @@ impl LogSegment {
         if let Some(entry) = entry.filter(|entry| u64::from(entry.position) > min_position) {
             let mut scanner = self.scan_from(entry.position.into(), HEADER_READ_BYTES)?;
             let batch = unless_damaged(scanner.peek())?.flatten();
-            if batch
-                .is_some_and(|batch| (self.base_offset..=entry.offset).contains(&batch.header.base_offset))
-            {
+            // An entry holds the last offset of its batch, so the batch must not begin above it.
+            let possible_bases = self.base_offset..=entry.offset;
+            if batch.is_some_and(|batch| possible_bases.contains(&batch.header.base_offset)) {
                 return Ok(scanner);
             }
             self.mark_indexes_unusable();
@@ -78,8 +82,8 @@ impl LogSegment {
         let read = self.file().ok()?.read_at(&mut bytes, position).ok()?;
         let header = BatchHeader::parse(&bytes[..read]).ok()?;
         let batch = PlacedBatch { header, position };
-        ((header.base_offset..=header.last_offset()).contains(&offset) && batch.end() <= self.size())
-            .then_some(batch)
+        let holds_offset = (header.base_offset..=header.last_offset()).contains(&offset);
+        (holds_offset && batch.end() <= self.size()).then_some(batch)
     }
 
     /// Finds the first batch whose last offset is at or above `offset`.
@@ -93,13 +97,14 @@ impl LogSegment {
             return Ok(Some(batch));
         }
         let entries = self.with_indexes(|| self.offset_index.lookup_around(offset))?;
-        // If batches are large, each has an entry, and the entry after the offset saves a read. It is tried
-        // if it lies more than one read behind the start of the walk, and used if its batch holds the offset.
-        if let Some((before, Some(after))) = entries
-            && u64::from(after.position) > min_position.max(before.position.into()) + HEADER_READ_BYTES as u64
-            && let Some(batch) = self.batch_holding(offset, after.position.into())
-        {
-            return Ok(Some(batch));
+        // If batches are large, each has an index entry, and the entry after the offset may point right at
+        // the wanted batch. That is worth a try if the walk below would need more than one read to get there.
+        if let Some((before, Some(after))) = entries {
+            let walk_start = min_position.max(before.position.into());
+            let is_far = u64::from(after.position) > walk_start + HEADER_READ_BYTES as u64;
+            if is_far && let Some(batch) = self.batch_holding(offset, after.position.into()) {
+                return Ok(Some(batch));
+            }
         }
         let mut scanner = self.scan_from_entry(entries.map(|(before, _)| before), min_position)?;
         while let Some(batch) = scanner.next_header()? {
@@ -154,6 +159,7 @@ impl LogSegment {
             0 => return Ok(next_offset),
             // One read covers the whole file, which is cheaper than opening the index.
             size if size <= HEADER_READ_BYTES as u64 => self.scan_from(0, HEADER_READ_BYTES)?,
+            // This walk begins at the last entry of the index.
             _ => self.scan_towards(i64::MAX)?,
         };
         while let Some(batch) = scanner.next_header()? {

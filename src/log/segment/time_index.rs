@@ -72,17 +72,22 @@ impl TimeIndex {
 
     /// Adds an entry if the timestamp is above that of the last entry.
     pub fn maybe_append(&self, timestamp: i64, offset: i64) -> io::Result<()> {
-        let entry = self.next_entry(timestamp, offset)?;
-        entry.map_or(Ok(()), |entry| self.file.append(entry))
+        if let Some(entry) = self.next_entry(timestamp, offset)? {
+            self.file.append(entry)?;
+        }
+        Ok(())
     }
 
     /// Adds the segment's largest timestamp. Unlike other entries, this one must survive a full disk, so
     /// `push` adds it in memory only, and it is written later.
     pub fn append_last(&self, max: TimestampOffset) -> io::Result<()> {
-        let entry = self.next_entry(max.timestamp, max.offset)?;
-        entry.map_or(Ok(()), |entry| self.file.push(entry).map(drop))
+        if let Some(entry) = self.next_entry(max.timestamp, max.offset)? {
+            self.file.push(entry)?;
+        }
+        Ok(())
     }
 
+    /// Encodes an entry. Returns `None` if it would not raise the timestamp, and fails if it goes backwards.
     fn next_entry(&self, timestamp: i64, offset: i64) -> io::Result<Option<[u8; ENTRY_SIZE]>> {
         let last = self.last_entry()?;
         if self.file.entries()? > 0 && (offset < last.offset || timestamp < last.timestamp) {

@@ -8,7 +8,8 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::LogSegment;
-use super::batch_scanner::{PlacedBatch, ScanError, unless_damaged};
+use super::batch_scanner::{BatchScanner, PlacedBatch, ScanError, unless_damaged};
+use super::damage::DamagedRange;
 use super::time_index::TimestampOffset;
 use crate::log::TimestampAndOffset;
 use crate::record::effort::Allowance;
@@ -34,10 +35,16 @@ impl LogSegment {
         }
         let none = self.time_index.no_entry();
         let mut max = self.confirmed_entry(|| self.time_index.last_entry())?;
+        let has_timestamps = || {
+            self.first_batch_timestamp()
+                .map(|first| first.is_some_and(|ms| ms >= 0))
+        };
         // If the index has no entry to go by, the batches are read, unless they have no timestamps anyway.
-        if max == none && (self.has_unusable_indexes() || self.first_batch_timestamp()? >= Some(0)) {
-            // Such an index must be rebuilt, unless an append that ran meanwhile explains why it was empty.
-            if self.state.lock().max_timestamp.is_none() {
+        if max == none && (self.has_unusable_indexes() || has_timestamps()?) {
+            // The index should have had an entry, so it is marked for a rebuild. But if a concurrent append
+            // has only just added the batches, the index was rightly empty.
+            let was_appended_meanwhile = self.state.lock().max_timestamp.is_some();
+            if !was_appended_meanwhile {
                 self.mark_indexes_unusable();
             }
             max = self.max_timestamp_after(none)?;
@@ -74,13 +81,20 @@ impl LogSegment {
         let Some(entry) = self.with_indexes(lookup)?.filter(|entry| *entry != none) else {
             return Ok(none);
         };
-        // Neither a damaged batch nor the header of an old format can contradict the entry.
-        let confirms = |PlacedBatch { header, .. }| {
-            header.magic < 2 || header.base_offset <= entry.offset && header.max_timestamp == entry.timestamp
+        let Some(batch) = unless_damaged(self.translate_offset(entry.offset))? else {
+            // A damaged batch cannot contradict the entry.
+            return Ok(entry);
         };
-        if unless_damaged(self.translate_offset(entry.offset))?
-            .is_none_or(|batch| batch.is_some_and(confirms))
-        {
+        let is_confirmed = match batch {
+            // The header of an old format cannot contradict the entry either.
+            Some(PlacedBatch { header, .. }) if header.magic < 2 => true,
+            Some(PlacedBatch { header, .. }) => {
+                header.base_offset <= entry.offset && header.max_timestamp == entry.timestamp
+            }
+            // The segment ends before the entry's offset.
+            None => false,
+        };
+        if is_confirmed {
             return Ok(entry);
         }
         self.mark_indexes_unusable();
@@ -97,7 +111,7 @@ impl LogSegment {
     }
 
     /// Passes `visit` the batches that may have a record at or above both `timestamp` and `min_offset`, until
-    /// it has a result. It skips known damage.
+    /// `visit` breaks with the result. Known damage is skipped.
     pub fn visit_batches_by_time(
         &self,
         timestamp: i64,
@@ -109,12 +123,7 @@ impl LogSegment {
         let mut scanner = self.scan_towards(entry.offset.max(min_offset))?;
         let damage = self.damaged_ranges();
         loop {
-            while let Some(range) = damage
-                .iter()
-                .find(|range| range.bytes.contains(&scanner.position()))
-            {
-                scanner.skip((range.bytes.end - scanner.position()) as usize);
-            }
+            skip_known_damage(&mut scanner, &damage);
             let Some(PlacedBatch { header, .. }) = scanner.peek()? else {
                 return Ok(None);
             };
@@ -130,5 +139,14 @@ impl LogSegment {
                 return Ok(found);
             }
         }
+    }
+}
+
+fn skip_known_damage(scanner: &mut BatchScanner, damage: &[DamagedRange]) {
+    while let Some(range) = damage
+        .iter()
+        .find(|range| range.bytes.contains(&scanner.position()))
+    {
+        scanner.skip((range.bytes.end - scanner.position()) as usize);
     }
 }

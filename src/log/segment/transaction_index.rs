@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Buf;
+use bytes::{Buf, BufMut};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::LogSegment;
@@ -52,27 +52,31 @@ impl AbortedTxn {
 
     pub(crate) fn encode(&self) -> [u8; ENTRY_SIZE] {
         let mut entry = [0u8; ENTRY_SIZE];
-        entry[..2].copy_from_slice(&CURRENT_VERSION.to_be_bytes());
-        let fields = [
-            self.producer_id,
-            self.first_offset,
-            self.last_offset,
-            self.last_stable_offset,
-        ];
-        for (index, field) in fields.iter().enumerate() {
-            entry[2 + index * 8..10 + index * 8].copy_from_slice(&field.to_be_bytes());
-        }
+        let mut rest = &mut entry[..];
+        rest.put_i16(CURRENT_VERSION);
+        rest.put_i64(self.producer_id);
+        rest.put_i64(self.first_offset);
+        rest.put_i64(self.last_offset);
+        rest.put_i64(self.last_stable_offset);
         entry
     }
 
     pub(crate) fn decode(mut entry: &[u8]) -> Option<Self> {
-        let mut txn = (entry.len() == ENTRY_SIZE && entry.get_i16() == CURRENT_VERSION).then(|| Self {
+        if entry.len() != ENTRY_SIZE {
+            return None;
+        }
+        let version = entry.get_i16();
+        if version != CURRENT_VERSION {
+            return None;
+        }
+        let mut txn = Self {
             producer_id: entry.get_i64(),
             first_offset: entry.get_i64(),
             last_offset: entry.get_i64(),
             last_stable_offset: entry.get_i64(),
-        })?;
-        // An Apache Kafka follower may record the start of a transaction that came later in the same fetch.
+        };
+        // The last stable offset can be at most the offset after the marker. An Apache Kafka follower may
+        // have stored a higher one: the start of a transaction that came later in the same fetch.
         txn.last_stable_offset = txn.last_stable_offset.min(txn.last_offset.saturating_add(1));
         Some(txn)
     }
@@ -109,6 +113,28 @@ impl BlockSummary {
     }
 }
 
+/// Collects the aborted transactions that overlap `offsets`, from entries that come in order.
+struct OverlapSearch {
+    offsets: Range<i64>,
+    found: Vec<AbortedTxn>,
+    /// No later entry can overlap, because the last stable offset has reached the end of `offsets`.
+    is_complete: bool,
+}
+
+impl OverlapSearch {
+    fn collect_from(&mut self, entries: &[AbortedTxn]) {
+        for txn in entries {
+            if txn.last_offset >= self.offsets.start && txn.first_offset < self.offsets.end {
+                self.found.push(*txn);
+            }
+            if txn.last_stable_offset >= self.offsets.end {
+                self.is_complete = true;
+                return;
+            }
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct TransactionIndex {
     handle: Arc<FileHandle>,
@@ -119,7 +145,8 @@ pub(crate) struct TransactionIndex {
     pending: Mutex<Vec<AbortedTxn>>,
     /// Held while pending entries are written or truncated.
     writing: Mutex<()>,
-    /// The file's leading blocks. The file shrinks only under this lock, which appends never take.
+    /// Describes the file's full blocks, from the first on. The file shrinks only under this lock, which
+    /// appends never take.
     summaries: RwLock<Vec<BlockSummary>>,
     was_found_damaged: AtomicBool,
 }
@@ -151,7 +178,7 @@ impl TransactionIndex {
 
     /// Returns all entries. Fails with `InvalidData` if the file is damaged.
     pub fn all(&self) -> io::Result<Vec<AbortedTxn>> {
-        // The pending entries come first, so that one that is written meanwhile is not missed.
+        // The pending entries are copied before the file is read, so that none is missed on its way there.
         let mut pending = self.pending.lock().clone();
         let mut all = self.written()?;
         pending.retain(|txn| !all.contains(txn));
@@ -160,10 +187,11 @@ impl TransactionIndex {
     }
 
     fn written(&self) -> io::Result<Vec<AbortedTxn>> {
-        self.read_file(i64::MAX)?.ok_or_else(|| self.damaged())
+        self.read_file(i64::MAX)?.ok_or_else(|| self.report_damage())
     }
 
-    fn damaged(&self) -> io::Error {
+    /// Notes and logs the damage once, and returns the error for the caller.
+    fn report_damage(&self) -> io::Error {
         if !self.was_found_damaged.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 "{} is damaged or unreadable, and read_committed fetches that need it get \
@@ -183,17 +211,23 @@ impl TransactionIndex {
     ) -> io::Result<Vec<AbortedTxn>> {
         let mut bytes = [0u8; BLOCK_SIZE];
         let read = file.read_at(&mut bytes, (number * BLOCK_SIZE) as u64)?;
-        let decoded = bytes[..read].chunks_exact(ENTRY_SIZE).map(AbortedTxn::decode);
         // `previous` is checked with the block, so that the order also holds across blocks, and then dropped.
-        let entries: Option<Vec<_>> = previous.map(Some).into_iter().chain(decoded).collect();
-        let entries = entries.filter(|entries| are_possible(entries, self.base_offset..i64::MAX));
-        let mut entries = entries.ok_or_else(|| self.damaged())?;
-        entries.drain(..usize::from(previous.is_some()));
+        let mut entries: Vec<AbortedTxn> = Vec::new();
+        entries.extend(previous);
+        for entry in bytes[..read].chunks_exact(ENTRY_SIZE) {
+            entries.push(AbortedTxn::decode(entry).ok_or_else(|| self.report_damage())?);
+        }
+        if !are_possible(&entries, self.base_offset..i64::MAX) {
+            return Err(self.report_damage());
+        }
+        if previous.is_some() {
+            entries.remove(0);
+        }
         Ok(entries)
     }
 
     /// Returns the summaries, after adding those of the blocks that have become full.
-    fn summaries(&self, file: &dyn DiskFile) -> io::Result<RwLockReadGuard<'_, Vec<BlockSummary>>> {
+    fn update_summaries(&self, file: &dyn DiskFile) -> io::Result<RwLockReadGuard<'_, Vec<BlockSummary>>> {
         let full_blocks = || file.len().map(|length| (length / BLOCK_SIZE as u64) as usize);
         let summaries = self.summaries.read();
         if summaries.len() == full_blocks()? {
@@ -231,9 +265,13 @@ impl TransactionIndex {
 
     /// True if the file holds only whole entries that are possible in a segment that ends at `end_offset`.
     pub fn sanity_check(&self, end_offset: i64) -> io::Result<bool> {
-        Ok(!self.is_present()
-            || self.read_file(end_offset)?.is_some()
-                && self.handle.file_len()?.is_multiple_of(ENTRY_SIZE as u64))
+        if !self.is_present() {
+            return Ok(true);
+        }
+        Ok(
+            self.read_file(end_offset)?.is_some()
+                && self.handle.file_len()?.is_multiple_of(ENTRY_SIZE as u64),
+        )
     }
 
     /// Succeeds on a full disk too, because the marker is in the log already.
@@ -255,8 +293,8 @@ impl TransactionIndex {
             }
             // The entry overwrites what a failed write may have left.
             let length = self.handle.file_len()?;
-            self.handle
-                .write(&[&txn.encode()], length - length % ENTRY_SIZE as u64)?;
+            let end_of_whole_entries = length - length % ENTRY_SIZE as u64;
+            self.handle.write(&[&txn.encode()], end_of_whole_entries)?;
             self.pending.lock().remove(0);
         }
         Ok(())
@@ -269,51 +307,58 @@ impl TransactionIndex {
         fetch_offset: i64,
         upper_bound: i64,
     ) -> io::Result<(Vec<AbortedTxn>, bool)> {
-        // The pending entries come first, so that one that is written meanwhile is not missed.
+        // The pending entries are copied before the file is read, so that none is missed on its way there.
         let mut pending = self.pending.lock().clone();
-        let mut found = Vec::new();
-        // Collects a transaction that overlaps the range, and returns true if no later entry can overlap it.
-        let mut completes = |txn: &AbortedTxn| {
-            if txn.last_offset >= fetch_offset && txn.first_offset < upper_bound {
-                found.push(*txn);
-            }
-            txn.last_stable_offset >= upper_bound
+        let mut search = OverlapSearch {
+            offsets: fetch_offset..upper_bound,
+            found: Vec::new(),
+            is_complete: false,
         };
         if self.is_present() {
-            let file = match self.handle.get() {
-                Err(error) if is_inaccessible(&error) => return Err(self.damaged()),
-                opened => opened?,
-            };
-            let summaries = self.summaries(&*file)?;
-            let first = summaries.partition_point(|block| block.last.last_offset < fetch_offset);
-            // The last entry that the walk has passed. Only the final block, which is not full, has no
-            // summary.
-            let mut last = first.checked_sub(1).map(|number| summaries[number].last);
-            for number in first.. {
-                let summary = summaries.get(number).copied();
-                // While one transaction stays open, many blocks can follow that began after the range.
-                let entries = match summary {
-                    Some(block) if block.first_offset_min >= upper_bound => vec![block.last],
-                    _ => {
-                        let entries = self.read_block(&*file, number, last)?;
-                        if summary.is_some() && summary != BlockSummary::of(&entries) {
-                            return Err(self.damaged());
-                        }
-                        entries
-                    }
-                };
-                if entries.iter().any(&mut completes) {
-                    return Ok((found, true));
-                }
-                last = entries.last().copied().or(last);
-                if summary.is_none() && entries.len() < BLOCK_ENTRIES {
-                    break;
-                }
-            }
-            pending.retain(|txn| last.is_none_or(|last| txn.last_offset > last.last_offset));
+            let last_written = self.search_file(&mut search)?;
+            // A pending entry that was written meanwhile must not be collected twice.
+            pending.retain(|txn| last_written.is_none_or(|last| txn.last_offset > last.last_offset));
         }
-        let is_complete = pending.iter().any(completes);
-        Ok((found, is_complete))
+        if !search.is_complete {
+            search.collect_from(&pending);
+        }
+        Ok((search.found, search.is_complete))
+    }
+
+    /// Feeds `search` with blocks until it is complete or the file ends. Returns the last entry that the walk
+    /// has reached.
+    fn search_file(&self, search: &mut OverlapSearch) -> io::Result<Option<AbortedTxn>> {
+        let file = match self.handle.get() {
+            Err(error) if is_inaccessible(&error) => return Err(self.report_damage()),
+            opened => opened?,
+        };
+        let summaries = self.update_summaries(&*file)?;
+        let first = summaries.partition_point(|block| block.last.last_offset < search.offsets.start);
+        let mut last = summaries[..first].last().map(|block| block.last);
+        for number in first.. {
+            let entries = match summaries.get(number) {
+                // All transactions of this block began after the range, so it need not be read. Its last
+                // entry still tells whether the search is complete. While one transaction stays open, many
+                // such blocks can follow.
+                Some(summary) if summary.first_offset_min >= search.offsets.end => vec![summary.last],
+                Some(summary) => {
+                    let entries = self.read_block(&*file, number, last)?;
+                    if BlockSummary::of(&entries) != Some(*summary) {
+                        return Err(self.report_damage());
+                    }
+                    entries
+                }
+                // This block was not full when the summaries were made.
+                None => self.read_block(&*file, number, last)?,
+            };
+            search.collect_from(&entries);
+            last = entries.last().copied().or(last);
+            let is_end_of_file = number >= summaries.len() && entries.len() < BLOCK_ENTRIES;
+            if search.is_complete || is_end_of_file {
+                break;
+            }
+        }
+        Ok(last)
     }
 
     /// Removes the transactions whose markers are at or above `offset`.
@@ -343,6 +388,7 @@ impl TransactionIndex {
         }
     }
 
+    /// Skips a damaged index. Its file may be gone, which must not fail a shutdown, and a start rebuilds it.
     pub fn sync(&self) -> io::Result<()> {
         if self.is_present() && !self.was_found_damaged() {
             self.handle.sync()

@@ -12,6 +12,7 @@
 //! the log directory offline.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -53,8 +54,10 @@ pub(crate) struct ValidatedAppend {
 impl ValidatedAppend {
     /// The number of records that were compressed anew, with the topic's codec.
     pub(crate) fn converted_records(&self) -> usize {
-        let rewritten = self.outcome.as_ref().ok().filter(|batch| batch.rewritten);
-        rewritten.map_or(0, |batch| batch.header.records_count.unsigned_abs() as usize)
+        match &self.outcome {
+            Ok(batch) if batch.rewritten => batch.header.records_count.unsigned_abs() as usize,
+            _ => 0,
+        }
     }
 }
 
@@ -84,9 +87,10 @@ impl UnifiedLog {
         )
     }
 
-    /// Like `append_as_leader`, with the checks that a transactional batch or a marker needs. Both do all in
-    /// one call. A partition calls `validate`, `append_validated` and `flush_if_due` apart instead, so that
-    /// it can choose the thread for each.
+    /// Like `append_as_leader`, with the checks that a transactional batch or a marker needs.
+    ///
+    /// This validates, appends and flushes on the caller's thread. A partition instead calls `validate`,
+    /// `append_validated` and `flush_if_due` one by one, so that it can choose the thread for each.
     pub fn append_checked(
         &self,
         records: &Bytes,
@@ -95,6 +99,7 @@ impl UnifiedLog {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, LogError> {
+        // The validator needs the epoch to refuse a Raft leader's batch that names another one.
         let config = ValidatorConfig {
             partition_leader_epoch: leader_epoch,
             ..self.settings.load().validator.clone()
@@ -165,9 +170,10 @@ impl UnifiedLog {
         };
         // The new prefix is written in the place of the producer's, so the batch need not be copied.
         let prefix = header.prefix();
-        let batch = [(header, validated.records)];
-        let parts = [&prefix[..], &batch[0].1[PREFIX_BYTES..header.size_in_bytes()]];
-        self.append(&mut writer, &batch, &parts, (origin, check), now_ms, &mut info)?;
+        let batches = [(header, validated.records)];
+        let [(_, bytes)] = &batches;
+        let parts = [&prefix[..], &bytes[PREFIX_BYTES..header.size_in_bytes()]];
+        self.append(&mut writer, &batches, &parts, (origin, check), now_ms, &mut info)?;
         Ok(info)
     }
 
@@ -207,6 +213,7 @@ impl UnifiedLog {
         }
     }
 
+    /// Appends batches that have their offsets already, up to the first whose epoch is above `epoch_limit`.
     fn append_with_offsets(
         &self,
         records: &Bytes,
@@ -225,25 +232,15 @@ impl UnifiedLog {
         let expected = self.log_end_offset();
         let first_offset = first.base_offset;
         // A follower accepts a gap, because its leader may have compacted the log.
-        if first_offset < expected || first_offset > expected && origin == AppendOrigin::RaftLeader {
+        let is_forbidden_gap = first_offset > expected && origin == AppendOrigin::RaftLeader;
+        if first_offset < expected || is_forbidden_gap {
             return Err(LogError::UnexpectedAppendOffset {
                 topic_partition: self.topic_partition.clone(),
                 first_offset,
                 expected,
             });
         }
-        // A leader that has appended nothing leaves an epoch without records at the log end. It must go
-        // before batches of an older epoch follow, or that older epoch would seem to start only here.
-        let first_epoch = Some(first.partition_leader_epoch);
-        // A start drops such an epoch from memory only. Apache Kafka's recovery would still find it in the
-        // checkpoint file, so that needs a write even if nothing changes in memory.
-        let file_has_empty_epoch = writer.epoch_file.dropped_epoch > first_epoch;
-        if file_has_empty_epoch || self.latest_epoch() > first_epoch {
-            // The closure returns whether the file must be written.
-            self.change_epochs(&mut writer, |epochs| {
-                epochs.truncate_from_end(expected) || file_has_empty_epoch
-            })?;
-        }
+        self.drop_empty_epoch_above(&mut writer, first.partition_leader_epoch, expected)?;
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
         if origin == AppendOrigin::Replication {
@@ -251,11 +248,35 @@ impl UnifiedLog {
             // leader's timestamps show how late it really is.
             self.files.context.on_replicated_timestamp(info.max_timestamp);
         }
-        let origin = (origin, &TransactionCheck::default());
-        self.append(&mut writer, &batches, &parts, origin, now_ms, &mut info)?;
+        let check = TransactionCheck::default();
+        self.append(&mut writer, &batches, &parts, (origin, &check), now_ms, &mut info)?;
         drop(writer);
         self.flush_if_due()?;
         Ok(info)
+    }
+
+    /// A leader that has appended nothing leaves an epoch without records at the log end. That epoch must go
+    /// before batches of the older `epoch` follow, or the older one would seem to start only here.
+    fn drop_empty_epoch_above(
+        &self,
+        writer: &mut WriterState,
+        epoch: i32,
+        log_end_offset: i64,
+    ) -> Result<(), LogError> {
+        // A start drops an empty epoch from memory only. Apache Kafka's recovery would still find it in the
+        // checkpoint file, so that needs a write even if nothing changes in memory.
+        let is_in_file = writer
+            .epoch_file
+            .dropped_epoch
+            .is_some_and(|dropped| dropped > epoch);
+        if is_in_file || self.latest_epoch().is_some_and(|latest| latest > epoch) {
+            // The closure returns whether the file must be written.
+            self.change_epochs(writer, |epochs| {
+                let was_in_memory = epochs.truncate_from_end(log_end_offset);
+                was_in_memory || is_in_file
+            })?;
+        }
+        Ok(())
     }
 
     /// Checks the checksums and the order of batches that already have their offsets. It leaves out an
@@ -312,25 +333,65 @@ impl UnifiedLog {
     }
 
     /// Steps 2 to 5 of the list above. `parts` are the bytes of `batches` as they are to be stored.
+    /// This sets the new log end in `info`. For a duplicate, it writes no batch and makes `info` describe the
+    /// first copy.
     fn append(
         &self,
         writer: &mut WriterState,
         batches: &[AppendedBatch],
         parts: &[&[u8]],
-        origin: (AppendOrigin, &TransactionCheck),
+        (origin, check): (AppendOrigin, &TransactionCheck),
         now_ms: i64,
         info: &mut LogAppendInfo,
     ) -> Result<(), LogError> {
+        // After a truncation, checkpoint files may still describe the removed records.
         self.rewrite_stale_files(writer)?;
         let segment_size = self.setting(|config| config.segment_size().max(0) as usize);
         // A follower must take whatever its leader has, even after `segment.bytes` was lowered.
-        if info.valid_bytes > segment_size && origin.0 != AppendOrigin::Replication {
+        if info.valid_bytes > segment_size && origin != AppendOrigin::Replication {
             return Err(LogError::RecordBatchTooLarge {
                 topic_partition: self.topic_partition.clone(),
                 size: info.valid_bytes,
                 max: segment_size,
             });
         }
+        let segment = self.roll_if_full(writer, info, now_ms)?;
+
+        // A producer's retry of a batch that the log has already gets the offsets of the first copy.
+        let changes = self.check_producers(writer, batches, origin, check, &segment)?;
+        if let Some(duplicate) = changes.duplicate {
+            info.duplicate = true;
+            info.first_offset = duplicate.first_offset();
+            info.last_offset = duplicate.last_offset;
+            info.log_append_time = duplicate.timestamp;
+            return Ok(());
+        }
+
+        segment.preallocate(info.valid_bytes as u64, || self.log_dir().has_plenty_of_space());
+        let written = segment.append(batches, parts);
+        written.map_err(self.files.write_failed("appending to", &segment))?;
+        // Epochs are assigned only after the write. A follower names its last epoch when it fetches or votes,
+        // so a failed write must not leave it with an epoch whose records it lacks. The message formats below
+        // magic 2 have no epochs.
+        for (header, _) in batches.iter().filter(|(header, _)| header.magic >= 2) {
+            let known = self.latest_epoch();
+            if known != Some(header.partition_leader_epoch) {
+                self.assign_epoch(writer, header.partition_leader_epoch, header.base_offset)?;
+            }
+        }
+        info.log_end_offset = info.last_offset + 1;
+        self.publish_log_end(info.log_end_offset, &segment);
+        self.apply_producers(writer, &changes, info.log_end_offset, &segment)
+    }
+
+    /// Returns the segment that takes the append. Now and then it first checks that the active segment's file
+    /// is still there.
+    fn roll_if_full(
+        &self,
+        writer: &mut WriterState,
+        info: &LogAppendInfo,
+        now_ms: i64,
+    ) -> Result<Arc<LogSegment>, LogError> {
         let mut segment = self.active_segment();
         if now_ms.abs_diff(writer.file_checked_ms) >= FILE_CHECK_INTERVAL_MS {
             segment
@@ -349,36 +410,12 @@ impl UnifiedLog {
             };
             self.roll_at(writer, base_offset, RollSnapshot::Required)?;
             segment = self.active_segment();
-            // The log end passes any gap now, and not only after the write. If that failed, the log could end
-            // below its new segment, and another leader could send offsets that lie below it.
+            // The log end moves past any gap now, before the write. Otherwise a failed write could
+            // leave the log end below the new segment, and another leader could send offsets below its base.
             writer.producer_state.update_map_end_offset(info.first_offset);
             self.publish_log_end(info.first_offset, &segment);
         }
-
-        // A producer's retry of a batch that the log has already gets the offsets of the first copy.
-        let changes = self.check_producers(writer, batches, origin, &segment)?;
-        if let Some(duplicate) = changes.duplicate {
-            info.duplicate = true;
-            info.first_offset = duplicate.first_offset();
-            info.last_offset = duplicate.last_offset;
-            info.log_append_time = duplicate.timestamp;
-            return Ok(());
-        }
-
-        segment.preallocate(info.valid_bytes as u64, || self.log_dir().has_plenty_of_space());
-        let written = segment.append(batches, parts);
-        written.map_err(self.files.write_failed("appending to", &segment))?;
-        // Epochs are assigned only after the write. A follower names its last epoch when it fetches or votes,
-        // so a failed write must not leave it with an epoch whose records it lacks.
-        for (header, _) in batches.iter().filter(|(header, _)| header.magic >= 2) {
-            let known = self.latest_epoch();
-            if known != Some(header.partition_leader_epoch) {
-                self.assign_epoch(writer, header.partition_leader_epoch, header.base_offset)?;
-            }
-        }
-        info.log_end_offset = info.last_offset + 1;
-        self.publish_log_end(info.log_end_offset, &segment);
-        self.apply_producers(writer, &changes, info.log_end_offset, &segment)
+        Ok(segment)
     }
 
     /// Checks the batches against the producer state without changing it.
@@ -386,7 +423,8 @@ impl UnifiedLog {
         &self,
         writer: &WriterState,
         batches: &[AppendedBatch],
-        (origin, check): (AppendOrigin, &TransactionCheck),
+        origin: AppendOrigin,
+        check: &TransactionCheck,
         segment: &LogSegment,
     ) -> Result<ProducerChanges, LogError> {
         let mut changes = ProducerChanges::default();

@@ -27,26 +27,14 @@ impl UnifiedLog {
         self.is_closed.store(true, Ordering::Release);
         let (files, active, segments) = (&self.files, self.active_segment(), self.segments());
         files.take_snapshot(&mut writer.producer_state)?;
-        // `differs_from` is the offset from which the epoch file is behind the epochs in memory. Epochs
-        // without batches are not worth a write, because a start drops them.
-        let differs_from = writer.epoch_file.differs_from.take();
-        writer.epoch_file.is_stale |= differs_from.is_some_and(|from| from < self.log_end_offset());
-        if writer.epoch_file.is_stale {
-            let (path, text) = (
-                files.path(NEW_EPOCH_FILE),
-                format_epochs(self.epochs.read().entries()),
-            );
-            let created = files.disk().open(&path, OpenMode::CreateTruncate);
-            let written = created.and_then(|file| file.write_all_at(text.as_bytes(), 0));
-            written.map_err(|error| self.log_dir().write_failed(&path, "writing", error))?;
-        }
+        self.write_new_epoch_file(&mut writer.epoch_file)?;
         active
             .seal_if_used()
             .map_err(files.write_failed("closing", &active))?;
         for segment in segments.iter() {
-            // A start cannot tell a removed transaction index from one that was never needed. So after damage
-            // to that one, the offset index is removed below too, which makes the next start rebuild them
-            // all.
+            // A damaged transaction index must be rebuilt, but a start cannot tell a missing one from one
+            // that was never needed. A start does rebuild all indexes if the offset index is missing, and
+            // `write_pending_entries` removes that file once the indexes are marked as unusable.
             if segment.txn_index.was_found_damaged() {
                 segment.mark_indexes_unusable();
             }
@@ -54,13 +42,30 @@ impl UnifiedLog {
                 .write_pending_entries()
                 .map_err(files.write_failed("closing", segment))?;
         }
-        // A sync is needed for the epoch file, `partition.metadata`, records, file names or indexes.
-        Ok(writer.epoch_file.is_stale
-            || writer.epoch_file.is_unsynced
-            || writer.is_topic_id_unsynced
-            || self.recovery_point() < self.log_end_offset()
+        let has_unsynced_small_files =
+            writer.epoch_file.is_stale || writer.epoch_file.is_unsynced || writer.is_topic_id_unsynced;
+        let has_unsynced_records = self.recovery_point() < self.log_end_offset();
+        Ok(has_unsynced_small_files
+            || has_unsynced_records
             || files.dir.is_dirty()
             || segments.iter().any(|segment| segment.has_unsynced_indexes()))
+    }
+
+    /// Writes the epochs to `NEW_EPOCH_FILE` if the old file is outdated. `is_stale` then stays set, which
+    /// tells `finish_closing` that there is a new file.
+    fn write_new_epoch_file(&self, epoch_file: &mut EpochFile) -> Result<(), LogError> {
+        // `differs_from` is the offset from which the epoch file is behind the epochs in memory. Epochs
+        // without batches are not worth a write, because a start drops them.
+        let differs_from = epoch_file.differs_from.take();
+        epoch_file.is_stale |= differs_from.is_some_and(|from| from < self.log_end_offset());
+        if !epoch_file.is_stale {
+            return Ok(());
+        }
+        let path = self.files.path(NEW_EPOCH_FILE);
+        let text = format_epochs(self.epochs.read().entries());
+        let created = self.files.disk().open(&path, OpenMode::CreateTruncate);
+        let written = created.and_then(|file| file.write_all_at(text.as_bytes(), 0));
+        written.map_err(|error| self.log_dir().write_failed(&path, "writing", error))
     }
 
     /// Gives the new epoch file its final name, and syncs and closes the files. With `is_synced`, the caller
@@ -79,7 +84,10 @@ impl UnifiedLog {
         for segment in self.segments().iter() {
             if !is_synced {
                 // An idle log costs no sync.
-                if self.end_offset_of(segment) > Some(self.recovery_point()) {
+                if self
+                    .end_offset_of(segment)
+                    .is_some_and(|end| end > self.recovery_point())
+                {
                     segment.flush_log().map_err(files.failed("closing", segment))?;
                 }
                 segment

@@ -12,13 +12,14 @@ use bytes::{BufMut, Bytes};
 use crate::io::disk::DiskFile;
 use crate::log::checkpoint::format_epochs;
 use crate::log::dirs::partition_files::FileKind;
-use crate::log::leader_epoch_cache::EpochEntry;
+use crate::log::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use crate::log::producer_state::ProducerState;
 use crate::log::producer_state::snapshot::{decode_snapshot, encode_snapshot};
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::log::{LogError, UnifiedLog};
 use crate::record::{BatchHeader, Batches, LOG_OVERHEAD, NO_TIMESTAMP, crc_is_valid};
 
+/// The segment is read and handed out in pieces of whole batches, of about this size.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The files that go with a segment, in Kafka's formats. Offsets in them count from the segment's first.
@@ -49,12 +50,15 @@ pub(crate) struct SegmentCopy {
     truncations: u64,
     /// The part of the file that is copied.
     bytes: Range<u64>,
+    /// Where the next piece begins, in the file and in the log.
     position: u64,
     next_offset: i64,
     /// The position of the last entry of the offset index.
     indexed_position: u64,
-    /// The largest timestamp so far with the last offset of its batch, and the largest that is indexed.
-    latest: (i64, i64),
+    /// The largest timestamp so far, and the last offset of its batch.
+    max_timestamp_ms: i64,
+    offset_of_max_timestamp: i64,
+    /// The timestamp of the last entry of the time index.
     indexed_timestamp_ms: i64,
 }
 
@@ -63,42 +67,32 @@ impl UnifiedLog {
     /// ends at or below the last stable offset.
     pub(crate) fn open_copy(self: &Arc<Self>, offset: i64) -> Result<Option<SegmentCopy>, LogError> {
         self.log_dir().check_online()?;
+        // This lock keeps segments from leaving the log.
         let _removal = self.removal.lock();
         let segments = self.segments();
-        let closed =
-            floor_segment(&segments, offset).and_then(|index| Some((index, segments.get(index + 1)?)));
-        let Some((index, next)) = closed.filter(|(_, next)| next.base_offset() <= self.last_stable_offset())
-        else {
+        let Some(index) = floor_segment(&segments, offset) else {
             return Ok(None);
         };
-        let (segment, end) = (&segments[index], next.base_offset());
-        if self
-            .damaged_ranges()
+        let (segment, end) = match segments.get(index + 1) {
+            Some(next) if next.base_offset() <= self.last_stable_offset() => {
+                (&segments[index], next.base_offset())
+            }
+            _ => return Ok(None),
+        };
+        let damage = self.damaged_ranges();
+        if damage
             .iter()
-            .any(|it| it.offsets.start < end && it.offsets.end > offset)
+            .any(|range| range.offsets.start < end && range.offsets.end > offset)
         {
             return Err(self.damaged_copy(offset));
         }
         let failed = |error: std::io::Error| self.read_error(segment, error.into());
         let first = self.after_read(segment, segment.translate_offset(offset))?;
+        // `offset` may lie within its batch, or in a gap before it.
         let start = first
             .as_ref()
             .map_or(offset, |batch| batch.header.base_offset.min(offset));
-        // The copy gets two lists of epochs: all up to its end, and those within it.
-        let mut all_epochs = self.epochs.read().clone();
-        all_epochs.truncate_from_end(end);
-        let mut own_epochs = all_epochs.clone();
-        own_epochs.truncate_from_start(start);
-        if own_epochs.epoch_for_offset(offset).is_none() {
-            // Records in the old message formats have no leader epoch. Nor has the gap before the first batch
-            // of a replica that was copied from a compacted log.
-            let until = self
-                .epoch_entries()
-                .first()
-                .map_or(end, |first| first.start_offset);
-            let reason = format!("the offsets below {until} have no leader epoch; delete the records there");
-            return Err(LogError::CorruptRecord { reason });
-        }
+        let (all_epochs, own_epochs) = self.epochs_for_copy(start..end, offset)?;
         // The background thread rebuilds broken indexes. Until then there is no copy.
         if segment.has_unusable_indexes() || !segment.txn_index.sanity_check(end).map_err(failed)? {
             segment.mark_indexes_unusable();
@@ -126,9 +120,34 @@ impl UnifiedLog {
             position,
             next_offset: start,
             indexed_position: position,
-            latest: (NO_TIMESTAMP, start),
+            max_timestamp_ms: NO_TIMESTAMP,
+            offset_of_max_timestamp: start,
             indexed_timestamp_ms: NO_TIMESTAMP,
         }))
+    }
+
+    /// Returns all epochs up to the end of `offsets`, and those within `offsets`. Fails if `first_wanted`,
+    /// the offset that the copy was asked for, has no epoch.
+    fn epochs_for_copy(
+        &self,
+        offsets: Range<i64>,
+        first_wanted: i64,
+    ) -> Result<(LeaderEpochCache, LeaderEpochCache), LogError> {
+        let mut all_epochs = self.epochs.read().clone();
+        all_epochs.truncate_from_end(offsets.end);
+        let mut own_epochs = all_epochs.clone();
+        own_epochs.truncate_from_start(offsets.start);
+        if own_epochs.epoch_for_offset(first_wanted).is_none() {
+            // Records in the old message formats have no leader epoch. Nor has the gap before the first batch
+            // of a replica that was copied from a compacted log.
+            let until = self
+                .epoch_entries()
+                .first()
+                .map_or(offsets.end, |first| first.start_offset);
+            let reason = format!("the offsets below {until} have no leader epoch; delete the records there");
+            return Err(LogError::CorruptRecord { reason });
+        }
+        Ok((all_epochs, own_epochs))
     }
 
     /// The producers at `offset`, where `segments` end. The caller holds `removal`.
@@ -183,23 +202,39 @@ impl SegmentCopy {
     /// Returns the next whole batches, or `None` at the end.
     pub(crate) fn next_piece(&mut self) -> Result<Option<Bytes>, LogError> {
         if self.position == self.bytes.end {
-            self.index_latest_time();
+            self.index_max_timestamp();
             return Ok(None);
         }
-        let mut piece = self.read(PIECE_BYTES)?;
-        // A first batch that is larger than a piece is read again in full. Its length field tells.
-        let length = piece
-            .get(LOG_OVERHEAD - 4..LOG_OVERHEAD)
-            .and_then(|it| it.try_into().ok());
-        let first_size = length.map_or(0, |length| u32::from_be_bytes(length) as usize + LOG_OVERHEAD);
-        if first_size > piece.len() && first_size as u64 <= self.bytes.end - self.position {
-            piece = self.read(first_size)?;
+        let piece = self.read_piece()?;
+        let began = self.position;
+        self.advance_over_sound_batches(&piece);
+        if self.position == began {
+            // This makes the damage known, so that another replica takes over and this one is repaired.
+            self.log
+                .look_for_damage(self.offsets.start, self.size_bytes() as usize)?;
+            return Err(self.log.damaged_copy(self.next_offset));
         }
-        let (began, interval) = (
-            self.position,
-            self.log.config().index_interval_bytes.max(0) as u64,
-        );
-        for (header, bytes) in Batches::of_bytes(&piece).map_while(Result::ok) {
+        Ok(Some(piece.slice(..(self.position - began) as usize)))
+    }
+
+    /// Reads `PIECE_BYTES`, or the first batch in full if that is larger.
+    fn read_piece(&self) -> Result<Bytes, LogError> {
+        let piece = self.read(PIECE_BYTES)?;
+        // A batch's length is in the last 4 bytes of its `LOG_OVERHEAD`, and counts the bytes after that.
+        let Some(&[a, b, c, d]) = piece.get(LOG_OVERHEAD - 4..LOG_OVERHEAD) else {
+            return Ok(piece);
+        };
+        let first_size = LOG_OVERHEAD + u32::from_be_bytes([a, b, c, d]) as usize;
+        if first_size > piece.len() && first_size as u64 <= self.bytes.end - self.position {
+            return self.read(first_size);
+        }
+        Ok(piece)
+    }
+
+    /// Indexes the leading batches that are whole, in order and pass their checksum, and moves past them.
+    fn advance_over_sound_batches(&mut self, piece: &Bytes) {
+        let interval = self.log.config().index_interval_bytes.max(0) as u64;
+        for (header, bytes) in Batches::of_bytes(piece).map_while(Result::ok) {
             let is_in_order = header.base_offset >= self.next_offset
                 && (header.base_offset..self.offsets.end).contains(&header.last_offset());
             if !is_in_order || !crc_is_valid(&bytes) {
@@ -209,13 +244,6 @@ impl SegmentCopy {
             self.position += bytes.len() as u64;
             self.next_offset = header.next_offset();
         }
-        if self.position == began {
-            // This makes the damage known, so that another replica takes over and this one is repaired.
-            self.log
-                .look_for_damage(self.offsets.start, self.size_bytes() as usize)?;
-            return Err(self.log.damaged_copy(self.next_offset));
-        }
-        Ok(Some(piece.slice(..(self.position - began) as usize)))
     }
 
     fn read(&self, bytes_max: usize) -> Result<Bytes, LogError> {
@@ -229,8 +257,9 @@ impl SegmentCopy {
     }
 
     fn index(&mut self, header: &BatchHeader, interval_bytes: u64) {
-        if header.max_timestamp > self.latest.0 {
-            self.latest = (header.max_timestamp, header.last_offset());
+        if header.max_timestamp > self.max_timestamp_ms {
+            self.max_timestamp_ms = header.max_timestamp;
+            self.offset_of_max_timestamp = header.last_offset();
         }
         if self.position - self.indexed_position > interval_bytes {
             self.indexed_position = self.position;
@@ -240,12 +269,12 @@ impl SegmentCopy {
             self.indexes
                 .offsets
                 .put_u32((self.position - self.bytes.start) as u32);
-            self.index_latest_time();
+            self.index_max_timestamp();
         }
     }
 
-    fn index_latest_time(&mut self) {
-        let (timestamp_ms, offset) = self.latest;
+    fn index_max_timestamp(&mut self) {
+        let (timestamp_ms, offset) = (self.max_timestamp_ms, self.offset_of_max_timestamp);
         if timestamp_ms > self.indexed_timestamp_ms {
             self.indexed_timestamp_ms = timestamp_ms;
             self.indexes.times.put_i64(timestamp_ms);

@@ -23,13 +23,15 @@ impl UnifiedLog {
         entry: &ProducerStateEntry,
         batch: &BatchHeader,
     ) -> Option<BatchMetadata> {
-        entry
-            .find_duplicate(batch)
-            .or_else(|| self.search_backwards(batch, entry.forgotten_below(batch)?))
+        if let Some(remembered) = entry.find_duplicate(batch) {
+            return Some(remembered);
+        }
+        let end_offset = entry.forgotten_below(batch)?;
+        self.search_backwards(batch, end_offset)
     }
 
     /// Batches can only be walked forwards, so this walks windows of doubling size, from `end_offset` back.
-    /// It gives up at a part of the log that cannot be read.
+    /// It gives up at the first segment's start, after `HEADERS_MAX` headers, and where a read fails.
     fn search_backwards(&self, batch: &BatchHeader, mut end_offset: i64) -> Option<BatchMetadata> {
         let identity = |header: &BatchHeader| {
             (

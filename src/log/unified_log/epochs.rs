@@ -18,6 +18,7 @@ pub(crate) struct EpochFile {
     pub dropped_epoch: Option<i32>,
     /// A full disk refused a change that must be written before the next append.
     pub is_stale: bool,
+    /// The file was last written without a sync, which `flush` or `close` has to make up for.
     pub is_unsynced: bool,
 }
 
@@ -38,8 +39,8 @@ impl UnifiedLog {
         self.epochs.read().entries().iter().map(pair).collect()
     }
 
-    /// Like [`Self::leader_epochs`], for comparing this log with those of other replicas. If all its records
-    /// were deleted, loading has dropped its last epoch. That epoch is given here all the same, because it
+    /// Like [`Self::leader_epochs`], for comparing this log with those of other replicas. A log whose records
+    /// were all deleted loses its last epoch when it is loaded. The result still has that epoch, because it
     /// shows how far the log had come.
     pub(crate) fn reached_epochs(&self) -> Vec<(i32, i64)> {
         let mut epochs = self.leader_epochs();
@@ -73,7 +74,8 @@ impl UnifiedLog {
         if !follows || start_offset < self.log_end_offset() {
             return self.change_epochs(writer, |epochs| epochs.assign(epoch, start_offset));
         }
-        if self.epochs.write().assign(epoch, start_offset) {
+        let has_changed = self.epochs.write().assign(epoch, start_offset);
+        if has_changed {
             let from = writer.epoch_file.differs_from.get_or_insert(start_offset);
             *from = start_offset.min(*from);
         }
@@ -87,10 +89,12 @@ impl UnifiedLog {
         writer: &mut WriterState,
         change: impl FnOnce(&mut LeaderEpochCache) -> bool,
     ) -> Result<(), LogError> {
-        if change(&mut self.epochs.write()) {
+        let must_write = change(&mut self.epochs.write());
+        if must_write {
             writer.epoch_file.is_stale = true;
-            // The file is synced only if the log has durable records, whose epochs a start takes from it.
-            // Those in remote storage count, even if a crash has taken the recovery point back below them.
+            // A start takes the epochs of durable records from the file, so only such records need a sync.
+            // Records below the local log start are in remote storage. They count as durable too, even if a
+            // crash has taken the recovery point back below them.
             let durable_end = self.recovery_point().max(self.local_log_start_offset());
             let has_durable_records = durable_end > self.log_start_offset();
             unless_disk_full(self.write_epochs(writer, has_durable_records))?;

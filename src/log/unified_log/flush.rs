@@ -20,6 +20,7 @@ impl UnifiedLog {
     pub fn flush(&self) -> Result<(), LogError> {
         let wanted = self.log_end_offset();
         let _flushing = self.flushing.lock();
+        // The flush that held the lock before may have covered these records.
         if self.recovery_point() >= wanted {
             return self.log_dir().check_online();
         }
@@ -44,26 +45,31 @@ impl UnifiedLog {
         work()
     }
 
+    /// The caller holds `flushing`. The segments are synced without the writer's lock, so the last step must
+    /// check for a roll or a truncation in the meantime.
     fn flush_up_to(&self, offset: i64) -> Result<(), LogError> {
         if offset <= self.recovery_point() {
             return self.log_dir().check_online();
         }
         let mut writer = self.lock_open()?;
-        // If a full disk refuses a file that a recovery can rebuild, the recovery point stays where it is.
+        // A full disk may refuse a file that a recovery can rebuild. `unless_disk_full` then returns false:
+        // the flush goes on, but the recovery point stays where it is.
         let mut is_complete = unless_disk_full(self.sync_small_files(&mut writer))?;
         let (truncations, segments) = (self.truncations(), self.segments());
         let mut offset = offset.min(self.log_end_offset());
         drop(writer);
 
         let first = floor_segment(&segments, self.recovery_point()).unwrap_or(0);
-        for index in first..segments.partition_point(|segment| segment.base_offset() < offset) {
-            is_complete &= unless_disk_full(self.flush_segment(&segments[index], segments.get(index + 1)))?;
+        let end = segments.partition_point(|segment| segment.base_offset() < offset);
+        for index in first..end {
+            let is_flushed = unless_disk_full(self.flush_segment(&segments[index], segments.get(index + 1)))?;
+            is_complete &= is_flushed;
         }
         self.sync_names()?;
 
         let _writer = self.writer.lock();
-        // A segment that was rolled meanwhile has no durable indexes yet. The roll has asked for its own
-        // flush.
+        // If the active segment was closed by a roll meanwhile, its indexes are not durable yet. So the
+        // recovery point stops at its base, and passes it with the flush that the roll has asked for.
         let was_active = &segments[segments.len() - 1];
         if !Arc::ptr_eq(was_active, &self.active_segment()) {
             offset = offset.min(was_active.base_offset());
@@ -104,14 +110,17 @@ impl UnifiedLog {
 
     /// Makes `leader-epoch-checkpoint` and `partition.metadata` current and durable.
     pub(super) fn sync_small_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
-        // The file lags behind the epochs in memory. With `true` it is written durably.
-        if writer.epoch_file.differs_from.is_some() || writer.epoch_file.is_stale {
-            self.write_epochs(writer, true)?;
+        let is_epoch_file_behind = writer.epoch_file.differs_from.is_some() || writer.epoch_file.is_stale;
+        if is_epoch_file_behind {
+            let sync = true;
+            self.write_epochs(writer, sync)?;
         }
-        if std::mem::take(&mut writer.epoch_file.is_unsynced) {
+        if writer.epoch_file.is_unsynced {
+            writer.epoch_file.is_unsynced = false;
             self.files.sync_file(&self.files.path(LEADER_EPOCH_CHECKPOINT))?;
         }
-        if std::mem::take(&mut writer.is_topic_id_unsynced) {
+        if writer.is_topic_id_unsynced {
+            writer.is_topic_id_unsynced = false;
             self.files.sync_file(&self.files.path(PARTITION_METADATA))?;
         }
         Ok(())

@@ -24,16 +24,21 @@ impl UnifiedLog {
             return Ok(());
         }
         let _marking = self.marking.lock();
-        let offset = match self.files.read_gap_mark()? {
-            // This roll leaves a gap, so the mark must pass it. A follower can be truncated into a gap, or be
-            // sent one that is too wide for a segment.
-            _ if !ends_at(active, base_offset) => base_offset,
-            Some(mark) if mark < base_offset => return Ok(()),
+        let old_mark = self.files.read_gap_mark()?;
+        let leaves_gap = !ends_at(active, base_offset);
+        let new_mark = if leaves_gap {
+            // The mark must pass the gap. A roll leaves one on a follower that was truncated to an offset
+            // within a gap, or whose next batch lies too far ahead for one segment.
+            base_offset
+        } else if old_mark.is_some_and(|mark| mark < base_offset) {
+            return Ok(());
+        } else {
             // There is no mark yet, or a truncation has left it too high.
-            _ => active.base_offset(),
+            active.base_offset()
         };
-        self.sync_segments_below(offset)?;
-        if unless_disk_full(self.files.write_gap_mark(offset))? {
+        self.sync_segments_below(new_mark)?;
+        let is_written = unless_disk_full(self.files.write_gap_mark(new_mark))?;
+        if is_written {
             return Ok(());
         }
         // The disk is too full for the mark, but the roll must succeed, because retention rolls in order to

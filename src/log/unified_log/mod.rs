@@ -162,6 +162,7 @@ pub struct UnifiedLog {
     /// The first offset of the oldest transaction that is open, or whose end is not replicated yet.
     first_unstable: Published<Option<LogOffsetMetadata>>,
     log_start_offset: AtomicI64,
+    /// What the log has been told about its part in remote storage.
     tiers: TierState,
     recovery_point: AtomicI64,
     last_flush_ms: AtomicI64,
@@ -172,6 +173,7 @@ pub struct UnifiedLog {
     is_follower: AtomicBool,
     /// While this is false, no segment needs to be asked for damaged ranges.
     has_seen_damage: AtomicBool,
+    // The five locks of the table above.
     flushing: Mutex<()>,
     removal: Mutex<()>,
     reading: RwLock<()>,
@@ -230,6 +232,7 @@ impl UnifiedLog {
             writer: Mutex::new(WriterState {
                 producer_state: loaded.producer_state,
                 epoch_file: loaded.epoch_file,
+                // A process that has crashed may have written `partition.metadata` and never synced it.
                 is_topic_id_unsynced: !loaded.had_clean_shutdown,
                 are_checkpoints_stale: loaded.are_checkpoints_stale,
                 lacks_snapshot: false,
@@ -242,10 +245,11 @@ impl UnifiedLog {
         });
         // A full disk must not keep the node from serving what it has.
         if loaded.epoch_file.is_stale {
-            unless_disk_full(log.write_epochs(&mut log.writer.lock(), true))?;
+            let sync = true;
+            unless_disk_full(log.write_epochs(&mut log.writer.lock(), sync))?;
         }
-        // A damaged active segment is closed. After the next clean start only the scrub, the background check
-        // of checksums, finds the damage again, and it skips the active segment.
+        // After the next clean start, only the scrub (the background check of checksums) can find the damage
+        // again. The scrub reads only closed segments, so a damaged active segment is closed now.
         if is_damaged(&active) {
             unless_disk_full(log.roll())?;
         }
@@ -283,16 +287,21 @@ impl UnifiedLog {
         }
     }
 
-    /// For a log that has lost its topic id. True unless another id is named by the directory's list of topic
-    /// ids, or by what a crash left of `partition.metadata`. It is false if one of them cannot be read.
+    /// Tells whether a log that has lost its topic id may belong to `topic_id`. Two sources can speak against
+    /// that: the directory's list of topic ids, and what a crash left of `partition.metadata`. A source that
+    /// is missing does not, but one that cannot be read does.
     pub fn could_have_topic_id(&self, topic_id: Uuid) -> bool {
+        let listed = self.log_dir().noted_topic_id(&self.topic_partition.topic);
+        let remains = self.log_dir().read_text(&self.files.path(PARTITION_METADATA));
+        let (Ok(listed), Ok(remains)) = (listed, remains) else {
+            return false;
+        };
+        if listed.is_some_and(|id| id != topic_id) {
+            return false;
+        }
         // A power loss can cut the file short or end it with zeros, so a beginning of the right text counts.
-        let matches =
-            |left: String| format_partition_metadata(topic_id).starts_with(left.trim_end_matches('\0'));
-        let noted = self.log_dir().noted_topic_id(&self.topic_partition.topic);
-        let left = self.log_dir().read_text(&self.files.path(PARTITION_METADATA));
-        noted.is_ok_and(|noted| noted.is_none_or(|id| id == topic_id))
-            && left.is_ok_and(|left| left.is_none_or(matches))
+        let remains = remains.unwrap_or_default();
+        format_partition_metadata(topic_id).starts_with(remains.trim_end_matches('\0'))
     }
 
     pub(super) fn files(&self) -> &PartitionFiles {
@@ -308,7 +317,7 @@ impl UnifiedLog {
         Arc::clone(self.files.log_dir.path())
     }
 
-    /// Like `parent_dir`, without a write to the count of references that all logs of the directory share.
+    /// Like `parent_dir`, but cheaper: it does not clone an `Arc` that all logs of the directory share.
     pub(crate) fn parent_path(&self) -> &Path {
         self.files.log_dir.path()
     }
@@ -327,7 +336,7 @@ impl UnifiedLog {
         Arc::clone(&self.settings.load().config)
     }
 
-    /// Like `config`, without a write to the count of references that logs of equal configs share.
+    /// Like `config`, but cheaper: it does not clone an `Arc` that all logs with equal configs share.
     pub(crate) fn setting<T>(&self, read: impl FnOnce(&LogConfig) -> T) -> T {
         read(&self.settings.load().config)
     }
@@ -361,7 +370,8 @@ impl UnifiedLog {
         self.is_follower.load(Ordering::Acquire)
     }
 
-    /// The time by which producers expire and the log is compacted, if the wall clock shows `now_ms`.
+    /// The time by which producers expire and the log is compacted, if the wall clock shows `now_ms`. On a
+    /// follower, any jump ahead that the clock has made is left out.
     pub(super) fn trusted_time_ms(&self, now_ms: i64) -> i64 {
         match self.is_follower() {
             true => self.files.context.without_jump(now_ms),
@@ -369,8 +379,8 @@ impl UnifiedLog {
         }
     }
 
-    /// `Some` while something is being written that appends have to wait for. The offsets change when the
-    /// write gets ahead, so a caller that keeps seeing the same ones has found a stalled disk. This never
+    /// Returns `None` unless a write is running that appends have to wait for. The three offsets serve only
+    /// as a sign of progress: a caller that keeps seeing the same ones has found a stalled disk. This never
     /// waits itself.
     pub(crate) fn write_in_progress(&self) -> Option<[i64; 3]> {
         let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();
@@ -480,19 +490,20 @@ impl UnifiedLog {
     pub fn maybe_increment_high_watermark(&self, high_watermark: LogOffsetMetadata) -> Option<i64> {
         let mut writer = self.writer.lock();
         let old = self.high_watermark.load();
+        let is_higher = old.message_offset < high_watermark.message_offset;
         // After a roll, the same offset in the new segment also counts as a move.
-        let is_newer = old.message_offset < high_watermark.message_offset
-            || (old.message_offset == high_watermark.message_offset
-                && !high_watermark.is_offset_only()
-                && old.on_older_segment(&high_watermark));
-        if !is_newer {
+        let is_same_in_newer_segment = old.message_offset == high_watermark.message_offset
+            && !high_watermark.is_offset_only()
+            && old.on_older_segment(&high_watermark);
+        if !(is_higher || is_same_in_newer_segment) {
             return None;
         }
         self.set_high_watermark(&mut writer, high_watermark);
         Some(old.message_offset)
     }
 
-    /// Shows readers the offset that holds back the last stable offset. Every change of an offset ends here.
+    /// Shows readers the offset that holds back the last stable offset. Every change of an offset ends with
+    /// this call, so it also checks the order of the offsets and tells the listener.
     fn publish_first_unstable(&self, writer: &WriterState) {
         let log_start_offset = self.log_start_offset();
         let first = writer.producer_state.first_unstable_offset().map(|first| {
@@ -542,8 +553,14 @@ impl UnifiedLog {
     pub(super) fn end_offset_of(&self, segment: &LogSegment) -> Option<i64> {
         let segments = self.segments.load();
         let index = floor_segment(&segments, segment.base_offset())?;
-        let next = segments.get(index + 1).map(|next| next.base_offset());
-        std::ptr::eq(&*segments[index], segment).then(|| next.unwrap_or_else(|| self.log_end_offset()))
+        // The cleaner or a truncation may have put another segment in its place.
+        if !std::ptr::eq(&*segments[index], segment) {
+            return None;
+        }
+        match segments.get(index + 1) {
+            Some(next) => Some(next.base_offset()),
+            None => Some(self.log_end_offset()),
+        }
     }
 
     pub fn size_in_bytes(&self) -> u64 {
@@ -593,6 +610,7 @@ impl UnifiedLog {
             .load(Ordering::Relaxed);
         let mut writer = self.writer.lock();
         writer.producer_state.set_producer_id_expiration_ms(expiration_ms);
+        // Each step examines a few producers after the id `after`, and returns the last id among them.
         let mut after = None;
         while let Some(last) = writer.producer_state.expire_some(after, now_ms) {
             after = Some(last);
@@ -606,8 +624,8 @@ impl UnifiedLog {
         self.writer.lock().producer_state.has_late_transaction(now_ms)
     }
 
-    /// The producer of the oldest open transaction. The outer `None` means that a write has kept the log busy
-    /// for longer than `patience`.
+    /// The producer of the oldest open transaction, or `Some(None)` if none is open. The outer `None` means
+    /// "unknown": a write has kept the log busy for longer than `patience`.
     pub(crate) fn oldest_open_transaction(&self, patience: Duration) -> Option<Option<ProducerStateEntry>> {
         // Most logs have none, and they should not wait for the writer lock.
         if self.first_unstable.load().is_none() {
@@ -636,7 +654,10 @@ impl UnifiedLog {
         assert!(self.last_stable_offset() <= self.high_watermark());
         assert!(self.recovery_point() <= end && active.base_offset() <= end);
         assert!(bases.is_sorted_by(|a, b| a < b), "{bases:?}");
-        assert!(epochs.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1), "{epochs:?}");
+        let do_epochs_rise = epochs.is_sorted_by(|(epoch, offset), (next_epoch, next_offset)| {
+            epoch < next_epoch && offset < next_offset
+        });
+        assert!(do_epochs_rise, "{epochs:?}");
         assert_eq!(self.log_end.load(), active.offset_at(end, active.size()));
         assert_eq!(writer.producer_state.map_end_offset(), end);
     }

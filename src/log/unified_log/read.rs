@@ -30,13 +30,16 @@ impl UnifiedLog {
         min_one_message: bool,
     ) -> Result<FetchDataInfo, LogError> {
         self.log_dir().check_online()?;
+        // This lock keeps truncations out.
         let _reading = self.reading.read();
         let limit = self.read_limit(isolation)?;
         // The segments are loaded after the limit, so that they include the one in which it lies.
         let segments = self.segments.load();
-        let first = floor_segment(&segments, start_offset)
-            .filter(|_| (self.log_start_offset()..=self.log_end_offset()).contains(&start_offset))
-            .ok_or_else(|| self.out_of_range(start_offset))?;
+        let is_in_log = (self.log_start_offset()..=self.log_end_offset()).contains(&start_offset);
+        let first = match floor_segment(&segments, start_offset) {
+            Some(first) if is_in_log => first,
+            _ => return Err(self.out_of_range(start_offset)),
+        };
         let include_aborted = isolation == FetchIsolation::TxnCommitted;
         let empty = |metadata| FetchDataInfo {
             aborted_transactions: include_aborted.then(Vec::new),
@@ -48,6 +51,7 @@ impl UnifiedLog {
         if start_offset > limit.message_offset {
             return Ok(empty(self.locate(start_offset)?));
         }
+        // A segment may end before the offset, after compaction. The read then goes on with the next one.
         for (index, segment) in segments.iter().enumerate().skip(first) {
             let max_position = match segment.base_offset().cmp(&limit.segment_base_offset) {
                 std::cmp::Ordering::Less => segment.size(),
@@ -105,7 +109,7 @@ impl UnifiedLog {
             return Ok(limit);
         }
         let located = self.locate(limit.message_offset)?;
-        // Each of the two takes the position only if it still equals `limit`.
+        // The limit came from one of these two. `replace` changes a value only if it still equals `limit`.
         self.high_watermark.replace(limit, located);
         self.first_unstable.replace(Some(limit), Some(located));
         Ok(located)
@@ -117,6 +121,7 @@ impl UnifiedLog {
         if offset < log_end.message_offset {
             for segment in &segments[floor_segment(&segments, offset).unwrap_or(0)..] {
                 let position = match segment.translate_offset(offset) {
+                    // The batch cannot be found within damaged bytes, so their start stands in for it.
                     Err(ScanError::Damaged(range)) => Some(range.bytes.start),
                     found => self.after_read(segment, found)?.map(|batch| batch.position),
                 };
@@ -139,6 +144,7 @@ impl UnifiedLog {
     ) -> Result<Vec<AbortedTransaction>, ScanError> {
         let start = info.fetch_offset_metadata;
         let end_position = start.relative_position_in_segment as u64 + info.size_in_bytes() as u64;
+        // The index gives an offset above all that was read. Without one, the segment's end serves.
         let upper_bound = segments[0]
             .offset_bound_at(end_position)?
             .or(segments.get(1).map(|next| next.base_offset()))
@@ -168,7 +174,8 @@ impl UnifiedLog {
         result.map_err(|error| self.read_error(segment, error))
     }
 
-    /// Returns `None` if the segment's file is missing or inaccessible.
+    /// Returns `None` if the segment's file is missing or inaccessible. `read_error` notes that as damage,
+    /// and turns it into `CorruptRecord`.
     pub(super) fn unless_lost<T>(
         &self,
         segment: &LogSegment,
@@ -180,18 +187,21 @@ impl UnifiedLog {
         }
     }
 
-    /// Decides what a failed read means. Only an error of the device takes the log directory offline.
+    /// Converts the error of a failed read, and acts on it. A file that is missing or inaccessible marks its
+    /// whole segment as damaged. Only an error of the device takes the log directory offline.
     pub(crate) fn read_error(&self, segment: &LogSegment, error: ScanError) -> LogError {
         let Range { start, end } = match error {
             ScanError::Damaged(range) => range.offsets,
             ScanError::Io(error) if is_inaccessible(&error) => {
                 // If the segment or the log was deleted during the read, the client only has to retry.
                 let is_deleted = self.is_closed() || segment.is_named_as_deleted();
-                let Some(end_offset) = self.end_offset_of(segment).filter(|_| !is_deleted) else {
-                    return self.closed();
+                let end_offset = match self.end_offset_of(segment) {
+                    Some(end_offset) if !is_deleted => end_offset,
+                    _ => return self.closed(),
                 };
                 let (bytes, offsets) = (0..segment.size(), segment.base_offset()..end_offset);
-                if self.report_damage(segment, DamagedRange { bytes, offsets }) {
+                let is_new = self.report_damage(segment, DamagedRange { bytes, offsets });
+                if is_new {
                     tracing::error!("cannot open {}: {error}", segment.path().display());
                 }
                 segment.base_offset()..end_offset

@@ -20,36 +20,52 @@ use crate::log::producer_state::ProducerStateEntry;
 use crate::log::segment::LogSegment;
 use crate::log::{LogError, UnifiedLog};
 
+const NO_SUFFIX: &str = "";
+
+/// Returns `None` if the producer's last committed batch is older than the few that `entry` remembers.
+fn last_committed_record(entry: &ProducerStateEntry, high_watermark: i64) -> Option<LastRecord> {
+    let offsets = entry.batches().map(|batch| batch.last_offset);
+    let last_data_offset = offsets.filter(|offset| *offset < high_watermark).last();
+    // If the oldest remembered batch does not begin with sequence 0, the producer has written earlier ones.
+    let has_older = entry
+        .batches()
+        .next()
+        .is_some_and(|oldest| oldest.first_sequence() > 0);
+    if last_data_offset.is_none() && has_older {
+        return None;
+    }
+    Some(LastRecord {
+        last_data_offset,
+        producer_epoch: entry.producer_epoch,
+    })
+}
+
 impl UnifiedLog {
-    /// For the cleaner, which keeps each producer's last batch: the last committed record of each producer
-    /// that has no committed one at or above `end_offset`. Kafka's cleaner takes an uncommitted batch for the
-    /// last one too, so a truncation can leave its log without the producer's sequence.
+    /// Tells the cleaner, which keeps each producer's last batch, where those batches are. A producer with a
+    /// committed batch at or above `end_offset` is left out, because the cleaning does not reach that batch.
     ///
-    /// A producer comes with `None` if that record is older than the batches that the log remembers.
+    /// Each entry is a producer id and its last batch. `None` means that the producer state no longer
+    /// remembers that batch, so the cleaner has to search the segments for it.
+    ///
+    /// Only committed batches count. Kafka's cleaner takes an uncommitted batch for the last one too, so a
+    /// truncation can leave its log without the producer's sequence.
     pub(crate) fn last_records_of_producers(&self, end_offset: i64) -> Vec<(i64, Option<LastRecord>)> {
         let writer = self.writer.lock();
         let high_watermark = self.high_watermark();
-        let last_record = |entry: &ProducerStateEntry| {
-            let offsets = entry.batches().map(|batch| batch.last_offset);
-            let last_data_offset = offsets.filter(|offset| *offset < high_watermark).last();
-            // If the oldest remembered batch does not begin with sequence 0, the producer has written earlier
-            // ones.
-            let has_older = entry.batches().next().is_some_and(|it| it.first_sequence() > 0);
-            (last_data_offset.is_some() || !has_older).then_some(LastRecord {
-                last_data_offset,
-                producer_epoch: entry.producer_epoch,
-            })
-        };
-        let entries = writer.producer_state.entries();
-        entries
-            .map(|entry| (entry.producer_id, last_record(entry)))
-            .filter(|(_, last)| last.and_then(|last| last.last_data_offset) < Some(end_offset))
-            .collect()
+        let mut producers = Vec::new();
+        for entry in writer.producer_state.entries() {
+            let last = last_committed_record(entry, high_watermark);
+            let last_offset = last.and_then(|last| last.last_data_offset);
+            if last_offset.is_none_or(|offset| offset < end_offset) {
+                producers.push((entry.producer_id, last));
+            }
+        }
+        producers
     }
 
     /// Puts `cleaned`, whose files are synced, in the place of `old`. Does nothing and returns false if the
     /// log was closed, was truncated or lost one of these segments since the cleaning began.
-    /// `truncations` is the log's count of them from that time.
+    /// `truncations` is what `Self::truncations` returned when the cleaning began.
     pub(crate) fn replace_segments(
         &self,
         cleaned: &Arc<LogSegment>,
@@ -86,8 +102,8 @@ impl UnifiedLog {
             }
         }
         files.sync_folder()?;
-        // Step 4 takes the suffix away.
-        files.rename_segment(cleaned, "")?;
+        // Step 4.
+        files.rename_segment(cleaned, NO_SUFFIX)?;
         Ok(true)
     }
 }

@@ -21,7 +21,7 @@ use crate::config::tiering::TierPolicy;
 use crate::log::dirs::partition_files::FileKind;
 use crate::log::error::unless_disk_full;
 use crate::log::segment::LogSegment;
-use crate::log::{LogError, UnifiedLog};
+use crate::log::{LogConfig, LogError, UnifiedLog};
 
 impl UnifiedLog {
     /// Returns true if the log start offset moved. An offset above the high watermark is out of range.
@@ -48,25 +48,24 @@ impl UnifiedLog {
     pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, LogError> {
         let policy = self.tier_policy();
         // Remote storage has the records below `tiered_end`, but their local segments may go only after a
-        // flush. The roll of a segment asks for one, and a crash forgets that request.
+        // flush. A roll asks for that flush, but a crash forgets the request, so it is made up for here.
         if self.tiered_end() > self.recovery_point() {
             self.flush_rolled_segments()?;
         }
         let deleted = self.delete_expired(policy, now_ms)?;
-        policy.map_or(Ok(()), |policy| self.roll_for_local_retention(policy, now_ms))?;
+        if let Some(policy) = policy {
+            self.roll_for_local_retention(policy, now_ms)?;
+        }
         Ok(deleted)
     }
 
+    /// Makes up for a missing producer snapshot, and then deletes the expired segments, a few at a time.
+    ///
     /// A `policy` means that the log is tiered. Only local segments then go, and the log start offset stays,
     /// because the leader applies the retention of the whole log.
     fn delete_expired(&self, policy: Option<TierPolicy>, now_ms: i64) -> Result<usize, LogError> {
         let mut removal = self.removal.lock();
-        let mut writer = self.lock_open()?;
-        // A full disk has refused the producer snapshot of a roll. It is made up for here.
-        if writer.lacks_snapshot && !self.log_dir().is_full() {
-            writer.lacks_snapshot = !unless_disk_full(self.files.take_snapshot(&mut writer.producer_state))?;
-        }
-        drop(writer);
+        self.take_missing_snapshot()?;
         let mut deleted = 0;
         loop {
             let expired = self.take_expired(policy, now_ms)?;
@@ -87,7 +86,18 @@ impl UnifiedLog {
         }
     }
 
-    /// Takes some of the expired segments off the list. The caller holds `removal`.
+    /// Takes the producer snapshot that a full disk refused at a roll, once there is space again.
+    fn take_missing_snapshot(&self) -> Result<(), LogError> {
+        let mut writer = self.lock_open()?;
+        if writer.lacks_snapshot && !self.log_dir().is_full() {
+            let is_taken = unless_disk_full(self.files.take_snapshot(&mut writer.producer_state))?;
+            writer.lacks_snapshot = !is_taken;
+        }
+        Ok(())
+    }
+
+    /// Takes some of the expired segments off the list, and raises the log start offset past them unless the
+    /// log is tiered. The caller holds `removal`, and calls this again until it returns no segment.
     fn take_expired(
         &self,
         policy: Option<TierPolicy>,
@@ -104,20 +114,26 @@ impl UnifiedLog {
         }
         // A tiered log keeps these records remotely, so it must go on knowing their producers. For that, the
         // producer snapshot at the first kept segment is made durable.
-        if let Some(kept) = policy.and(seen.get(count)) {
+        if policy.is_some()
+            && let Some(kept) = seen.get(count)
+        {
             self.secure_producers(&seen[..count], kept.base_offset())?;
         }
         let mut writer = self.lock_open()?;
-        // The active segment goes in a round of its own, so that a failed roll does not keep the others. It
-        // is judged again under the lock, because it may have grown.
         if seen.len() > 1 {
+            // This call takes closed segments only. An expired active segment needs a roll, which may fail,
+            // so it is left for a later call.
             count = count.min(seen.len() - 1);
         } else {
+            // Only the active segment was seen. It may have grown since, so it is judged again under the
+            // lock. If it is still expired, a roll closes it.
             count = count_expired(&self.segments())?;
             if count > 0 && self.number_of_segments() == 1 {
                 self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Optional)?;
             }
         }
+        // The list is read again, because a roll may have extended it. Its last segment is the active one and
+        // always stays, and the first kept segment must not begin above the high watermark.
         let segments = self.segments();
         let (expired, kept) = segments.split_at(count.min(segments.len() - 1));
         if expired.is_empty() || kept[0].base_offset() > self.high_watermark() {
@@ -138,34 +154,50 @@ impl UnifiedLog {
         for (index, segment) in segments.iter().enumerate().take(SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
             let end_offset = next_base.unwrap_or(self.log_end_offset());
-            // Uncommitted records always stay. So do those of `__remote_log_metadata` that are still needed.
-            let kept_from = self
-                .high_watermark()
-                .min(self.needed_from().max(self.log_start_offset()));
-            // An empty active segment stays too.
-            if end_offset > kept_from || next_base.is_none() && segment.size() == 0 {
+            // Uncommitted records always stay. So do the records from `needed_from` on, unless they lie below
+            // the log start. `needed_from` is `i64::MAX` in all logs but those of `__remote_log_metadata`.
+            let high_watermark = self.high_watermark();
+            let needed_from = self.needed_from().max(self.log_start_offset());
+            let is_empty_active = next_base.is_none() && segment.size() == 0;
+            if end_offset > high_watermark.min(needed_from) || is_empty_active {
                 return Ok(index);
             }
             bytes_after -= segment.size() as i64;
-            if next_base.is_some_and(|next| next <= self.log_start_offset()) {
-                continue;
-            }
-            if !config.is_deleting() {
-                return Ok(index);
-            }
-            // The segment is expired if those after it still reach `retention.bytes`. A negative limit means
-            // none.
-            if (0..=bytes_after).contains(&config.retention_bytes) {
-                continue;
-            }
-            let may_age =
-                config.retention_ms >= 0 && (!self.is_follower() || end_offset <= self.log_start_offset());
-            // The age comes last, because it may read the disk.
-            if !may_age || self.age_ms(&segments[index..], now_ms)? <= config.retention_ms {
+            let is_below_start = next_base.is_some_and(|next| next <= self.log_start_offset());
+            let is_expired = is_below_start
+                || self.is_past_retention(&config, &segments[index..], end_offset, bytes_after, now_ms)?;
+            if !is_expired {
                 return Ok(index);
             }
         }
         Ok(segments.len().min(SEGMENTS_A_STEP))
+    }
+
+    /// Judges the first of `segments`, which ends at `end_offset`. The others have `bytes_after` bytes.
+    fn is_past_retention(
+        &self,
+        config: &LogConfig,
+        segments: &[Arc<LogSegment>],
+        end_offset: i64,
+        bytes_after: i64,
+        now_ms: i64,
+    ) -> Result<bool, LogError> {
+        if !config.is_deleting() {
+            return Ok(false);
+        }
+        // A negative limit of size or age means none.
+        if config.retention_bytes >= 0 && bytes_after >= config.retention_bytes {
+            return Ok(true);
+        }
+        if config.retention_ms < 0 {
+            return Ok(false);
+        }
+        // A follower leaves it to its leader to judge the age of records that are still in the log.
+        if self.is_follower() && end_offset > self.log_start_offset() {
+            return Ok(false);
+        }
+        // The age comes last, because it may read the disk.
+        Ok(self.age_ms(segments, now_ms)? > config.retention_ms)
     }
 
     /// The age of the first of these segments. If its file is lost, it counts as old as its successor.
@@ -193,7 +225,8 @@ impl UnifiedLog {
 
     /// Deletes the producer snapshot at `offset`, if there is one. The caller holds `removal`, not `writer`.
     pub(super) fn delete_snapshot(&self, offset: i64) -> Result<(), LogError> {
-        if self.writer.lock().producer_state.remove_snapshot(offset) {
+        let existed = self.writer.lock().producer_state.remove_snapshot(offset);
+        if existed {
             self.files
                 .remove(&self.files.path_of(offset, FileKind::ProducerSnapshot))?;
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::WriterState;
+use crate::log::segment::LogSegment;
 use crate::log::{LogError, UnifiedLog};
 
 /// Says whether a roll fails if a full disk refuses its producer snapshot.
@@ -32,21 +33,13 @@ impl UnifiedLog {
             return Ok(());
         }
         active.seal().map_err(files.write_failed("closing", &active))?;
-        // No later flush visits a segment whose records are durable already, and a start trusts its indexes.
-        if self.recovery_point() >= base_offset {
-            active
-                .flush_indexes()
-                .map_err(files.write_failed("flushing", &active))?;
-        }
-        // If a power loss took the first segment and left the second, the log would seem to start there.
-        if self.number_of_segments() == 1 && self.recovery_point() <= active.base_offset() {
-            files.sync_folder()?;
-        }
-        // The gap mark is the offset above which a start takes a gap between segments for a loss.
+        self.sync_before_roll(&active, base_offset)?;
+        // This updates the *gap mark*, an offset on disk. When the node starts, a gap between two segments
+        // above that offset counts as lost records, and not as the work of compaction.
         self.mark_before_roll(&active, base_offset)?;
         let segment = files.create_segment(base_offset, &self.config())?;
         // A producer snapshot at a segment's base offset lets a recovery begin there. A snapshot is taken at
-        // the end offset of the producer state, so that is moved there for the moment.
+        // the end offset of the producer state, so that offset is set to `base_offset` and then set back.
         writer.producer_state.update_map_end_offset(base_offset);
         let taken = files.take_snapshot(&mut writer.producer_state);
         writer.producer_state.update_map_end_offset(log_end_offset);
@@ -57,6 +50,7 @@ impl UnifiedLog {
                     .map_err(files.failed("deleting", &segment))?;
                 return Err(error);
             }
+            // The roll goes on without the snapshot, which retention takes later.
             writer.lacks_snapshot = true;
         }
         let mut segments = self.segments().to_vec();
@@ -70,6 +64,23 @@ impl UnifiedLog {
         }
         // The directory's background thread flushes the old segment.
         self.log_dir().deferred.maintain_soon(&self.weak);
+        Ok(())
+    }
+
+    /// Syncs what must be durable before a segment at `base_offset` follows `active`.
+    fn sync_before_roll(&self, active: &LogSegment, base_offset: i64) -> Result<(), LogError> {
+        // If all records of the segment are durable already, no later flush visits it. Its indexes are then
+        // synced now, because a start trusts them.
+        if self.recovery_point() >= base_offset {
+            active
+                .flush_indexes()
+                .map_err(self.files.write_failed("flushing", active))?;
+        }
+        // The name of a first segment that was never flushed is made durable. If a power loss took that
+        // segment and left the second, the log would seem to start there.
+        if self.number_of_segments() == 1 && self.recovery_point() <= active.base_offset() {
+            self.files.sync_folder()?;
+        }
         Ok(())
     }
 

@@ -24,6 +24,12 @@ pub struct ScrubStats {
     pub damaged: u64,
 }
 
+enum SegmentCheck {
+    Finished,
+    /// The throttle has told the scrub to stop.
+    Stopped,
+}
+
 impl UnifiedLog {
     /// The lowest offset that is known to be damaged on disk. A truncation to it removes all known damage.
     pub fn first_damaged_offset(&self) -> Option<i64> {
@@ -51,8 +57,8 @@ impl UnifiedLog {
         segment.report_damage(range)
     }
 
-    /// Checks the closed segments that were not checked within `interval_ms`. `pace` is the throttle, which
-    /// may also stop the scrub. Then this returns false.
+    /// Checks the closed segments that were not checked within `interval_ms`. Returns false if `pace`, the
+    /// throttle, has told the scrub to stop. A truncation ends the scrub of only this log, and gives true.
     pub(crate) fn scrub(&self, interval_ms: i64, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
         let (truncations, segments) = self.settled_segments();
         let now_ms = self.files.context.clock.monotonic_ms();
@@ -69,14 +75,18 @@ impl UnifiedLog {
                 break;
             }
             match checked {
-                Ok(false) => return false,
-                Ok(true) => {}
-                Err(error) if is_inaccessible(&error) => drop(self.read_error(segment, error.into())),
+                Ok(SegmentCheck::Stopped) => return false,
+                Ok(SegmentCheck::Finished) => {}
+                Err(error) if is_inaccessible(&error) => {
+                    // `read_error` reports the whole segment as damaged. Nobody needs the error it returns.
+                    let _ = self.read_error(segment, error.into());
+                }
                 Err(error) => tracing::warn!("the scrub cannot read {}: {error}", segment.path().display()),
             }
             segment.scrubbed_ms.store(now_ms, Ordering::Relaxed);
             for range in damage {
-                stats.damaged += u64::from(self.report_damage(segment, range));
+                let is_new = self.report_damage(segment, range);
+                stats.damaged += u64::from(is_new);
             }
         }
         true
@@ -95,6 +105,7 @@ impl UnifiedLog {
         checked
     }
 
+    /// `is_active_damaged` is an out-parameter, so that the caller learns of it even after an error.
     fn report_damage_from(
         &self,
         offset: i64,
@@ -142,16 +153,25 @@ impl UnifiedLog {
             .iter()
             .filter(|segment| segment.has_unusable_indexes())
         {
+            // `flushing` keeps flushes away from the index files, and `removal` keeps the segment in the log.
             let _locks = (self.flushing.lock(), self.removal.lock());
-            // Appends wait only if the segment is the active one.
-            let writer = Some(self.lock_open()?).filter(|_| Arc::ptr_eq(segment, &self.active_segment()));
-            if let Some(end_offset) = self.end_offset_of(segment)
-                && !self.log_dir().is_full()
-                && self.unless_lost(segment, segment.file())?.is_some()
-            {
-                self.rebuild_indexes(segment, end_offset, writer.is_some())
-                    .inspect_err(|_| segment.mark_indexes_unusable())
-                    .map_err(self.files.write_failed("indexing", segment))?;
+            let writer = self.lock_open()?;
+            let is_active = Arc::ptr_eq(segment, &self.active_segment());
+            // Appends have to wait only if the segment is the active one.
+            if !is_active {
+                drop(writer);
+            }
+            let Some(end_offset) = self.end_offset_of(segment) else {
+                continue;
+            };
+            // A rebuild needs space for the indexes, and a segment file that is neither missing nor
+            // inaccessible.
+            if self.log_dir().is_full() || self.unless_lost(segment, segment.file())?.is_none() {
+                continue;
+            }
+            if let Err(error) = self.rebuild_indexes(segment, end_offset, is_active) {
+                segment.mark_indexes_unusable();
+                return Err(self.log_dir().write_failed(&segment.path(), "indexing", error));
             }
         }
         Ok(())
@@ -170,7 +190,9 @@ impl UnifiedLog {
         while let Some(scanned) = scanner.scan()? {
             match scanned {
                 Scanned::Sound(batch, _) => segment.index_batch(&batch, &mut max_timestamp)?,
-                Scanned::Damaged(range) => _ = self.report_damage(segment, range),
+                Scanned::Damaged(range) => {
+                    self.report_damage(segment, range);
+                }
             }
         }
         segment.set_max_timestamp(max_timestamp);
@@ -181,14 +203,14 @@ impl UnifiedLog {
     }
 }
 
-/// Collects the segment's damaged ranges. Returns false if `pace` stopped it.
+/// Collects the segment's damaged ranges in `damage`, where they stay even if a later read fails.
 fn check_segment(
     segment: &LogSegment,
     end_offset: i64,
     pace: Pace<'_>,
     stats: &mut ScrubStats,
     damage: &mut Vec<DamagedRange>,
-) -> io::Result<bool> {
+) -> io::Result<SegmentCheck> {
     let mut scanner = segment.check_from(0, end_offset)?;
     while let Some(scanned) = scanner.scan()? {
         let length = match scanned {
@@ -199,9 +221,10 @@ fn check_segment(
             }
         };
         stats.bytes += length;
-        if !pace(length) {
-            return Ok(false);
+        let may_go_on = pace(length);
+        if !may_go_on {
+            return Ok(SegmentCheck::Stopped);
         }
     }
-    Ok(true)
+    Ok(SegmentCheck::Finished)
 }

@@ -27,7 +27,8 @@ impl UnifiedLog {
         self.search_by_time(None, &Allowance::unlimited())
     }
 
-    /// `None` stands for the largest timestamp. `allowance` limits the work of inflating batches.
+    /// Finds the first record at or after `timestamp`, or with `None` the first with the largest timestamp.
+    /// `allowance` limits the work of inflating batches.
     pub(crate) fn search_by_time(
         &self,
         timestamp: Option<i64>,
@@ -35,7 +36,8 @@ impl UnifiedLog {
     ) -> Result<Found, LogError> {
         loop {
             self.log_dir().check_online()?;
-            // This lock keeps truncations out. Their count shows whether one came while it was released.
+            // This lock keeps truncations out, but is released while a batch is searched. The count of
+            // truncations shows whether one came meanwhile.
             let mut reading = self.reading.read();
             let (segments, truncations) = (self.segments(), self.truncations());
             let (segment, timestamp, min_offset) = match timestamp {
@@ -45,15 +47,18 @@ impl UnifiedLog {
                 },
                 None => {
                     let (segment, largest) = self.latest_segment(&segments)?;
-                    (segment, largest, 0)
+                    // `largest` is that of a whole segment, so its record may lie below the log start.
+                    let min_offset = 0;
+                    (segment, largest, min_offset)
                 }
             };
             let found = segment.visit_batches_by_time(timestamp, min_offset, allowance, |header, batch| {
                 let search = || search_batch(header, batch, timestamp, min_offset, allowance);
-                Ok(match RwLockReadGuard::unlocked(&mut reading, search)? {
-                    None if self.truncations() == truncations => ControlFlow::Continue(()),
-                    found => ControlFlow::Break(found),
-                })
+                let found = RwLockReadGuard::unlocked(&mut reading, search)?;
+                if found.is_some() || self.truncations() != truncations {
+                    return Ok(ControlFlow::Break(found));
+                }
+                Ok(ControlFlow::Continue(()))
             });
             let found = self.after_read(segment, found)?;
             if self.truncations() == truncations {
@@ -69,7 +74,8 @@ impl UnifiedLog {
         timestamp: i64,
     ) -> Result<Option<&'a LogSegment>, LogError> {
         for segment in segments {
-            if self.unless_lost(segment, segment.largest_timestamp())? >= Some(timestamp)
+            let largest = self.unless_lost(segment, segment.largest_timestamp())?;
+            if largest.is_some_and(|largest| largest >= timestamp)
                 && self.unless_lost(segment, segment.file())?.is_some()
             {
                 return Ok(Some(segment));

@@ -26,15 +26,7 @@ impl UnifiedLog {
         let _locks = (self.flushing.lock(), self.removal.lock());
         self.log_dir().check_space(&*self.files.context.clock)?;
         let segments = self.segments();
-        // The tail is the part that is cut off the segment with `offset`. There is none if its file is lost.
-        let mut tail = None;
-        if let Some(segment) = floor_segment(&segments, offset).map(|index| &*segments[index])
-            && self.unless_lost(segment, segment.file())?.is_some()
-        {
-            let cut = segment.find_cut(offset);
-            let (_, position) = cut.map_err(|error| self.read_error(segment, error))?;
-            tail = (position < segment.size()).then_some((segment, position));
-        }
+        let tail = self.tail_from(&segments, offset)?;
         let context = &self.files.context;
         let unique = Uuid::from_u64_pair(context.random(), context.random());
         let folder = self
@@ -50,6 +42,25 @@ impl UnifiedLog {
         // Given a folder, the truncation calls `move_aside` for each segment that it removes as a whole.
         self.truncate(offset, Some(&folder))?;
         Ok(folder)
+    }
+
+    /// The segment that a truncation to `offset` cuts, and the position of the cut. Returns `None` if no
+    /// bytes are cut off, or if the segment's file is lost.
+    fn tail_from<'a>(
+        &self,
+        segments: &'a [Arc<LogSegment>],
+        offset: i64,
+    ) -> Result<Option<(&'a LogSegment, u64)>, LogError> {
+        let Some(index) = floor_segment(segments, offset) else {
+            return Ok(None);
+        };
+        let segment = &*segments[index];
+        if self.unless_lost(segment, segment.file())?.is_none() {
+            return Ok(None);
+        }
+        let cut = segment.find_cut(offset);
+        let (_, position) = cut.map_err(|error| self.read_error(segment, error))?;
+        Ok((position < segment.size()).then_some((segment, position)))
     }
 
     /// `tail` is a segment and the position from which it is copied.

@@ -7,6 +7,9 @@
 //! The *catalog* is the list of remote segments, as read from `__remote_log_metadata`. An *outline* is a copy
 //! of the log's offsets and segments at one time, from which `replica/tiering/` decides without a lock. The
 //! lock `removal` keeps segments from leaving the log.
+//!
+//! A *moment* is not a time, but a number that `replica/tiering/` counts up. A log is tiered from some moment
+//! on, and nothing is decided about it until the catalog has been read up to that moment.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -18,20 +21,22 @@ use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 pub(crate) const TIER_MARK: &str = ".kavka_tiered";
 const NOT_TIERED: u64 = 0;
+/// No catalog is ever read up to this moment, so nothing is decided about a log that has it.
+const MOMENT_PENDING: u64 = u64::MAX;
+const NO_OFFSET: i64 = -1;
 
 #[derive(Debug)]
 pub(super) struct TierState {
     /// Remote storage has all local records below this offset.
     pub(super) end: AtomicI64,
-    /// The moment from which the log is tiered, or `NOT_TIERED`. A moment is no time but a number that
-    /// `replica/tiering/` counts up. It decides about this log only when it has read the catalog up to then.
+    /// The moment from which the log is tiered, or `NOT_TIERED`.
     since: AtomicU64,
     /// Where the leader's local segments begin, or 0 if it was not asked.
     pub(super) leader_local_start: AtomicI64,
     has_mark: AtomicBool,
     lacks_records: AtomicBool,
     unreadable_offset: AtomicI64,
-    /// It holds back the retention of `__remote_log_metadata`. In every other log it is `i64::MAX`.
+    /// In `__remote_log_metadata`, retention stops at this offset. In every other log it is `i64::MAX`.
     needed_from: AtomicI64,
 }
 
@@ -44,7 +49,7 @@ impl TierState {
             leader_local_start: AtomicI64::new(0),
             has_mark: AtomicBool::new(has_mark),
             lacks_records: AtomicBool::new(false),
-            unreadable_offset: AtomicI64::new(-1),
+            unreadable_offset: AtomicI64::new(NO_OFFSET),
             needed_from: AtomicI64::new(if describes_segments { 0 } else { i64::MAX }),
         }
     }
@@ -61,39 +66,43 @@ impl UnifiedLog {
         self.tiers.has_mark.load(Ordering::Acquire)
     }
 
-    /// The caller holds `removal`. On a full disk it succeeds without a mark, because it must not stop the
-    /// local retention, which alone can free space.
+    /// The caller holds `removal`. On a full disk this succeeds without a mark, because an error would stop
+    /// the local retention, which alone can free space.
     pub(super) fn write_tier_mark(&self) -> Result<(), LogError> {
         let path = self.files.path(TIER_MARK);
-        if !self.has_tier_mark() && unless_disk_full(self.files.replace(&path, &[]))? {
+        if self.has_tier_mark() {
+            return Ok(());
+        }
+        let is_written = unless_disk_full(self.files.replace(&path, &[]))?;
+        if is_written {
             self.files.sync_folder()?;
             self.tiers.has_mark.store(true, Ordering::Release);
         }
         Ok(())
     }
 
-    /// While this is `None`, no segment leaves the disk because of its copy.
+    /// The moment from which the log is tiered. While this is `None`, no local segment is deleted on the
+    /// grounds that remote storage has a copy.
     pub(crate) fn tiered_since(&self) -> Option<u64> {
         Some(self.tiers.since.load(Ordering::SeqCst)).filter(|since| *since != NOT_TIERED)
     }
 
-    /// `now` draws a new moment. The log counts as tiered before that is called. So its moment is later than
-    /// each answer in which this replica has told a leader that it is not tiered.
+    /// Makes the log tiered from a new moment on, which `now` draws.
+    ///
+    /// The moment must be later than each answer in which this replica has told a leader that it is not
+    /// tiered. So the log first counts as tiered, which ends such answers, and only then is the moment drawn.
     pub(crate) fn begin_tiering(&self, now: impl FnOnce() -> u64) {
         if self.tiered_since().is_none() {
-            // No catalog is ever read up to `u64::MAX`, so nothing is decided before the real moment is
-            // known.
-            self.tiers.since.store(u64::MAX, Ordering::SeqCst);
+            self.tiers.since.store(MOMENT_PENDING, Ordering::SeqCst);
             self.tiers.since.store(now(), Ordering::SeqCst);
         }
     }
 
-    /// Stops local retention from relying on remote storage, and first waits for one that is under way. The
-    /// mark stays for as long as the log begins in remote storage.
+    /// Stops local retention from relying on remote storage, after waiting for any removal of segments that
+    /// is under way. The mark stays for as long as the log begins in remote storage.
     pub(crate) fn end_tiering(&self) -> Result<(), LogError> {
         let _removal = self.removal.lock();
-        // This only checks that the log is open and its directory online.
-        drop(self.lock_open()?);
+        self.check_open_and_online()?;
         self.tiers.end.store(0, Ordering::Release);
         self.tiers.leader_local_start.store(0, Ordering::Release);
         self.tiers.since.store(NOT_TIERED, Ordering::SeqCst);
@@ -106,6 +115,10 @@ impl UnifiedLog {
         Ok(())
     }
 
+    fn check_open_and_online(&self) -> Result<(), LogError> {
+        self.lock_open().map(drop)
+    }
+
     pub(crate) fn tiered_end(&self) -> i64 {
         self.tiers.end.load(Ordering::Acquire)
     }
@@ -114,7 +127,7 @@ impl UnifiedLog {
     /// nothing if the log was truncated or has left tiered storage since `outline` was taken.
     pub(crate) fn set_tiered_end(&self, offset: i64, outline: &LogOutline) -> Result<(), LogError> {
         let _removal = self.removal.lock();
-        drop(self.lock_open()?);
+        self.check_open_and_online()?;
         let is_current =
             self.truncations() == outline.truncations && self.tiered_since() == outline.tiered_since;
         if is_current && outline.tiered_since.is_some() {

@@ -5,8 +5,9 @@
 //!       [ in remote storage only ][ there and on disk ][ on disk only ]
 //! ```
 //!
-//! A log start offset that is too low is harmless, and its leader corrects it. One that is too high spreads
-//! to all replicas and has remote segments deleted. So it is never derived from the first local segment.
+//! The log start offset of a tiered log is never derived from its first local segment, because that could be
+//! too high. Such an offset would spread to all replicas and have remote segments deleted. One that is too
+//! low is harmless, and the leader corrects it.
 //!
 //! Of the log's locks, `reading` keeps truncations out, and `removal` keeps any segment from being removed.
 
@@ -49,8 +50,8 @@ pub(crate) struct LogOutline {
     pub(crate) segments: Vec<LocalSegment>,
     /// How often the log has been truncated. Another count later shows that the outline is outdated.
     pub(crate) truncations: u64,
-    /// The moment since which the log counts as tiered. While it is `None`, no segment leaves the disk
-    /// because of its copy.
+    /// The moment from which the log counts as tiered. It is no time, but a number that `replica/tiering/`
+    /// counts up. With `None`, no local segment is deleted on the grounds that remote storage has a copy.
     pub(crate) tiered_since: Option<u64>,
     /// Where the leader's local segments begin, or 0 if the leader was not asked.
     pub(crate) leader_local_start: i64,
@@ -95,10 +96,13 @@ impl UnifiedLog {
             leader_local_start: self.tiers.leader_local_start.load(Ordering::Acquire),
             ..LogOutline::default()
         };
-        let (end, segments) = (self.log_end_offset(), self.segments());
-        (outline.log_start_offset, outline.epochs) = (self.log_start_offset(), self.epoch_entries());
+        let (log_end_offset, segments) = (self.log_end_offset(), self.segments());
+        outline.log_start_offset = self.log_start_offset();
+        outline.epochs = self.epoch_entries();
         for (index, segment) in segments.iter().enumerate() {
-            let end = segments.get(index + 1).map_or(end, |next| next.base_offset());
+            let end = segments
+                .get(index + 1)
+                .map_or(log_end_offset, |next| next.base_offset());
             // The age of a segment whose file is lost is not known, so it does not expire.
             let largest = self.unless_lost(segment, segment.largest_timestamp())?;
             outline.segments.push(LocalSegment {
@@ -122,6 +126,7 @@ impl UnifiedLog {
         {
             return Ok(());
         }
+        // The closure returns whether the epoch file must be written.
         self.change_epochs(&mut writer, |epochs| {
             *epochs = LeaderEpochCache::from_entries([earlier, epochs.entries()].concat());
             epochs.truncate_from_start(self.log_start_offset());
@@ -140,16 +145,18 @@ impl UnifiedLog {
 
     /// Empties this log, which then goes on where the segments of `other` begin.
     pub(crate) fn restart_like(&self, other: &UnifiedLog) -> Result<(), LogError> {
-        // In this order, a log that is not tiered never seems to have remote records.
+        // Retention raises the log start before it removes a segment. The first segment is therefore read
+        // first: the other way round, a log that is not tiered could seem to have remote records.
         let (first_base, start) = (other.segments()[0].base_offset(), other.log_start_offset());
         self.truncate_fully_and_start_at(start, None)?;
-        // Without a remote part that is all. Otherwise this log needs the epochs and producers up to there.
+        // If `other` has a remote part, this log also needs the epochs and producers of those records.
         if first_base <= start {
             return Ok(());
         }
         let beginning = {
             let _removal = other.removal.lock();
             let (log_start_offset, offset) = (other.log_start_offset(), other.local_log_start_offset());
+            // The remote part may have been deleted before the lock was taken.
             if log_start_offset >= offset {
                 return self.truncate_fully_and_start_at(log_start_offset, None);
             }
@@ -157,6 +164,7 @@ impl UnifiedLog {
                 log_start_offset,
                 offset,
                 epochs: other.epoch_entries(),
+                // No local segment lies before `offset`, so there is none to replay.
                 producer_snapshot: other.producer_snapshot_at(&[], offset)?,
             }
         };
@@ -201,8 +209,9 @@ impl UnifiedLog {
     }
 
     /// Makes the producer snapshot at `offset`, where `expired` ends, whole and durable. Once these segments
-    /// have gone it is all that knows the open transactions. The caller holds `removal`.
+    /// have gone, only that snapshot knows the open transactions. The caller holds `removal`.
     pub(super) fn secure_producers(&self, expired: &[Arc<LogSegment>], offset: i64) -> Result<(), LogError> {
+        // The snapshot is needed only if the deletion leaves records that are in remote storage alone.
         if offset <= self.log_start_offset() {
             return Ok(());
         }
@@ -221,12 +230,16 @@ impl UnifiedLog {
 
     /// Only a closed segment is copied, so one that is past the local retention must not stay active.
     pub(super) fn roll_for_local_retention(&self, policy: TierPolicy, now_ms: i64) -> Result<(), LogError> {
-        match self.segments().as_slice() {
-            [active] if active.size() > 0 && self.is_past_local_retention(active, 0, policy, now_ms)? => {
-                self.roll()
-            }
-            _ => Ok(()),
+        let segments = self.segments();
+        // While there are closed segments, those expire first.
+        let [active] = segments.as_slice() else {
+            return Ok(());
+        };
+        let bytes_after = 0;
+        if active.size() > 0 && self.is_past_local_retention(active, bytes_after, policy, now_ms)? {
+            self.roll()?;
         }
+        Ok(())
     }
 
     /// `bytes_after` is the size of the later segments, which would remain on disk without this one.
@@ -237,16 +250,25 @@ impl UnifiedLog {
         policy: TierPolicy,
         now_ms: i64,
     ) -> Result<bool, LogError> {
-        // A timestamp in the future must not keep the segment on disk for ever.
-        let time_ms = || match segment.largest_timestamp()? {
-            largest if largest > now_ms => segment.modified_ms(),
-            largest => Ok(largest),
+        if policy.is_copy_disabled {
+            return Ok(false);
+        }
+        // Either limit is enough, and a negative one is never reached.
+        if policy.local_retention_bytes >= 0 && bytes_after >= policy.local_retention_bytes {
+            return Ok(true);
+        }
+        if policy.local_retention_ms < 0 {
+            return Ok(false);
+        }
+        let time_ms = match segment.largest_timestamp() {
+            // A timestamp in the future must not keep the segment on disk for ever.
+            Ok(largest) if largest > now_ms => segment.modified_ms(),
+            largest => largest,
         };
-        // Either limit is enough, and a negative one is never reached. A segment whose file is lost is old.
-        let is_old = |time_ms: i64| now_ms.saturating_sub(time_ms) > policy.local_retention_ms;
-        Ok(!policy.is_copy_disabled
-            && ((0..=bytes_after).contains(&policy.local_retention_bytes)
-                || policy.local_retention_ms >= 0
-                    && self.unless_lost(segment, time_ms())?.is_none_or(is_old)))
+        match self.unless_lost(segment, time_ms)? {
+            Some(time_ms) => Ok(now_ms.saturating_sub(time_ms) > policy.local_retention_ms),
+            // A segment whose file is lost counts as old.
+            None => Ok(true),
+        }
     }
 }

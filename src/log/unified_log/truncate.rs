@@ -26,6 +26,8 @@ use crate::log::producer_state::snapshot::decode_snapshot;
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::log::{LogError, LogOffsetMetadata, UnifiedLog};
 
+const NO_SUFFIX: &str = "";
+
 impl UnifiedLog {
     pub(crate) fn truncations(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
@@ -38,7 +40,8 @@ impl UnifiedLog {
     }
 
     /// Like `truncate_to`, for a caller that holds `removal`. With a folder `aside`, the segments that go as
-    /// a whole are moved there, so that their records are kept.
+    /// a whole are moved there, so that their records are kept. Those segments are never renamed to
+    /// `.deleted` early, because a start after a crash would remove them.
     pub(super) fn truncate(&self, offset: i64, aside: Option<&Path>) -> Result<bool, LogError> {
         let mut reading = self.reading.write();
         let mut writer = self.lock_open()?;
@@ -49,41 +52,43 @@ impl UnifiedLog {
             return Ok(false);
         }
         let Some(index) = floor_segment(&segments, offset) else {
-            // A tiered log lacks the producers at that offset, so it begins again at its start.
+            // The offset lies below the first segment, so no segment stays. In a tiered log it may still lie
+            // above the log start. The producers at such an offset are unknown here, so the log goes back to
+            // its start.
             let offset = offset.min(self.log_start_offset());
             if aside.is_none() {
-                self.rename_ahead(&mut reading, &mut writer, &segments, offset)?;
+                self.rename_early_if_many(&mut reading, &mut writer, &segments, offset)?;
             }
-            // The offset lies below the first segment, so no segment stays.
-            return self.restart_at(&mut writer, offset, offset, aside).map(|()| true);
+            self.restart_at(&mut writer, offset, offset, aside)?;
+            return Ok(true);
         };
         let (files, new_active) = (&self.files, &segments[index]);
-        // If the file is lost, all of the segment counts as damaged from here on, and can be cut as such.
+        // If the file is lost, this call reports the whole segment as damaged, so that all of it is cut.
         self.unless_lost(new_active, new_active.file())?;
-        let cut = new_active
+        // The cut may lie below the offset that was asked for, because a batch and a damaged range go as a
+        // whole. A log that still ended within such a range would have a hole.
+        let (offset, position) = new_active
             .find_cut(offset)
             .map_err(|error| self.read_error(new_active, error))?;
-        // `cut` is an offset and its position. It may lie below `offset`, because a batch and a damaged range
-        // go as a whole. A log that still ended within such a range would have a hole.
-        let offset = cut.0;
 
         tracing::info!("{}: truncating to offset {offset}", self.topic_partition);
         if aside.is_none() {
-            self.rename_ahead(&mut reading, &mut writer, &segments[index + 1..], offset)?;
+            self.rename_early_if_many(&mut reading, &mut writer, &segments[index + 1..], offset)?;
         }
         let high_watermark = self.high_watermark().min(offset);
         self.begin_truncation(&mut writer, offset, self.log_start_offset().min(offset))?;
         self.segments.store(Arc::new(segments[..=index].to_vec()));
         self.delete_newest_first(&mut writer, &segments[index + 1..], aside)?;
         new_active
-            .truncate(cut, files.now_ms())
+            .truncate((offset, position), files.now_ms())
             .map_err(files.failed("truncating", new_active))?;
         self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(offset))?;
         self.finish_truncation(&mut writer, offset, high_watermark)?;
         Ok(true)
     }
 
-    /// Removes all records. The next one gets `offset`.
+    /// Removes all records. The next one gets `offset`. The log starts there too, or at `log_start_offset` if
+    /// that is lower.
     pub fn truncate_fully_and_start_at(
         &self,
         offset: i64,
@@ -92,12 +97,13 @@ impl UnifiedLog {
         let _removal = self.removal.lock();
         let mut reading = self.reading.write();
         let mut writer = self.lock_open()?;
-        self.rename_ahead(&mut reading, &mut writer, &self.segments(), offset)?;
+        self.rename_early_if_many(&mut reading, &mut writer, &self.segments(), offset)?;
         let log_start_offset = log_start_offset.unwrap_or(offset).min(offset);
         self.restart_at(&mut writer, offset, log_start_offset, None)
     }
 
-    /// Removes all records, for a log that ends below what only remote storage has.
+    /// Empties a log that has fallen behind into records that only remote storage has. It then goes on at
+    /// `beginning`, where those records end.
     ///
     /// The epochs and the producers are durable before the new segment exists. A crash therefore leaves
     /// either a shorter old log or the whole new beginning, and never a leader that cannot find its history.
@@ -110,31 +116,19 @@ impl UnifiedLog {
         let _removal = self.removal.lock();
         let mut reading = self.reading.write();
         let mut writer = self.lock_open()?;
+        // The new beginning must lie beyond this log, and remote storage must have records before it.
         if offset <= self.log_end_offset() || !(0..offset).contains(&log_start_offset) {
             return Err(self.out_of_range(-1));
         }
-        decode_snapshot(&beginning.producer_snapshot).map_err(|error| LogError::CorruptRecord {
-            reason: format!("the producer snapshot at offset {offset} is damaged: {error}"),
-        })?;
-        // The snapshot is written first, because a full disk may refuse it. A start removes one that lies
-        // beyond the log.
-        let (files, snapshot) = (
-            &self.files,
-            self.files.path_of(offset, FileKind::ProducerSnapshot),
-        );
-        files.replace(&snapshot, &beginning.producer_snapshot)?;
-        files.sync_file(&snapshot)?;
-        self.write_tier_mark()?;
+        self.store_beginning(beginning)?;
 
         tracing::info!(
             "{}: emptying the log to go on at {offset}, after remote storage",
             self.topic_partition
         );
-        self.rename_ahead(&mut reading, &mut writer, &self.segments(), offset)?;
+        self.rename_early_if_many(&mut reading, &mut writer, &self.segments(), offset)?;
         self.begin_truncation(&mut writer, offset, self.log_start_offset().min(log_start_offset))?;
-        for old in writer.producer_state.snapshots().clone() {
-            files.remove_snapshot(&mut writer.producer_state, old)?;
-        }
+        self.remove_all_snapshots(&mut writer)?;
         self.delete_newest_first(&mut writer, &self.segments(), None)?;
         let mut epochs = LeaderEpochCache::from_entries(beginning.epochs.iter().copied());
         epochs.truncate_from_end(offset);
@@ -142,9 +136,10 @@ impl UnifiedLog {
         *self.epochs.write() = epochs;
         // The old segments are gone, so the log cannot go on even if the disk is only full.
         let fail = |error| self.log_dir().fail(&self.dir(), "beginning a log in", error);
-        self.write_epochs(&mut writer, true)
+        let sync = true;
+        self.write_epochs(&mut writer, sync)
             .map_err(|error| fail(std::io::Error::other(error)))?;
-        let segment = LogSegment::create(files, offset, &self.config(), "").map_err(fail)?;
+        let segment = LogSegment::create(&self.files, offset, &self.config(), NO_SUFFIX).map_err(fail)?;
         self.segments.store(Arc::new(vec![segment]));
         writer
             .producer_state
@@ -154,26 +149,51 @@ impl UnifiedLog {
         self.finish_truncation(&mut writer, offset, offset)
     }
 
-    /// Renames many segments to `.deleted`, and releases `reading` and `writer` meanwhile. The segments stay
-    /// in the list and stay readable, and appends wait. The caller must go on to truncate, and no failure may
-    /// be possible after this that leaves the directory online.
-    fn rename_ahead(
+    /// Writes the producer snapshot of `beginning`, and the file that marks the log as tiered. This comes
+    /// before anything is removed, because a full disk may refuse the snapshot. After a crash right here, a
+    /// start removes the snapshot, because it lies beyond the log.
+    fn store_beginning(&self, beginning: &LocalBeginning) -> Result<(), LogError> {
+        let offset = beginning.offset;
+        decode_snapshot(&beginning.producer_snapshot).map_err(|error| LogError::CorruptRecord {
+            reason: format!("the producer snapshot at offset {offset} is damaged: {error}"),
+        })?;
+        let path = self.files.path_of(offset, FileKind::ProducerSnapshot);
+        self.files.replace(&path, &beginning.producer_snapshot)?;
+        self.files.sync_file(&path)?;
+        self.write_tier_mark()
+    }
+
+    fn remove_all_snapshots(&self, writer: &mut WriterState) -> Result<(), LogError> {
+        for snapshot in writer.producer_state.snapshots().clone() {
+            self.files.remove_snapshot(&mut writer.producer_state, snapshot)?;
+        }
+        Ok(())
+    }
+
+    /// If the `doomed` segments are many, this renames them to `.deleted` before the truncation, and releases
+    /// `reading` and `writer` meanwhile. The segments stay in the list and stay readable, and appends wait.
+    ///
+    /// The renames are never undone. So the caller must go on to truncate, and any failure after this must
+    /// take the directory offline.
+    fn rename_early_if_many(
         &self,
         reading: &mut RwLockWriteGuard<'_, ()>,
         writer: &mut MutexGuard<'_, WriterState>,
         doomed: &[Arc<LogSegment>],
         offset: i64,
     ) -> Result<(), LogError> {
-        // `restart_at` refuses a negative offset.
+        // With a negative offset nothing may be renamed, because `restart_at` is going to refuse it.
         if doomed.len() <= SEGMENTS_A_STEP || offset < 0 {
             return Ok(());
         }
+        // `begin_truncation` repeats these two steps. They are needed here too, because the renames already
+        // take the segments from the log on disk.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.lower_cleaner_checkpoint(writer, offset)?;
         let rename = || -> Result<(), LogError> {
             for segment in doomed.iter().rev() {
                 match segment.change_suffix(DELETED_SUFFIX) {
-                    // `delete_segment` can do without a rename.
+                    // On a full disk the rest keep their names, and `delete_segment` removes them later.
                     Err(error) if is_no_space(&error) => break,
                     renamed => renamed.map_err(self.files.failed("renaming", segment))?,
                 }
@@ -187,6 +207,7 @@ impl UnifiedLog {
         renamed
     }
 
+    /// Replaces all segments by an empty one at `offset`, and forgets all epochs and producers.
     fn restart_at(
         &self,
         writer: &mut WriterState,
@@ -201,13 +222,11 @@ impl UnifiedLog {
         self.begin_truncation(writer, offset, self.log_start_offset().min(log_start_offset))?;
         self.delete_newest_first(writer, &self.segments(), aside)?;
         // The old segments are gone, so the log cannot go on even if the disk is only full.
-        let segment = LogSegment::create(&self.files, offset, &self.config(), "")
+        let segment = LogSegment::create(&self.files, offset, &self.config(), NO_SUFFIX)
             .map_err(|error| self.log_dir().fail(&self.dir(), "creating a segment in", error))?;
         self.segments.store(Arc::new(vec![segment]));
         self.change_epochs(writer, |epochs| epochs.truncate_from_end(0))?;
-        for snapshot in writer.producer_state.snapshots().clone() {
-            self.files.remove_snapshot(&mut writer.producer_state, snapshot)?;
-        }
+        self.remove_all_snapshots(writer)?;
         writer.producer_state.truncate_fully_and_start_at(offset);
         self.log_start_offset.store(log_start_offset, Ordering::Release);
         self.finish_truncation(writer, offset, offset)
@@ -235,7 +254,8 @@ impl UnifiedLog {
     fn lower_cleaner_checkpoint(&self, writer: &mut WriterState, offset: i64) -> Result<(), LogError> {
         let lower = |cleaned_to: Option<i64>| Some(cleaned_to?.min(offset));
         let written = self.log_dir().change_cleaned_to(&self.topic_partition, lower);
-        writer.are_checkpoints_stale |= !unless_disk_full(written)?;
+        let is_written = unless_disk_full(written)?;
+        writer.are_checkpoints_stale |= !is_written;
         Ok(())
     }
 
@@ -264,7 +284,13 @@ impl UnifiedLog {
     ) -> Result<(), LogError> {
         self.publish_log_end(offset, &self.active_segment());
         let (files, offsets) = (&self.files, self.log_start_offset()..offset);
-        files.rebuild_producers(&mut writer.producer_state, &self.segments(), offsets, false)?;
+        let after_clean_shutdown = false;
+        files.rebuild_producers(
+            &mut writer.producer_state,
+            &self.segments(),
+            offsets,
+            after_clean_shutdown,
+        )?;
         self.set_high_watermark(writer, LogOffsetMetadata::offset_only(high_watermark));
         files.sync_folder()?;
         unless_disk_full(self.rewrite_stale_files(writer)).map(drop)
@@ -274,7 +300,8 @@ impl UnifiedLog {
     /// grown again, so every append calls this first.
     pub(super) fn rewrite_stale_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
         if writer.epoch_file.is_stale {
-            self.write_epochs(writer, true)?;
+            let sync = true;
+            self.write_epochs(writer, sync)?;
         }
         if writer.are_checkpoints_stale {
             self.files
