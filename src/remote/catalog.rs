@@ -98,7 +98,7 @@ pub(crate) struct RemoteLog {
     pub(crate) deleted_until: i64,
     /// The offset of the last barrier in the topic.
     barrier_at: i64,
-    /// The last barrier gives up the records below this offset, which no replica had on its disk.
+    /// No replica had the records below this offset on its disk at the last barrier, so they are given up.
     pub(crate) given_up_until: i64,
 }
 
@@ -115,7 +115,7 @@ impl RemoteLog {
         if let Some(sibling) = self
             .segments()
             .next()
-            .filter(|it| it.partition == segment.partition)
+            .filter(|sibling| sibling.partition == segment.partition)
         {
             segment.partition = sibling.partition.clone();
         }
@@ -148,12 +148,14 @@ impl RemoteLog {
         };
         match (segment.state, update.state) {
             (CopyFinished, DeleteStarted) => self.deleted_until = self.deleted_until.max(segment.offsets.end),
+            // These steps are allowed too, and change only the segment itself, below.
             (CopyStarted | CopyFinished, CopyFinished) | (CopyStarted | DeleteStarted, DeleteStarted) => {}
             (DeleteStarted, DeleteFinished) => {
                 self.segments.remove(&key);
                 self.places.remove(&update.id);
                 return;
             }
+            // Any other step is not allowed, and is skipped.
             _ => return,
         }
         let segment = Arc::make_mut(segment);
@@ -197,14 +199,18 @@ impl RemoteLog {
             }
             covered = covered.max(segment.offsets.end);
         }
-        (covered < offsets.end).then_some(offsets.end).or(hole_end)
+        if covered < offsets.end {
+            hole_end = Some(offsets.end);
+        }
+        hole_end
     }
 
     /// The finished segments of all histories that hold this offset.
     pub(crate) fn holding(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         let near = (offset.saturating_sub(self.offsets_max), Uuid::nil())..=(offset, Uuid::max());
         let segments = self.segments.range(near).map(|(_, segment)| segment);
-        segments.filter(move |it| it.state == SegmentState::CopyFinished && it.offsets.contains(&offset))
+        segments
+            .filter(move |each| each.state == SegmentState::CopyFinished && each.offsets.contains(&offset))
     }
 
     /// The piece that begins at `offset` and reaches farthest, for a log with these epochs. It ends where the
@@ -228,6 +234,7 @@ impl RemoteLog {
         offsets: Range<i64>,
         epochs: &'a [EpochEntry],
     ) -> impl Iterator<Item = Piece> + 'a {
+        // No piece lies below the first epoch, so a log without epochs has none.
         let mut offset = offsets
             .start
             .max(epochs.first().map_or(i64::MAX, |first| first.start_offset));
@@ -242,29 +249,26 @@ impl RemoteLog {
                     offset = piece.offsets.end;
                     return Some(piece);
                 }
-                // A segment that was copied after DeleteRecords has its first epoch above its first offset.
-                // So the search goes on at such an epoch or at the next segment, whichever comes first.
-                let first_epoch_starts = self
-                    .holding(offset)
-                    .filter_map(|it| Some(it.epochs.first()?.start_offset));
-                let next = self
-                    .segments
-                    .range((offset + 1, Uuid::nil())..)
-                    .next()
-                    .map(|((start, _), _)| *start);
-                offset = first_epoch_starts
-                    .filter(|start| *start > offset)
-                    .chain(next)
-                    .min()?;
+                offset = self.next_possible_start(offset)?;
             }
             None
         })
     }
 
-    /// The offset up to which, from `offset` on, segments that wholly belong to this log and are not retired
-    /// leave no hole.
-    ///
-    /// A new follower could not go on from the end of a segment whose tail belongs to a dead history.
+    /// The next offset at which a piece may begin, if none begins at `offset`. That is where the next segment
+    /// begins, or where the epochs begin in a segment that holds `offset`: in a segment that was copied
+    /// after DeleteRecords, the first epoch starts above the first offset.
+    fn next_possible_start(&self, offset: i64) -> Option<i64> {
+        let first_epochs = self.holding(offset).filter_map(|segment| segment.epochs.first());
+        let epoch_starts = first_epochs.map(|entry| entry.start_offset);
+        let next_epoch = epoch_starts.filter(|start| *start > offset).min();
+        let mut later = self.segments.range((offset + 1, Uuid::nil())..);
+        let next_segment = later.next().map(|((start, _), _)| *start);
+        [next_epoch, next_segment].into_iter().flatten().min()
+    }
+
+    /// How far the segments reach from `offset` on without a hole. A retired segment does not count. Nor does
+    /// one whose tail belongs to a dead history, because a new follower could not go on from its end.
     pub(crate) fn covered_until(&self, offset: i64, epochs: &[EpochEntry]) -> i64 {
         self.reach(offset, epochs, |segment| !self.is_retired(segment))
     }
@@ -278,7 +282,7 @@ impl RemoteLog {
         loop {
             let whole = self
                 .holding(offset)
-                .filter(|it| counts(it) && it.agrees_until(offset, epochs) == it.offsets.end);
+                .filter(|each| counts(each) && each.agrees_until(offset, epochs) == each.offsets.end);
             match whole.map(|segment| segment.offsets.end).max() {
                 Some(end) => offset = end,
                 None => return offset,

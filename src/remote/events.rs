@@ -103,43 +103,49 @@ impl Event {
     }
 
     pub(crate) fn encode(&self) -> Option<Bytes> {
-        let name = |partition: &TopicPartition| StrBytes::from_string(partition.topic.to_string());
         match self {
-            Self::Announced(segment) => {
-                let mut record = announcement::RemoteLogSegmentMetadataRecord::default();
-                record.remote_log_segment_id.id = segment.id;
-                let owner = &mut record.remote_log_segment_id.topic_id_partition;
-                (owner.name, owner.id) = (name(&segment.partition), segment.topic_id);
-                owner.partition = segment.partition.partition;
-                (record.start_offset, record.end_offset) = (segment.offsets.start, segment.offsets.end - 1);
-                (record.broker_id, record.event_timestamp_ms) = (segment.broker_id, segment.began_ms);
-                record.max_timestamp_ms = segment.max_timestamp_ms;
-                record
-                    .segment_leader_epochs
-                    .extend(segment.epochs.iter().map(|entry| {
-                        let mut encoded = announcement::SegmentLeaderEpochEntry::default();
-                        (encoded.leader_epoch, encoded.offset) = (entry.epoch, entry.start_offset);
-                        encoded
-                    }));
-                record.segment_size_in_bytes = segment.size_bytes.try_into().ok()?;
-                record.custom_metadata = segment.custom_metadata.clone();
-                record.remote_log_segment_state = segment.state as i8;
-                record.txn_index_empty = !segment.may_have_aborts;
-                framed(ANNOUNCEMENT, &record)
-            }
-            Self::Updated(change) => {
-                let mut record = update::RemoteLogSegmentMetadataUpdateRecord::default();
-                record.remote_log_segment_id.id = change.id;
-                let owner = &mut record.remote_log_segment_id.topic_id_partition;
-                (owner.name, owner.id) = (name(&change.partition), change.topic_id);
-                owner.partition = change.partition.partition;
-                (record.broker_id, record.event_timestamp_ms) = (change.broker_id, change.time_ms);
-                record.custom_metadata = change.custom_metadata.clone();
-                record.remote_log_segment_state = change.state as i8;
-                framed(UPDATE, &record)
-            }
+            Self::Announced(segment) => encode_announcement(segment),
+            Self::Updated(change) => encode_update(change),
         }
     }
+}
+
+fn encode_announcement(segment: &RemoteSegment) -> Option<Bytes> {
+    let mut record = announcement::RemoteLogSegmentMetadataRecord::default();
+    record.remote_log_segment_id.id = segment.id;
+    let owner = &mut record.remote_log_segment_id.topic_id_partition;
+    (owner.name, owner.id) = (topic_name(&segment.partition), segment.topic_id);
+    owner.partition = segment.partition.partition;
+    // Kafka's end offset is the last offset of the segment, and not the one after it.
+    (record.start_offset, record.end_offset) = (segment.offsets.start, segment.offsets.end - 1);
+    (record.broker_id, record.event_timestamp_ms) = (segment.broker_id, segment.began_ms);
+    record.max_timestamp_ms = segment.max_timestamp_ms;
+    for entry in &segment.epochs {
+        let mut encoded = announcement::SegmentLeaderEpochEntry::default();
+        (encoded.leader_epoch, encoded.offset) = (entry.epoch, entry.start_offset);
+        record.segment_leader_epochs.push(encoded);
+    }
+    record.segment_size_in_bytes = segment.size_bytes.try_into().ok()?;
+    record.custom_metadata = segment.custom_metadata.clone();
+    record.remote_log_segment_state = segment.state as i8;
+    record.txn_index_empty = !segment.may_have_aborts;
+    framed(ANNOUNCEMENT, &record)
+}
+
+fn encode_update(change: &SegmentUpdate) -> Option<Bytes> {
+    let mut record = update::RemoteLogSegmentMetadataUpdateRecord::default();
+    record.remote_log_segment_id.id = change.id;
+    let owner = &mut record.remote_log_segment_id.topic_id_partition;
+    (owner.name, owner.id) = (topic_name(&change.partition), change.topic_id);
+    owner.partition = change.partition.partition;
+    (record.broker_id, record.event_timestamp_ms) = (change.broker_id, change.time_ms);
+    record.custom_metadata = change.custom_metadata.clone();
+    record.remote_log_segment_state = change.state as i8;
+    framed(UPDATE, &record)
+}
+
+fn topic_name(partition: &TopicPartition) -> StrBytes {
+    StrBytes::from_string(partition.topic.to_string())
 }
 
 fn framed(frame: [u8; 3], message: &impl Encodable) -> Option<Bytes> {
@@ -157,14 +163,16 @@ fn detached(bytes: Option<Bytes>) -> Option<Bytes> {
 fn segment_of(record: announcement::RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
     let offsets = record.start_offset..record.end_offset.checked_add(1)?;
     let entries = record.segment_leader_epochs.iter();
-    let mut epochs = Vec::from_iter(entries.map(|it| EpochEntry {
-        epoch: it.leader_epoch,
-        start_offset: it.offset,
+    let mut epochs = Vec::from_iter(entries.map(|entry| EpochEntry {
+        epoch: entry.leader_epoch,
+        start_offset: entry.offset,
     }));
     epochs.stable_sort_by_key(|entry| entry.epoch);
     let has_history = !epochs.is_empty() && epochs.is_sorted_by_key(|entry| entry.start_offset);
     let owner = &record.remote_log_segment_id.topic_id_partition;
-    (offsets.start >= 0 && !offsets.is_empty() && has_history).then_some(())?;
+    if offsets.start < 0 || offsets.is_empty() || !has_history {
+        return None;
+    }
     Some(RemoteSegment {
         id: record.remote_log_segment_id.id,
         topic_id: owner.id,

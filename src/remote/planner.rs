@@ -78,8 +78,9 @@ impl Situation<'_> {
         self.remote.readable_until(tiered_end, &self.log.epochs) > tiered_end
     }
 
-    /// The newest segment, if it goes on where this log ends and the store has all that is on disk. For
-    /// example, a power loss has cut the only replica at offset 40, and offsets 0 to 59 were copied before.
+    /// The newest remote segment, if it reaches beyond the end of this log, its last epoch is not older than
+    /// that of the log's last record, and the store has all records that are on disk. For example, a power
+    /// loss has cut the only replica at offset 40, and offsets 0 to 59 were copied before.
     pub(crate) fn continuation(&self) -> Option<&Arc<RemoteSegment>> {
         let (start, end) = (
             self.log.local_log_start_offset(),
@@ -91,8 +92,9 @@ impl Situation<'_> {
             .max_by_key(|segment| (segment.last_epoch(), segment.offsets.end))?;
         let pieces = self.remote.pieces(start..end, &self.log.epochs);
         let stored: i64 = pieces.map(|piece| piece.offsets.end - piece.offsets.start).sum();
-        let goes_on =
-            newest.offsets.end > end && Some(newest.last_epoch()) >= epoch_at(&self.log.epochs, end - 1);
+        let epoch_of_last_record = epoch_at(&self.log.epochs, end - 1);
+        let is_not_older = epoch_of_last_record.is_none_or(|epoch| newest.last_epoch() >= epoch);
+        let goes_on = newest.offsets.end > end && is_not_older;
         (goes_on && stored >= end - start).then_some(newest)
     }
 
@@ -105,11 +107,12 @@ impl Situation<'_> {
             .position(|segment| segment.offsets.contains(&offset))?;
         let (segment, later) = self.log.segments[index..].split_first()?;
         let bytes_after: u64 = later.iter().map(|segment| segment.size_bytes).sum();
-        // As in Kafka, a timestamp in the future counts as old.
         let age_ms = self.now_ms.saturating_sub(segment.largest_timestamp_ms);
-        // Either lag makes the segment due, and a negative one is never reached.
-        let is_due = policy.copy_lag_ms >= 0 && !(0..policy.copy_lag_ms).contains(&age_ms)
-            || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| bytes_after >= lag);
+        // Either lag makes the segment due, and a negative one is never reached. As in Kafka, a timestamp in
+        // the future counts as old.
+        let is_old = policy.copy_lag_ms >= 0 && (age_ms < 0 || age_ms >= policy.copy_lag_ms);
+        let is_far_behind = u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| bytes_after >= lag);
+        let is_due = is_old || is_far_behind;
         let is_stable = segment.offsets.end <= self.log.last_stable_offset;
         assert!(
             offset >= self.log.log_start_offset,
@@ -133,20 +136,18 @@ impl Situation<'_> {
         // first known epoch. Of several, the one with the newest epoch that is not above the known one wins.
         let mut first = self.log.epochs.first().copied();
         while let Some(known) = first
-            .take()
-            .filter(|known| known.start_offset > self.log.log_start_offset)
+            && known.start_offset > self.log.log_start_offset
         {
             let offset = known.start_offset - 1;
-            let epochs = self
-                .remote
-                .holding(offset)
-                .filter_map(|it| Some((it.epoch_at(offset)?, it)));
+            let holders = self.remote.holding(offset);
+            let epochs = holders.filter_map(|segment| Some((segment.epoch_at(offset)?, segment)));
             let earlier = epochs.filter(|(epoch, _)| *epoch <= known.epoch);
-            if let Some((_, segment)) = earlier.max_by_key(|(epoch, _)| *epoch) {
-                let entries = segment.epochs.iter().filter(|entry| entry.start_offset <= offset);
-                lost.extend(entries.rev());
-                first = lost.last().copied();
-            }
+            let Some((_, segment)) = earlier.max_by_key(|(epoch, _)| *epoch) else {
+                break;
+            };
+            let entries = segment.epochs.iter().filter(|entry| entry.start_offset <= offset);
+            lost.extend(entries.rev());
+            first = lost.last().copied();
         }
         lost.reverse();
         lost
@@ -156,21 +157,23 @@ impl Situation<'_> {
     /// the `lost_epochs`.
     pub(crate) fn log_start_offset(&self, retention: Retention) -> i64 {
         let (start, local_start) = (self.log.log_start_offset, self.log.local_log_start_offset());
-        // After a crash, the start can be back below the first record that any tier still has. That the
-        // catalog has nothing there does not prove it, because the catalog may have lost records. So the
-        // start rises only as far as a deletion or the log's first epoch shows too.
+        // After a crash, the start can be back below the first record that any tier still has. A gap in the
+        // catalog does not prove that records are gone, because the catalog may have lost entries. So the
+        // start rises over that gap only as far as a deletion has reached, or to the log's first epoch.
         let first = self.remote.pieces(start..local_start, &self.log.epochs).next();
         let first_kept = first.map_or(local_start, |piece| piece.offsets.start);
-        let first_epoch = self.log.epochs.first().map_or(0, |first| first.start_offset);
+        let first_epoch_start = self.log.epochs.first().map_or(0, |first| first.start_offset);
+        let surely_gone_until = first_epoch_start.max(self.remote.deleted_until);
         // For example, the start is 0, the first remote piece begins at 100, and a deletion has reached 60.
         // The start then rises to 60.
-        let start = start.max(first_kept.min(first_epoch.max(self.remote.deleted_until)));
+        let start = start.max(first_kept.min(surely_gone_until));
         self.retained_from(start, retention)
     }
 
     /// The first offset from `start` on that the retention keeps.
     pub(crate) fn retained_from(&self, mut start: i64, retention: Retention) -> i64 {
         let offsets = self.log.log_start_offset..self.log.local_log_start_offset();
+        // Each remote piece is described like a local segment, so that one loop can judge both tiers.
         let remote = self
             .remote
             .pieces(offsets, &self.log.epochs)
@@ -183,10 +186,10 @@ impl Situation<'_> {
         let mut bytes_after: u64 = all.iter().map(|stretch| stretch.size_bytes).sum();
         for stretch in all.iter().filter(|stretch| !stretch.offsets.is_empty()) {
             bytes_after -= stretch.size_bytes;
-            let is_expired = stretch.offsets.end <= start
-                || u64::try_from(retention.bytes).is_ok_and(|limit| bytes_after >= limit)
-                || retention.ms >= 0
-                    && self.now_ms.saturating_sub(stretch.largest_timestamp_ms) > retention.ms;
+            let age_ms = self.now_ms.saturating_sub(stretch.largest_timestamp_ms);
+            let is_too_old = retention.ms >= 0 && age_ms > retention.ms;
+            let is_beyond_size = u64::try_from(retention.bytes).is_ok_and(|limit| bytes_after >= limit);
+            let is_expired = stretch.offsets.end <= start || is_beyond_size || is_too_old;
             if !is_expired || stretch.offsets.end > self.log.high_watermark {
                 break;
             }
@@ -199,7 +202,11 @@ impl Situation<'_> {
     /// offset. That copy is garbage only once its records are copied anew, and without a roll an idle
     /// partition would put that off for ever.
     pub(crate) fn needs_roll(&self, deleter: Deleter<'_>, policy: &TierPolicy) -> bool {
-        let active_start = self.log.segments.last().map_or(i64::MAX, |it| it.offsets.start);
+        let active_start = self
+            .log
+            .segments
+            .last()
+            .map_or(i64::MAX, |active| active.offsets.start);
         let copied_or_closed = active_start.max(self.tiered_end());
         let waits_for_roll = |segment: &Arc<RemoteSegment>| {
             let end = segment.offsets.end;
@@ -215,7 +222,8 @@ impl Situation<'_> {
             let first = segment.offsets.start.max(start);
             self.remote.covered_until(first, &self.log.epochs) >= segment.offsets.end
         };
-        // Nobody copies anew what only retired segments hold, and one of those is as good as another.
+        // Records that only retired segments hold are never copied anew. So for an unfinished copy that is
+        // retired itself, it is enough that other retired segments hold its records.
         let is_retired_twin = |segment: &RemoteSegment| {
             let first = segment.offsets.start.max(start);
             self.remote.is_retired(segment)
@@ -223,10 +231,10 @@ impl Situation<'_> {
         };
         let is_garbage = |segment: &&Arc<RemoteSegment>| match segment.state {
             SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
-            // A deposed leader must not judge its successor's copies, perhaps of another history.
+            // A later epoch means that this leader is deposed. It must not judge its successor's copies.
             _ if segment.last_epoch() > deleter.leader_epoch => false,
             SegmentState::CopyFinished => {
-                segment.offsets.end <= start || self.remote.is_retired(segment) && is_copied_anew(segment)
+                segment.offsets.end <= start || (self.remote.is_retired(segment) && is_copied_anew(segment))
             }
             // The copy may still finish, and a replica may then delete its local segment at once. So other
             // segments must hold its records before it is deleted.

@@ -23,7 +23,7 @@ pub(crate) struct RemoteSegment {
     pub(crate) id: Uuid,
     pub(crate) topic_id: Uuid,
     pub(crate) partition: TopicPartition,
-    /// It is not empty, and not negative. Kafka's end offset is the last of these.
+    /// The range is not empty, and not negative. What Kafka calls the end offset is `offsets.end - 1`.
     pub(crate) offsets: Range<i64>,
     /// The leader epochs within `offsets`, in order. There is at least one.
     pub(crate) epochs: Vec<EpochEntry>,
@@ -74,7 +74,10 @@ impl RemoteSegment {
     }
 
     pub(crate) fn epoch_at(&self, offset: i64) -> Option<i32> {
-        epoch_at(&self.epochs, offset).filter(|_| self.offsets.contains(&offset))
+        if !self.offsets.contains(&offset) {
+            return None;
+        }
+        epoch_at(&self.epochs, offset)
     }
 
     pub(crate) fn last_epoch(&self) -> i32 {
@@ -83,8 +86,8 @@ impl RemoteSegment {
 
     /// The offset up to which, from `offset` on, this segment holds the records of a log with these epochs.
     ///
-    /// An offset and a leader epoch identify a record. After an unclean election, a segment may belong to a
-    /// dead history in whole or from some offset on.
+    /// An offset and a leader epoch identify a record. After an unclean election, the log may have other
+    /// records than the segment, at all of its offsets or from some offset on.
     pub(crate) fn agrees_until(&self, offset: i64, epochs: &[EpochEntry]) -> i64 {
         let mut end = offset;
         while self

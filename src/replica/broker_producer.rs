@@ -23,8 +23,10 @@ use crate::replica::{ACKS_ALL, TopicIdPartition};
 const CONNECTIONS_TO_A_BROKER_MAX: usize = 4;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
+/// The connections to one broker.
 struct Destination {
-    turns: Semaphore,
+    /// One permit for each connection that may be in use.
+    permits: Semaphore,
     idle: Mutex<Vec<Peer>>,
 }
 
@@ -52,8 +54,9 @@ impl BrokerProducer {
         let (leader, address) = self.leader_of(target).ok_or(ErrorCode::LeaderNotAvailable)?;
         let destination = self.destination(leader);
         // The semaphore is never closed.
-        let _turn = destination.turns.acquire().await;
-        // Behind a broker that hangs, each of many waiters would otherwise try it long after its fencing.
+        let _permit = destination.permits.acquire().await;
+        // The leader may have changed during that wait. Without this check, each call that has queued up for
+        // a broker that hangs would still try it, long after it was fenced.
         if self
             .leader_of(target)
             .is_none_or(|(current, _)| current != leader)
@@ -96,7 +99,7 @@ impl BrokerProducer {
     fn destination(&self, broker_id: i32) -> Arc<Destination> {
         let new = || {
             Arc::new(Destination {
-                turns: Semaphore::new(CONNECTIONS_TO_A_BROKER_MAX),
+                permits: Semaphore::new(CONNECTIONS_TO_A_BROKER_MAX),
                 idle: Mutex::default(),
             })
         };

@@ -88,7 +88,7 @@ pub(crate) struct ReplicationContext {
     pub clock: Arc<dyn Clock>,
     /// `broker.session.timeout.ms`
     pub session_timeout_ms: AtomicI64,
-    /// When this broker last had no active controller or a new one.
+    /// When this broker last had no active controller or a new one. `i64::MIN` means never.
     pub controller_lost_ms: AtomicI64,
     pub fetchers: FetcherPool,
     /// The changes of ISRs that wait to be sent to the controller.
@@ -153,7 +153,7 @@ impl ReplicationContext {
         self.session_timeout_ms.load(Ordering::Relaxed)
     }
 
-    /// The caller holds the partition's state, so that an older proposal cannot replace a newer one.
+    /// The caller has locked the partition's state, so that an older proposal cannot replace a newer one.
     pub fn submit_proposal(&self, key: PartitionKey, proposal: IsrProposal) {
         self.proposals.lock().submit(key, proposal);
         self.proposal_submitted.notify_one();

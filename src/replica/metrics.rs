@@ -56,6 +56,9 @@ pub(crate) struct ClientTraffic {
 }
 
 impl ClientTraffic {
+    /// As in Kafka, a topic always shows the first three meters, and the others once they have counted.
+    const ALWAYS_SHOWN: usize = 3;
+    /// The names of the values of `totals`.
     const NAMES: [&str; 8] = [
         "BytesInPerSec",
         "MessagesInPerSec",
@@ -147,32 +150,36 @@ impl ReplicaCounters {
             (
                 "BrokerTopicMetrics",
                 "ReplicationBytesInPerSec",
-                self.total(|it| &it.replication_bytes_in),
+                self.total(|traffic| &traffic.replication_bytes_in),
             ),
             (
                 "BrokerTopicMetrics",
                 "ReplicationBytesOutPerSec",
-                self.total(|it| &it.replication_bytes_out),
+                self.total(|traffic| &traffic.replication_bytes_out),
             ),
         ] {
             page.counter((SERVER, kind, name), [(NO_LABELS, total)]);
         }
+        self.collect_client_traffic(page);
+    }
+
+    /// Each meter has one sample without labels for all topics together, and one for each topic.
+    fn collect_client_traffic(&self, page: &mut Page) {
         let by_topic = self.by_topic.lock().clone();
-        let stripes = Vec::from_iter(self.traffic.iter().map(|it| it.all_topics.totals()));
-        let of_all_topics = std::array::from_fn(|column| stripes.iter().map(|it| it[column]).sum::<f64>());
+        let stripes = Vec::from_iter(self.traffic.iter().map(|stripe| stripe.all_topics.totals()));
+        let of_all_topics =
+            std::array::from_fn(|column| stripes.iter().map(|totals| totals[column]).sum::<f64>());
         let mut rows = vec![(Vec::new(), of_all_topics)];
         for (topic, traffic) in &by_topic {
-            rows.extend(
-                traffic
-                    .upgrade()
-                    .map(|traffic| (vec![("topic", &**topic)], traffic.totals())),
-            );
+            if let Some(traffic) = traffic.upgrade() {
+                rows.push((vec![("topic", &**topic)], traffic.totals()));
+            }
         }
         for (column, name) in ClientTraffic::NAMES.into_iter().enumerate() {
             let samples = rows.iter().map(|(labels, totals)| (&labels[..], totals[column]));
-            // As in Kafka, a topic always shows the first three meters, and the others once they have counted
-            // something. The row of all topics has no labels, and shows all.
-            let is_shown = |(labels, total): &(&[_], f64)| labels.is_empty() || *total > 0.0 || column < 3;
+            let is_always_shown = column < ClientTraffic::ALWAYS_SHOWN;
+            let is_shown =
+                |(labels, total): &(&[_], f64)| is_always_shown || labels.is_empty() || *total > 0.0;
             page.counter((SERVER, "BrokerTopicMetrics", name), samples.filter(is_shown));
         }
     }
@@ -205,7 +212,7 @@ fn gauges_of_log(log: &UnifiedLog) -> [f64; 4] {
 /// Only the leader reports a partition, so that a sum over all brokers counts it once.
 fn gauges_of(partition: &Partition) -> [usize; 8] {
     let log = partition.log();
-    let (configured_min_isr, unstable) = (log.config().min_insync_replicas, log.last_stable_offset_lag());
+    let (configured_min_isr, stable_lag) = (log.config().min_insync_replicas, log.last_stable_offset_lag());
     let state = partition.state();
     if !state.is_leader() {
         return [0; 8];
@@ -218,16 +225,27 @@ fn gauges_of(partition: &Partition) -> [usize; 8] {
     let replication_factor = registration.replicas.len().saturating_sub(adding);
     let in_sync = state.isr().len();
     let min_isr = state.effective_min_isr(configured_min_isr);
+    let leader_count = 1;
+    let is_reassigning = adding + removing > 0;
+    let is_under_replicated = in_sync < replication_factor;
     [
-        1,
-        (adding + removing > 0).into(),
-        (in_sync < replication_factor).into(),
-        (in_sync < min_isr).into(),
-        (in_sync == min_isr).into(),
+        leader_count,
+        usize::from(is_reassigning),
+        usize::from(is_under_replicated),
+        usize::from(in_sync < min_isr),
+        usize::from(in_sync == min_isr),
         in_sync,
         replication_factor,
-        usize::try_from(unstable).unwrap_or(0),
+        usize::try_from(stable_lag).unwrap_or(0),
     ]
+}
+
+/// How far one partition of a fetcher is behind its leader, with the texts of its labels.
+struct LabelledLag {
+    client_id: String,
+    partition: String,
+    topic: Arc<str>,
+    offsets: f64,
 }
 
 impl ReplicaManager {
@@ -235,8 +253,8 @@ impl ReplicaManager {
     pub(crate) fn client_traffic(&self) -> [f64; 2] {
         let counters = &self.context.counters;
         [
-            counters.total(|it| &it.all_topics.bytes_in),
-            counters.total(|it| &it.all_topics.bytes_out),
+            counters.total(|traffic| &traffic.all_topics.bytes_in),
+            counters.total(|traffic| &traffic.all_topics.bytes_out),
         ]
     }
 
@@ -244,10 +262,9 @@ impl ReplicaManager {
         self.collect_partition_metrics(page);
         self.collect_fetcher_metrics(page);
         self.context.counters.collect(page);
-        self.context
-            .tiering
-            .get()
-            .inspect(|tiering| tiering.collect_metrics(page));
+        if let Some(tiering) = self.context.tiering.get() {
+            tiering.collect_metrics(page);
+        }
         let (sessions, partitions, evictions) = self.fetch_sessions().counts();
         let cache = |name| (SERVER, "FetchSessionCache", name);
         page.value(cache("NumIncrementalFetchSessions"), sessions as f64);
@@ -277,25 +294,22 @@ impl ReplicaManager {
             .collect();
         let mut rows = Vec::new();
         for (partition, index) in partitions.iter().zip(&indexes) {
-            rows.push((
-                [
-                    ("topic", &*partition.topic_partition().topic),
-                    ("partition", index.as_str()),
-                ],
-                gauges_of(partition),
-                gauges_of_log(&partition.log()),
-            ));
+            let labels = [
+                ("topic", &*partition.topic_partition().topic),
+                ("partition", index.as_str()),
+            ];
+            rows.push((labels, gauges_of(partition), gauges_of_log(&partition.log())));
         }
         for (column, name) in LOG_GAUGES.into_iter().enumerate() {
             let samples = rows
                 .iter()
-                .map(|(labels, _, values)| (&labels[..], values[column]));
+                .map(|(labels, _, of_log)| (&labels[..], of_log[column]));
             page.gauge(("kafka.log", "Log", name), samples);
         }
         for (column, (name, name_of_sum)) in PARTITION_GAUGES.into_iter().enumerate() {
             let samples = rows
                 .iter()
-                .map(|(labels, values, _)| (&labels[..], values[column] as f64));
+                .map(|(labels, of_partition, _)| (&labels[..], of_partition[column] as f64));
             if let Some(name) = name_of_sum {
                 let sum = samples.clone().map(|(_, value)| value).sum();
                 page.gauge((SERVER, "ReplicaManager", name), [(NO_LABELS, sum)]);
@@ -311,32 +325,32 @@ impl ReplicaManager {
         for handle in self.fetchers().all() {
             let fetcher = handle.fetcher.lock();
             failed += fetcher.failed_partitions();
-            let found = Vec::from_iter(fetcher.lags().map(|(id, lag)| (id.topic_partition.clone(), lag)));
+            let own_lags = Vec::from_iter(fetcher.lags().map(|(id, lag)| (id.topic_partition.clone(), lag)));
             drop(fetcher);
             let rate = handle.fetch_rate.of(handle.fetches.total());
             // A fetcher without partitions does not count for the lowest rate.
-            rates.extend((!found.is_empty()).then_some(rate));
+            if !own_lags.is_empty() {
+                rates.push(rate);
+            }
             let client_id = format!("ReplicaFetcherThread-{}-{}", handle.index, handle.leader_id);
-            for (name, lag) in found {
-                lags.push((
-                    client_id.clone(),
-                    name.partition.to_string(),
-                    name.topic,
-                    lag as f64,
-                ));
+            for (name, lag) in own_lags {
+                lags.push(LabelledLag {
+                    client_id: client_id.clone(),
+                    partition: name.partition.to_string(),
+                    topic: name.topic,
+                    offsets: lag as f64,
+                });
             }
         }
         let rows: Vec<_> = lags
             .iter()
-            .map(|(client_id, index, topic, lag)| {
-                (
-                    [
-                        ("clientId", &**client_id),
-                        ("topic", &**topic),
-                        ("partition", &**index),
-                    ],
-                    *lag,
-                )
+            .map(|lag| {
+                let labels = [
+                    ("clientId", lag.client_id.as_str()),
+                    ("topic", &*lag.topic),
+                    ("partition", lag.partition.as_str()),
+                ];
+                (labels, lag.offsets)
             })
             .collect();
         let samples = rows.iter().map(|(labels, lag)| (&labels[..], *lag));

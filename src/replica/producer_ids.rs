@@ -16,10 +16,11 @@ use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
 use crate::protocol::messages::AllocateProducerIdsRequest;
 use crate::protocol::{ApiError, ApiKey};
+use crate::replica::isr::replica_state::UNKNOWN_BROKER_EPOCH;
 
 const PREFETCH_PERCENT: i64 = 90;
 const RETRY_BACKOFF_MS: i64 = 50;
-/// How long a request waits for a block. Kafka refuses at once, and the client retries after this long.
+/// How long `generate` waits for a block. Kafka refuses at once, and the client retries after this long.
 const FIRST_BLOCK_WAIT: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -70,7 +71,8 @@ impl Blocks {
             })
     }
 
-    /// Refuses a block that does not lie above the current one, because its ids may be in use.
+    /// Makes `block` the next one, and returns true. Returns false for a block that is invalid or does not
+    /// lie above the current one, because its ids may be in use.
     fn add(&mut self, block: ProducerIdBlock) -> bool {
         let is_usable = block.first >= 0
             && block.length > 0
@@ -98,9 +100,9 @@ pub struct ProducerIdManager {
 
 impl ProducerIdManager {
     pub fn new(allocator: Arc<dyn ProducerIdAllocator>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let backoff_until_ms = i64::MIN;
         let state = Mutex::new(Blocks {
-            backoff_until_ms,
+            // The first request need not wait, whatever the clock shows.
+            backoff_until_ms: i64::MIN,
             ..Blocks::default()
         });
         Arc::new(Self {
@@ -117,8 +119,9 @@ impl ProducerIdManager {
         loop {
             // The waiter is registered first, so that it cannot miss a response.
             let answered = self.answered.notified();
-            let (id, is_waiting) = self.take_or_request();
-            if id.is_some() || !is_waiting {
+            let (id, is_in_flight) = self.take_or_request();
+            // Without a request in flight, as during the backoff, there is no block to wait for.
+            if id.is_some() || !is_in_flight {
                 return id;
             }
             if tokio::time::timeout_at(deadline, answered).await.is_err() {
@@ -127,7 +130,8 @@ impl ProducerIdManager {
         }
     }
 
-    /// Returns an id if there is one, and whether a request for a block is in flight.
+    /// Takes an id if there is one, and requests the next block if that is due. Returns the id, and whether a
+    /// request for a block is in flight.
     fn take_or_request(self: &Arc<Self>) -> (Option<i64>, bool) {
         let mut state = self.state.lock();
         let id = state.take();
@@ -143,7 +147,11 @@ impl ProducerIdManager {
         let _answered = RequestGuard(&self);
         let block = self.allocator.allocate().await;
         let mut state = self.state.lock();
-        if !block.is_some_and(|block| state.add(block)) {
+        let is_added = match block {
+            Some(block) => state.add(block),
+            None => false,
+        };
+        if !is_added {
             state.backoff_until_ms = self.clock.monotonic_ms() + RETRY_BACKOFF_MS;
         }
     }
@@ -174,23 +182,27 @@ impl ProducerIdAllocator for ControllerProducerIdAllocator {
             .load()
             .cluster
             .broker_epoch(self.node_id)
-            .unwrap_or(-1);
+            .unwrap_or(UNKNOWN_BROKER_EPOCH);
         let request = AllocateProducerIdsRequest::default()
             .with_broker_id(self.node_id.into())
             .with_broker_epoch(broker_epoch);
         Box::pin(async move {
-            let response = controller
-                .send(REQUEST_TIMEOUT, |_| request)
-                .await
-                .inspect(|response| warn_if_denied(ApiKey::AllocateProducerIds, response.error_code))
-                .map_err(ApiError::from)
-                .and_then(|response| ApiError::check(response.error_code).map(|()| response))
-                .inspect_err(|error| tracing::info!(%error, "the controller gave no producer ids"))
-                .ok()?;
-            Some(ProducerIdBlock {
-                first: response.producer_id_start.0,
-                length: response.producer_id_len,
-            })
+            let allocated = async move {
+                let response = controller.send(REQUEST_TIMEOUT, |_| request).await?;
+                warn_if_denied(ApiKey::AllocateProducerIds, response.error_code);
+                ApiError::check(response.error_code)?;
+                Ok::<_, ApiError>(ProducerIdBlock {
+                    first: response.producer_id_start.0,
+                    length: response.producer_id_len,
+                })
+            };
+            match allocated.await {
+                Ok(block) => Some(block),
+                Err(error) => {
+                    tracing::info!(%error, "the controller gave no producer ids");
+                    None
+                }
+            }
         })
     }
 }

@@ -80,23 +80,27 @@ impl ReplicaManager {
         loop {
             let Some(request) = self.next_alter_partition_request((links.broker_epoch)()) else {
                 let due_ms = self.context.proposals.lock().due_ms();
-                match due_ms.map(|due_ms| u64::try_from(due_ms - self.context.now_ms()).unwrap_or(0)) {
-                    Some(pause_ms) => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
+                match due_ms {
+                    Some(due_ms) => {
+                        let pause_ms = u64::try_from(due_ms - self.context.now_ms()).unwrap_or(0);
+                        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                    }
                     None => self.context.proposal_submitted.notified().await,
                 }
                 continue;
             };
             let build = |version| alter_partition::for_version(request, version);
             let response = links.controller.send(ALTER_PARTITION_TIMEOUT, build).await;
-            let response = response
-                .inspect(|response| warn_if_denied(ApiKey::AlterPartition, response.error_code))
-                .inspect_err(|error| tracing::debug!(%error, "AlterPartition is sent again"));
+            match &response {
+                Ok(response) => warn_if_denied(ApiKey::AlterPartition, response.error_code),
+                Err(error) => tracing::debug!(%error, "AlterPartition is sent again"),
+            }
             for partition in self.on_alter_partition_response(response.ok().as_ref()) {
                 // Each has its own task, so that a stalled disk does not hold up the other partitions.
                 let (manager, log_dir) = (self.clone(), partition.log().parent_dir());
                 let work = move || partition.update_high_watermark();
-                // With `false`, the disk gate runs it inline unless the disk is stuck.
-                tokio::spawn(async move { manager.gate.run(&log_dir, false, work).await });
+                let waits_for_disk = false;
+                tokio::spawn(async move { manager.gate.run(&log_dir, waits_for_disk, work).await });
             }
         }
     }
@@ -134,10 +138,10 @@ impl ReplicaManager {
         let interval = half_lag_time.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
         loop {
             let began = tokio::time::Instant::now();
-            if tokio::time::timeout(interval, self.context.check_requested.notified())
-                .await
-                .is_ok()
-            {
+            let requested = self.context.check_requested.notified();
+            let was_requested = tokio::time::timeout(interval, requested).await.is_ok();
+            // A request brings the check forward, but two checks stay at least the minimum apart.
+            if was_requested {
                 tokio::time::sleep_until(began + CHECK_INTERVAL_MIN).await;
             }
             // After a pause of this process every follower seems to lag, so their fetches get a turn first.
@@ -149,7 +153,8 @@ impl ReplicaManager {
             // A follower that stays silent and unfenced is taken to be alive, but only a controller that
             // works fences the dead. So if the controller is missing, new or silent, the silence of followers
             // counts anew.
-            if active.borrow_and_update().is_none() || has_changed || controller.silence() > session {
+            let is_missing = active.borrow_and_update().is_none();
+            if is_missing || has_changed || controller.silence() > session {
                 self.note_lost_controller();
             }
             self.check_partitions();
@@ -168,7 +173,8 @@ impl ReplicaManager {
     pub(crate) fn check_partitions(&self) -> usize {
         let name_of = |partition: &Arc<Partition>| partition.topic_partition().clone();
         let all_names = || self.online_partitions().iter().map(name_of).collect();
-        // Partitions that may need a check put themselves on this list. It adds a few of the others in turn.
+        // Partitions that may need a check put themselves on this list. It adds a few of the others in turn,
+        // and returns the names sorted.
         let names = self.context.check_list.take(all_names);
         let online = |name: &TopicPartition| self.hosted_partition(name)?.online();
         let mut partitions = Vec::from_iter(names.iter().filter_map(online));
@@ -197,14 +203,14 @@ impl ReplicaManager {
 
     fn check_partition(&self, partition: &Partition, is_stalled: bool, can_withdraw: bool) {
         let followers = partition.silent_followers();
-        // If the followers may be alive, the fault may be this leader's. Then they stay in the ISR, so that
-        // one of them can take over.
+        // If silent followers may be alive, the fault may be this leader's. Then they stay in the ISR, so
+        // that one of them can take over. A leader that cannot withdraw has no way to hand over, so it
+        // shrinks the ISR whoever is to blame.
         if !can_withdraw || followers == SilentFollowers::AreToBlame {
             partition.shrink_isr_if_followers_lag();
         }
-        if can_withdraw
-            && let Some(action) = partition.check_handover(is_stalled, followers == SilentFollowers::AreAlive)
-        {
+        let is_unreachable = followers == SilentFollowers::AreAlive;
+        if can_withdraw && let Some(action) = partition.check_handover(is_stalled, is_unreachable) {
             self.hand_over(partition, action);
         }
     }

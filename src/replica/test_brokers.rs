@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
 use crate::log::{FetchIsolation, LogError, UnifiedLog};
+use crate::metadata::partition::NO_LEADER_CHANGE;
 use crate::metadata::partition::directory_id::LOST;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -17,6 +18,7 @@ use crate::protocol::messages::list_offsets_response::{
 };
 use crate::protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionChangeRecord};
+use crate::protocol::special_timestamps::LATEST;
 use crate::replica::fetcher::FetcherAction;
 use crate::replica::test_support::*;
 use crate::replica::{
@@ -58,6 +60,7 @@ impl Brokers {
             ..Default::default()
         };
         brokers.publish(&[version.into(), topic_config("t", "min.insync.replicas", min_isr)]);
+        // This gives each replica its directory.
         brokers.decide(1, isr, &[], &[]);
         brokers
     }
@@ -71,12 +74,12 @@ impl Brokers {
                 directory_id(0)
             }
         };
-        let is_new = self.partition(2).state().registration().leader != leader;
+        // All brokers get the same metadata, so any of them can tell the present leader.
+        let is_new_leader = self.partition(2).state().registration().leader != leader;
         let change = PartitionChangeRecord {
             topic_id: id(0),
             partition_id: 0,
-            // -2 leaves the leader as it is.
-            leader: if is_new { leader } else { -2 },
+            leader: if is_new_leader { leader } else { NO_LEADER_CHANGE },
             isr: Some(isr.to_vec()),
             eligible_leader_replicas: Some(elr.to_vec()),
             directories: Some([1, 2, 3].map(directory).to_vec()),
@@ -92,7 +95,7 @@ impl Brokers {
         manager.directories.pending_directory(id(0), 0) == Some(LOST)
     }
 
-    /// Kills a broker and starts it again. With a seed its machine loses power.
+    /// Kills a broker and starts it again. If `power_loss` holds a seed, its machine loses power too.
     pub fn restart(&mut self, id: i32, power_loss: Option<u64>) {
         let disk = self.node(id).disk.clone();
         disk.heal();
@@ -104,7 +107,7 @@ impl Brokers {
         self.node(id).publish(&self.metadata_log.lock());
     }
 
-    /// The bytes of all segments in a broker's folders whose names end like this.
+    /// The bytes of all segments in a broker's folders whose names end with `suffix`.
     pub fn stored(&self, id: i32, suffix: &str) -> Vec<u8> {
         let disk = &self.node(id).disk;
         let list = |dir: &Path, suffix: &str| {
@@ -209,8 +212,9 @@ pub fn serve_fetch(leader: &ReplicaManager, request: &FetchRequest) -> FetchResp
                 last_fetched_epoch: Some(asked.last_fetched_epoch).filter(|epoch| *epoch >= 0),
             };
             let id = TopicIdPartition::new(topic.topic_id, name.clone(), asked.partition);
-            partition_data(&at_once(leader.fetch_messages(&params, &[(id, fetch)]))[0].1)
-                .with_partition_index(asked.partition)
+            let answers = at_once(leader.fetch_messages(&params, &[(id, fetch)]));
+            let (_, data) = &answers[0];
+            partition_data(data).with_partition_index(asked.partition)
         });
         response.responses.push(
             FetchableTopicResponse::default()
@@ -245,14 +249,15 @@ pub fn serve_list_offsets(leader: &ReplicaManager, request: &ListOffsetsRequest)
         listed.name = topic.name.clone();
         for asked in &topic.partitions {
             let name = crate::log::TopicPartition::new(topic.name.as_str(), asked.partition_index);
-            let spec = if asked.timestamp == -1 {
+            let spec = if asked.timestamp == LATEST {
                 OffsetSpec::Latest
             } else {
                 OffsetSpec::Earliest
             };
             let mut partition = ListOffsetsPartitionResponse::default();
             partition.partition_index = asked.partition_index;
-            match at_once(leader.find_offset(&name, spec, None, Some(asked.current_leader_epoch), true)) {
+            let (isolation, epoch, only_from_leader) = (None, Some(asked.current_leader_epoch), true);
+            match at_once(leader.find_offset(&name, spec, isolation, epoch, only_from_leader)) {
                 Ok(found) => partition.offset = found.unwrap().offset,
                 Err(error) => partition.error_code = error_code(&error),
             }

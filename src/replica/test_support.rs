@@ -12,6 +12,7 @@ use crate::io::clock::Clock;
 use crate::io::sim_disk::SimDisk;
 use crate::io::stalling_disk::StallingDisk;
 use crate::log::{FetchIsolation, LogConfig, LogManager, LogManagerConfig, TopicPartition};
+use crate::metadata::partition::NO_LEADER_CHANGE;
 use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataProvenance, MetadataPublisher};
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{
@@ -25,27 +26,30 @@ use crate::replica::{
 
 pub const NODE: i32 = 1;
 
-/// The monotonic time, and the sum of the wall clock's jumps.
 #[derive(Debug, Default)]
-pub struct TestClock(AtomicI64, AtomicI64);
+pub struct TestClock {
+    monotonic_ms: AtomicI64,
+    /// The sum of the wall clock's jumps.
+    jumped_ms: AtomicI64,
+}
 
 impl TestClock {
     pub fn advance(&self, ms: i64) {
-        self.0.fetch_add(ms, Ordering::SeqCst);
+        self.monotonic_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
     /// Moves only the wall clock.
     pub fn jump(&self, ms: i64) {
-        self.1.fetch_add(ms, Ordering::SeqCst);
+        self.jumped_ms.fetch_add(ms, Ordering::SeqCst);
     }
 }
 
 impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
-        1_700_000_000_000 + self.monotonic_ms() + self.1.load(Ordering::SeqCst)
+        1_700_000_000_000 + self.monotonic_ms() + self.jumped_ms.load(Ordering::SeqCst)
     }
     fn monotonic_ms(&self) -> i64 {
-        self.0.load(Ordering::SeqCst)
+        self.monotonic_ms.load(Ordering::SeqCst)
     }
 }
 
@@ -105,29 +109,6 @@ impl Fixture {
         let config = LogManagerConfig::new(dirs.clone());
         let log_manager =
             Arc::new(LogManager::open(config, Arc::new(stalls.clone()), clock.clone()).unwrap());
-        let topic_log_config: TopicLogConfig = Arc::new(|overrides| {
-            let mut config = LogConfig::kafka_defaults().unwrap();
-            if let Some(value) = overrides.get("min.insync.replicas") {
-                config.min_insync_replicas = value.parse().unwrap();
-            }
-            if let Some(value) = overrides.get("flush.messages") {
-                config.flush_messages = value.parse().unwrap();
-            }
-            if let Some(value) = overrides.get("cleanup.policy") {
-                config.cleanup_policy = vec![value.clone()];
-            }
-            let list = |name: &str| {
-                overrides
-                    .get(name)
-                    .into_iter()
-                    .flat_map(|value| value.split(','))
-                    .map(String::from)
-                    .collect()
-            };
-            config.leader_replication_throttled_replicas = list("leader.replication.throttled.replicas");
-            config.follower_replication_throttled_replicas = list("follower.replication.throttled.replicas");
-            config
-        });
         let config = ReplicaManagerConfig {
             node_id,
             replica_lag_time_max_ms: 30_000,
@@ -146,7 +127,7 @@ impl Fixture {
             config,
             log_manager,
             metadata.clone(),
-            topic_log_config,
+            topic_log_config(),
             clock.clone(),
         );
         Self {
@@ -193,6 +174,33 @@ impl Fixture {
     }
 }
 
+/// Applies only those overrides of a topic that the tests use.
+fn topic_log_config() -> TopicLogConfig {
+    Arc::new(|overrides| {
+        let mut config = LogConfig::kafka_defaults().unwrap();
+        if let Some(value) = overrides.get("min.insync.replicas") {
+            config.min_insync_replicas = value.parse().unwrap();
+        }
+        if let Some(value) = overrides.get("flush.messages") {
+            config.flush_messages = value.parse().unwrap();
+        }
+        if let Some(value) = overrides.get("cleanup.policy") {
+            config.cleanup_policy = vec![value.clone()];
+        }
+        let list = |name: &str| {
+            overrides
+                .get(name)
+                .into_iter()
+                .flat_map(|value| value.split(','))
+                .map(String::from)
+                .collect()
+        };
+        config.leader_replication_throttled_replicas = list("leader.replication.throttled.replicas");
+        config.follower_replication_throttled_replicas = list("follower.replication.throttled.replicas");
+        config
+    })
+}
+
 pub fn publish_to(manager: &ReplicaManager, records: &[MetadataRecord]) {
     let mut delta = MetadataDelta::new(manager.metadata.image());
     for record in records {
@@ -237,8 +245,7 @@ pub fn change(topic_id: Uuid, leader: Option<i32>, isr: Option<&[i32]>) -> Metad
     PartitionChangeRecord {
         partition_id: 0,
         topic_id,
-        // -2 leaves the leader as it is.
-        leader: leader.unwrap_or(-2),
+        leader: leader.unwrap_or(NO_LEADER_CHANGE),
         isr: isr.map(<[i32]>::to_vec),
         ..Default::default()
     }

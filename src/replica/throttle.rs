@@ -38,7 +38,8 @@ impl ReplicationThrottle {
         let Some(rate) = self.bytes_per_second else { return };
         let start_ms = self.exceeded_until_ms.max(now_ms as f64 - CREDIT_MAX_MS);
         let duration_ms = bytes as f64 * 1_000.0 / rate.max(1) as f64;
-        self.exceeded_until_ms = (start_ms + duration_ms).min(now_ms.saturating_add(self.window_ms) as f64);
+        let window_end_ms = now_ms.saturating_add(self.window_ms) as f64;
+        self.exceeded_until_ms = (start_ms + duration_ms).min(window_end_ms);
     }
 
     pub fn is_exceeded(&self, now_ms: i64) -> bool {

@@ -18,7 +18,7 @@ const ALL_LOGS_PATIENCE_MS: i64 = 100;
 
 impl ReplicaManager {
     pub(super) fn note_stalled_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
-        // A write counts as stalled only when it has hung for this long.
+        // A write counts as stalled only when it has hung for this long, so its start is dated back.
         let hung_ms = self.context.session_timeout_ms().max(STALL_MS_MIN);
         let mut known = self.context.stalled_dirs.lock();
         known.retain(|dir, _| stalled.contains(dir));
@@ -40,18 +40,11 @@ impl ReplicaManager {
             .filter(|partition| partition.is_leader())
         {
             add_moves(list, partition);
-            let patience = LOG_PATIENCE * u32::from(self.context.now_ms() < deadline_ms);
-            if let Some(Some(producer)) = partition.log().oldest_open_transaction(patience)
-                && let Some(first_offset) = producer.current_txn_first_offset()
-            {
-                let kind = TroubleKind::OpenTransaction {
-                    partition: partition.topic_partition().into(),
-                    producer_id: producer.producer_id,
-                    first_offset,
-                };
-                let since_ms = Some(producer.last_timestamp).filter(|timestamp| *timestamp > 0);
-                list.add_by_wall_clock(since_ms, kind);
-            }
+            let patience = match self.context.now_ms() < deadline_ms {
+                true => LOG_PATIENCE,
+                false => Duration::ZERO,
+            };
+            add_open_transaction(list, partition, patience);
         }
         if let Some(tiering) = self.context.tiering.get() {
             tiering.add_troubles(list, self);
@@ -59,13 +52,29 @@ impl ReplicaManager {
     }
 }
 
+/// Adds nothing if no transaction is open, or if a write keeps the log busy for longer than `patience`.
+fn add_open_transaction(list: &mut TroubleList, partition: &Partition, patience: Duration) {
+    if let Some(producer) = partition.log().oldest_open_transaction(patience).flatten()
+        && let Some(first_offset) = producer.current_txn_first_offset()
+    {
+        let kind = TroubleKind::OpenTransaction {
+            partition: partition.topic_partition().into(),
+            producer_id: producer.producer_id,
+            first_offset,
+        };
+        let since_ms = Some(producer.last_timestamp).filter(|timestamp| *timestamp > 0);
+        list.add_by_wall_clock(since_ms, kind);
+    }
+}
+
+/// A *move* is a replica that a reassignment adds, and that is not in sync yet.
 fn add_moves(list: &mut TroubleList, partition: &Partition) {
     let end_offset = partition.log().log_end_offset();
     let state = partition.state();
     let added = state.registration().adding_replicas.iter();
     let behind = added.filter(|id| !state.isr().contains(id));
     for follower in behind.filter_map(|id| state.follower(*id)) {
-        // It is negative until the follower has fetched.
+        // This offset is negative until the follower has fetched.
         let fetch_offset = follower.log_end.message_offset;
         let kind = TroubleKind::Move {
             partition: partition.topic_partition().into(),

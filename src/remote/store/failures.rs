@@ -21,19 +21,20 @@ pub(crate) struct StoreFailure {
     is_contradicted: bool,
 }
 
-/// In the order of `StoreRequest`.
+/// One entry each for copies, reads and deletions, at the index `StoreRequest as usize`.
 #[derive(Debug, Default)]
 pub(crate) struct StoreFailures(Mutex<[Option<StoreFailure>; 3]>);
 
 impl StoreFailures {
     /// Notes how a request has ended.
     pub(crate) fn note(&self, request: StoreRequest, error: Option<&StoreError>) {
+        // A read that finds an object missing or damaged was still served by the store.
+        let is_served_read = |error: &StoreError| request == StoreRequest::Read && error.is_loss();
         let failures = &mut *self.0.lock();
         match error {
             // The local disk is to blame.
             Some(StoreError::Source(_)) => {}
-            // A store that says that it lacks an object has served the read.
-            Some(error) if request != StoreRequest::Read || !error.is_loss() => {
+            Some(error) if !is_served_read(error) => {
                 let (known, now) = (&mut failures[request as usize], Instant::now());
                 *known = Some(StoreFailure {
                     first: known.as_ref().map_or(now, |known| known.first),
@@ -52,16 +53,19 @@ impl StoreFailures {
     }
 
     /// Returns the failure of the latest request of this sort, and forgets it if it is older than `memory`.
-    /// Nobody may ever read again, so any success also ends the failure of a read that was not repeated.
+    ///
+    /// A failed read may never be followed by another read that disproves it. So once a copy or a deletion
+    /// has succeeded, the failed read is forgotten after `READ_RETRY` instead.
     pub(crate) fn latest(&self, request: StoreRequest, memory: Duration) -> Option<StoreFailure> {
         let mut failures = self.0.lock();
         let known = &mut failures[request as usize];
-        known.take_if(
-            |failure| match request == StoreRequest::Read && failure.is_contradicted {
-                true => failure.last.elapsed() >= READ_RETRY,
-                false => failure.last.elapsed() >= memory,
-            },
-        );
+        if let Some(failure) = known.as_ref() {
+            let is_doubtful_read = request == StoreRequest::Read && failure.is_contradicted;
+            let lifetime = if is_doubtful_read { READ_RETRY } else { memory };
+            if failure.last.elapsed() >= lifetime {
+                *known = None;
+            }
+        }
         known.clone()
     }
 }

@@ -41,7 +41,7 @@ use crate::io::memory::usable_bytes;
 use crate::log::leader_epoch_cache::EpochEntry;
 use crate::log::{AbortedTxn, SegmentIndexes, TimestampAndOffset};
 
-/// Its text holds no secret.
+/// The text of an error holds no secret, so it may be logged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error("the store lacks the object {0}")]
@@ -94,7 +94,7 @@ pub(crate) trait Upload: Send {
 pub(crate) trait SegmentSource: Send {
     /// Returns the next whole batches, or `None` at the end.
     fn next_piece(&mut self) -> BoxFuture<'_, StoreResult<Option<Bytes>>>;
-    /// It is called after the last piece.
+    /// Must be called only after the last piece.
     fn take_indexes(&mut self) -> SegmentIndexes;
 }
 
@@ -139,7 +139,8 @@ fn interrupted() -> StoreError {
     StoreError::Unavailable("the work on the remote store was interrupted".to_owned())
 }
 
-/// The default must leave a small container room for the rest of the node.
+/// Lowers the default size of the cache to a quarter of the `usable` memory, so that a small container has
+/// room for the rest of the node.
 fn cache_bytes_within(usable: u64, default: usize) -> usize {
     const CACHE_BYTES_MIN: u64 = 16 << 20;
     (usable / 4).max(CACHE_BYTES_MIN).min(default as u64) as usize
@@ -153,7 +154,7 @@ pub(crate) struct SegmentStore {
 }
 
 impl SegmentStore {
-    /// It asks the store nothing. Without a `bucket`, the settings name one. All work runs on `runtime`.
+    /// Sends no request yet. Without a `bucket`, it opens that of the settings. All work runs on `runtime`.
     pub(crate) fn new(
         config: &KafkaConfig,
         bucket: Option<Arc<dyn Bucket>>,
@@ -163,7 +164,10 @@ impl SegmentStore {
         if config.original("kavka.remote.cache.bytes").is_none() {
             settings.cache_bytes = cache_bytes_within(usable_bytes(), settings.cache_bytes);
         }
-        let bucket = bucket.map_or_else(|| buckets::open(&settings, &runtime), Ok)?;
+        let bucket = match bucket {
+            Some(bucket) => bucket,
+            None => buckets::open(&settings, &runtime)?,
+        };
         let objects = Arc::new(Objects::new(bucket, settings)?);
         Ok(Self {
             uploader: Uploader::new(objects.clone()),

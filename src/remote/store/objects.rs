@@ -85,10 +85,9 @@ impl Objects {
         bytes_max: usize,
     ) -> StoreResult<Bytes> {
         let keys = self.keys_of(segment)?;
-        let (key, timeout) = (
-            keys.key(object),
-            READ_TIMEOUT + Duration::from_secs(bytes_max as u64 >> 20),
-        );
+        let key = keys.key(object);
+        let mebibytes = bytes_max as u64 >> 20;
+        let timeout = READ_TIMEOUT + Duration::from_secs(mebibytes);
         let download = async {
             let _permit = self.downloads.acquire().await.map_err(|_| interrupted())?;
             self.bucket.get(&key, range, bytes_max).await

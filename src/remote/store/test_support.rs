@@ -26,8 +26,11 @@ pub(super) struct MemoryBucket {
     pub(super) gets: AtomicUsize,
 }
 
-/// The objects of the bucket, the key of the new one, and its bytes so far.
-struct MemoryUpload(Stored, String, Vec<u8>);
+struct MemoryUpload {
+    objects: Stored,
+    key: String,
+    written: Vec<u8>,
+}
 
 impl MemoryBucket {
     /// Changes the one object with this suffix, and returns what it was.
@@ -43,7 +46,12 @@ impl MemoryBucket {
 impl Bucket for MemoryBucket {
     fn create<'a>(&'a self, key: &'a str, _: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>> {
         Box::pin(async {
-            Ok(Box::new(MemoryUpload(self.objects.clone(), key.to_owned(), Vec::new())) as Box<dyn Upload>)
+            let upload = MemoryUpload {
+                objects: self.objects.clone(),
+                key: key.to_owned(),
+                written: Vec::new(),
+            };
+            Ok(Box::new(upload) as Box<dyn Upload>)
         })
     }
 
@@ -65,9 +73,8 @@ impl Bucket for MemoryBucket {
                 .get(key)
                 .cloned()
                 .ok_or(StoreError::Missing(key.to_owned()))?;
-            let (range, within) = (range.unwrap_or(0..u64::MAX), |at: u64| {
-                (at as usize).min(object.len())
-            });
+            let range = range.unwrap_or(0..u64::MAX);
+            let within = |at: u64| (at as usize).min(object.len());
             Ok(object.slice(within(range.start)..within(range.end)))
         })
     }
@@ -80,17 +87,17 @@ impl Bucket for MemoryBucket {
 
 impl Upload for MemoryUpload {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, StoreResult<()>> {
-        self.2.extend_from_slice(&bytes);
+        self.written.extend_from_slice(&bytes);
         Box::pin(async { Ok(()) })
     }
 
     fn finish(self: Box<Self>) -> BoxFuture<'static, StoreResult<()>> {
-        self.0.lock().insert(self.1, self.2.into());
+        self.objects.lock().insert(self.key, self.written.into());
         Box::pin(async { Ok(()) })
     }
 }
 
-/// Each batch has one record, whose time is ten times its offset.
+/// A segment for tests. Each batch has one record, whose time is ten times its offset.
 #[derive(Clone)]
 pub(super) struct Sample {
     pub(super) segment: Arc<RemoteSegment>,

@@ -1,4 +1,7 @@
 //! Writes a segment's log, its indexes and its manifest, in this order.
+//!
+//! The log is cut into *chunks*, and each chunk is compressed and encrypted if the settings say so. Each call
+//! to the store goes through `Objects::write`, which limits its time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,16 +56,17 @@ impl Uploader {
         let (cipher, key) = match settings.active_key_pair.clone() {
             Some(id) => {
                 let objects = self.objects.clone();
-                Some(blocking(move || objects.key_ring.new_cipher(&id)).await?).unzip()
+                let (cipher, key) = blocking(move || objects.key_ring.new_cipher(&id)).await?;
+                (Some(cipher), Some(key))
             }
             None => (None, None),
         };
         let first = source.next_piece().await?;
-        let is_worth_compressing = |piece: &Bytes| {
-            !settings.skips_compressed
-                || !BatchHeader::parse(piece).is_ok_and(|header| header.is_compressed())
-        };
-        let compresses = settings.compresses && first.as_ref().is_some_and(is_worth_compressing);
+        // With `skips_compressed`, a segment whose first batch is compressed is not compressed again.
+        let is_compressed =
+            |piece: &Bytes| BatchHeader::parse(piece).is_ok_and(|header| header.is_compressed());
+        let is_skipped = |piece: &Bytes| settings.skips_compressed && is_compressed(piece);
+        let compresses = settings.compresses && first.as_ref().is_some_and(|piece| !is_skipped(piece));
         let writer = ChunkWriter::new(settings.chunk_bytes, segment.size_bytes, compresses, cipher)?;
 
         let mut log = self.create(&keys, Object::Log, segment.size_bytes).await?;
@@ -78,7 +82,7 @@ impl Uploader {
         stored_bytes += self.put(&keys, Object::Indexes, indexes).await?;
 
         let manifest = Manifest { chunks, parts, key }.to_json(segment)?;
-        // The local segment is deleted next, so this must be no copy that a reader would refuse.
+        // The local segment may be deleted after this copy, so a reader must be able to parse the manifest.
         Manifest::parse(manifest.as_bytes(), segment)?;
         stored_bytes += self.put(&keys, Object::Manifest, manifest.into()).await?;
         custom_metadata(stored_bytes)
@@ -150,31 +154,19 @@ impl Writing<'_> {
         source: &mut dyn SegmentSource,
         mut writer: ChunkWriter,
     ) -> StoreResult<ChunkWriter> {
-        let (chunk_bytes, file_bytes) = (writer.index.chunk_bytes, writer.index.file_bytes);
-        // To compress or encrypt, pieces are gathered and encoded `step` bytes at a time: the whole chunks in
-        // a block, at least one.
-        let step = ((BLOCK_BYTES / chunk_bytes).max(1) * chunk_bytes).min(file_bytes) as usize;
+        let file_bytes = writer.index.file_bytes;
         let (mut read, mut gathered) = (0, Vec::new());
-        while let Some(mut piece) = next {
+        while let Some(piece) = next {
             read += piece.len() as u64;
+            // A source that is too long fails below, like one that is too short.
             if read > file_bytes {
                 break;
             }
-            // Taking the piece leaves it empty, so the loop below then has nothing to encode.
-            if !writer.index.needs_decoding() {
-                self.write(std::mem::take(&mut piece)).await?;
-            }
-            while !piece.is_empty() {
-                let room = step - gathered.len();
-                gathered.reserve_exact(room);
-                gathered.extend_from_slice(&piece.split_to(room.min(piece.len())));
-                if gathered.len() == step || (piece.is_empty() && read == file_bytes) {
-                    let stored;
-                    (stored, writer, gathered) =
-                        blocking(move || Ok((writer.encode(&gathered)?, writer, gathered))).await?;
-                    gathered.clear();
-                    self.write(stored).await?;
-                }
+            if writer.index.needs_decoding() {
+                let is_last = read == file_bytes;
+                (writer, gathered) = self.write_encoded(piece, is_last, writer, gathered).await?;
+            } else {
+                self.write(piece).await?;
             }
             next = source.next_piece().await?;
         }
@@ -184,6 +176,33 @@ impl Writing<'_> {
                 "the segment has not the announced {file_bytes} bytes"
             ))),
         }
+    }
+
+    /// Adds `piece` to `gathered`, which is encoded and written whenever it is full, and at the file's end.
+    /// `writer` and `gathered` move to a blocking thread for that, so they are taken and returned.
+    async fn write_encoded(
+        &mut self,
+        mut piece: Bytes,
+        is_last: bool,
+        mut writer: ChunkWriter,
+        mut gathered: Vec<u8>,
+    ) -> StoreResult<(ChunkWriter, Vec<u8>)> {
+        let chunk_bytes = writer.index.chunk_bytes;
+        let chunks_at_once = (BLOCK_BYTES / chunk_bytes).max(1);
+        let full_bytes = (chunks_at_once * chunk_bytes).min(writer.index.file_bytes) as usize;
+        while !piece.is_empty() {
+            let room = full_bytes - gathered.len();
+            gathered.reserve_exact(room);
+            gathered.extend_from_slice(&piece.split_to(room.min(piece.len())));
+            if gathered.len() == full_bytes || (is_last && piece.is_empty()) {
+                let stored;
+                (stored, writer, gathered) =
+                    blocking(move || Ok((writer.encode(&gathered)?, writer, gathered))).await?;
+                gathered.clear();
+                self.write(stored).await?;
+            }
+        }
+        Ok((writer, gathered))
     }
 }
 
@@ -201,11 +220,8 @@ fn join_indexes(
         transactions,
     } = indexes;
     let (mut joined, mut places) = (Vec::new(), [const { 0..0 }; 5]);
-    for (place, part) in
-        places
-            .iter_mut()
-            .zip([offsets, times, producer_snapshot, leader_epochs, transactions])
-    {
+    let parts = [offsets, times, producer_snapshot, leader_epochs, transactions];
+    for (place, part) in places.iter_mut().zip(parts) {
         let start = joined.len() as u64;
         match cipher {
             Some(cipher) if !part.is_empty() => cipher.seal(part, &mut joined)?,

@@ -68,7 +68,7 @@ impl FetcherPool {
         self.assignment.lock().remove(key);
     }
 
-    /// Makes the fetcher of a followed partition ask for its position again.
+    /// Removes a followed partition and adds it again, so that its fetcher asks the log where to go on.
     pub(crate) fn restart(&self, key: PartitionKey) {
         self.reassign(&mut self.assignment.lock(), key);
     }
@@ -77,10 +77,12 @@ impl FetcherPool {
     pub fn resize(&self, fetchers_per_leader: i32) {
         let mut assignment = self.assignment.lock();
         let count = fetchers_per_leader.max(1).unsigned_abs();
-        if std::mem::replace(&mut assignment.fetchers_per_leader, count) != count {
-            for key in Vec::from_iter(assignment.by_partition.keys().copied()) {
-                self.reassign(&mut assignment, key);
-            }
+        if assignment.fetchers_per_leader == count {
+            return;
+        }
+        assignment.fetchers_per_leader = count;
+        for key in Vec::from_iter(assignment.by_partition.keys().copied()) {
+            self.reassign(&mut assignment, key);
         }
     }
 
@@ -90,8 +92,8 @@ impl FetcherPool {
         }
     }
 
-    /// Chooses the leader's fetcher with the fewest partitions. Kafka's hash of the partition number puts all
-    /// of a leader's partitions on one fetcher when there are as many fetchers as brokers.
+    /// Chooses the leader's fetcher with the fewest partitions. Kafka hashes the partition number instead,
+    /// which puts all of a leader's partitions on one fetcher when there are as many fetchers as brokers.
     fn assign(
         &self,
         assignment: &mut FetcherAssignment,

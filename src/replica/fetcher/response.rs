@@ -9,7 +9,7 @@ use crate::protocol::by_hand::MessageReader;
 use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::replica::{DivergingEpoch, PartitionKey};
 
-/// A fetcher fills the same one for each response.
+/// A fetcher reuses one value of this type for all its responses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct LeaderResponse {
     pub error_code: i16,
@@ -53,25 +53,30 @@ impl From<FetchResponse> for LeaderResponse {
 }
 
 impl LeaderResponse {
-    /// Replaces this by the response in `frame`. Its records are slices of that, not copies.
+    /// Replaces this by the response in `frame`. The records are slices of `frame`, not copies.
     pub(super) fn decode(
         &mut self,
         frame: Bytes,
         version: i16,
         correlation_id: i32,
     ) -> Result<(), ClientError> {
-        if self.read(&frame, version, correlation_id).is_none() {
+        let is_filled = self.read(&frame, version, correlation_id).is_some();
+        if !is_filled {
             self.partitions.clear();
             *self = decode_response::<FetchRequest>(frame, version, correlation_id)?.into();
         }
         Ok(())
     }
 
-    /// Returns `None` for a frame that is malformed or unusual. A tagged field, such as a diverging epoch, is
-    /// unusual, and so is a version without topic ids.
+    /// Reads the frame into `self` by hand. Returns `None` for a frame that is malformed or unusual, and may
+    /// then leave `self` half filled. A tagged field, such as a diverging epoch, is unusual, and so is a
+    /// version below 13, which has no topic ids.
     fn read(&mut self, frame: &Bytes, version: i16, correlation_id: i32) -> Option<()> {
-        let reader = &mut MessageReader::new(frame, true);
-        (version >= 13 && reader.i32()? == correlation_id).then_some(())?;
+        let is_flexible = true;
+        let reader = &mut MessageReader::new(frame, is_flexible);
+        if version < 13 || reader.i32()? != correlation_id {
+            return None;
+        }
         reader.no_tags()?;
         let _throttle_time_ms = reader.i32()?;
         (self.error_code, self.session_id) = (reader.i16()?, reader.i32()?);
@@ -82,7 +87,9 @@ impl LeaderResponse {
                 let (index, error_code, high_watermark) = (reader.i32()?, reader.i16()?, reader.i64()?);
                 let (_last_stable_offset, log_start_offset) = (reader.i64()?, reader.i64()?);
                 // A follower gets no aborted transactions.
-                matches!(reader.nullable_length()?, None | Some(0)).then_some(())?;
+                if reader.nullable_length()?.is_some_and(|count| count != 0) {
+                    return None;
+                }
                 let _preferred_read_replica = reader.i32()?;
                 let records = reader.nullable_bytes()?.unwrap_or_default();
                 reader.no_tags()?;

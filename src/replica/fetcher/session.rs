@@ -12,11 +12,20 @@ use crate::replica::{FetchPartition, PartitionKey};
 
 #[derive(Debug, Default)]
 struct SessionEntry {
-    /// What the next request has to fetch.
+    /// What the next request has to fetch. `None` means that the partition is to leave the session.
     wanted: Option<FetchPartition>,
     /// What the last request fetched, whether it named the partition or not.
     sent: Option<FetchPartition>,
     is_listed_as_changed: bool,
+}
+
+impl SessionEntry {
+    fn list_as_changed(&mut self, key: PartitionKey, changed: &mut Vec<PartitionKey>) {
+        if !self.is_listed_as_changed {
+            self.is_listed_as_changed = true;
+            changed.push(key);
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -38,40 +47,46 @@ impl ClientSession {
 
     pub fn insert(&mut self, key: PartitionKey, fetch: FetchPartition) {
         let entry = self.partitions.entry(key).or_default();
-        self.wanted_count += usize::from(entry.wanted.replace(fetch).is_none());
-        if !std::mem::replace(&mut entry.is_listed_as_changed, true) {
-            self.changed.push(key);
+        if entry.wanted.is_none() {
+            self.wanted_count += 1;
         }
+        entry.wanted = Some(fetch);
+        entry.list_as_changed(key, &mut self.changed);
     }
 
     pub fn remove(&mut self, key: PartitionKey) {
         if let Some(entry) = self.partitions.get_mut(&key)
-            && entry.wanted.take().is_some()
+            && entry.wanted.is_some()
         {
+            entry.wanted = None;
             self.wanted_count -= 1;
-            if !std::mem::replace(&mut entry.is_listed_as_changed, true) {
-                self.changed.push(key);
-            }
+            entry.list_as_changed(key, &mut self.changed);
         }
     }
 
-    /// Sets the session's fields and the partitions of `request`, which may be an earlier one.
+    /// Prepares a full request. If the leader grants no session, all requests are full, and the first
+    /// partitions could fill every response. So each full request begins one partition further on.
+    fn list_all_as_changed(&mut self) {
+        self.partitions.retain(|_, entry| entry.wanted.is_some());
+        self.changed = self.partitions.keys().copied().collect();
+        let first = self.full_requests % self.changed.len().max(1);
+        self.changed.rotate_left(first);
+        self.full_requests += 1;
+    }
+
+    /// Sets the session's fields and the partitions of `request`, which may be an earlier request whose
+    /// memory is reused. The partitions count as sent from now on, so a failed request calls for `reset`.
     pub fn fill(&mut self, request: &mut FetchRequest) {
         (request.session_id, request.session_epoch) = (self.id, self.epoch);
         // A full request names all partitions, and an incremental one only the changed ones.
         let is_full = self.epoch == INITIAL_EPOCH;
         if is_full {
-            self.partitions.retain(|_, entry| entry.wanted.is_some());
-            self.changed = self.partitions.keys().copied().collect();
-            // Each full request begins with another partition. If the leader grants no session, the first
-            // ones could otherwise fill every response.
-            let first = self.full_requests % self.changed.len().max(1);
-            self.changed.rotate_left(first);
-            self.full_requests += 1;
+            self.list_all_as_changed();
         } else {
+            // Sorting puts the partitions of a topic together, so the request names each topic once.
             self.changed.sort_unstable();
         }
-        // Most requests name one topic, so the memory of one is used again.
+        // Most requests name one topic, so one list of partitions is kept from the earlier request for reuse.
         let mut spare = request
             .topics
             .pop()
@@ -86,12 +101,13 @@ impl ClientSession {
             };
             let entry = found.get_mut();
             entry.is_listed_as_changed = false;
-            match (entry.wanted, std::mem::replace(&mut entry.sent, entry.wanted)) {
-                (Some(wanted), sent) if is_full || sent != Some(wanted) => {
+            let sent = std::mem::replace(&mut entry.sent, entry.wanted);
+            match entry.wanted {
+                Some(wanted) if is_full || sent != Some(wanted) => {
                     add_fetched(&mut request.topics, &mut spare, key, &wanted);
                 }
-                (Some(_), _) => {}
-                (None, sent) => {
+                Some(_) => {}
+                None => {
                     found.remove();
                     if sent.is_some() {
                         add_forgotten(&mut request.forgotten_topics_data, key);
@@ -116,6 +132,7 @@ impl ClientSession {
     }
 }
 
+/// Adds a partition to the last of `topics`, or to a new topic. A new topic takes the empty list `spare`.
 fn add_fetched(
     topics: &mut Vec<FetchTopic>,
     spare: &mut Vec<fetch_request::FetchPartition>,

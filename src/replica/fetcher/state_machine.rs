@@ -33,8 +33,8 @@ const FAILURES_TO_REPORT: u32 = 10;
 /// While the leader refuses every partition, the fetcher connects anew this often.
 const RECONNECT_INTERVAL_MS: i64 = 5_000;
 /// A fetch that waits on the leader is *abandoned* when a partition is added, so that the next one can
-/// include it. But partitions tend to be added in bursts. So for `BURST_MS` after one, a fetch waits only
-/// `SHORT_WAIT_MS` and is never abandoned.
+/// include it. But partitions tend to be added in bursts. So for `BURST_MS` after an addition, a fetch waits
+/// only `SHORT_WAIT_MS` and is never abandoned.
 const BURST_MS: i64 = 500;
 const SHORT_WAIT_MS: i64 = 25;
 const THROTTLE_PAUSE_MS: i64 = 100;
@@ -55,8 +55,8 @@ pub struct FetcherConfig {
 pub enum FetcherAction {
     /// Apply each update to its partition and report it to `on_log_updated`.
     UpdateLogs(Vec<LogUpdate>),
-    /// Send it and report to `on_fetch_response`, `on_request_failed` or `on_fetch_abandoned`. The node
-    /// itself calls `on_response` in place of the first.
+    /// Send it and report to `on_response`, `on_request_failed` or `on_fetch_abandoned`. A driver that has
+    /// the response as a `FetchResponse` calls `on_fetch_response` in place of `on_response`.
     Fetch(Box<FetchRequest>),
     /// Send it and report to `on_list_offsets_response` or `on_request_failed`.
     ListOffsets(ListOffsetsRequest),
@@ -104,8 +104,13 @@ pub struct FollowerPosition {
 enum FetchPhase {
     Updating,
     Fetching,
-    OutOfRange { leader_end: Option<i64> },
-    Paused { until_ms: i64 },
+    /// `leader_end` is `None` until the first of two ListOffsets requests is answered.
+    OutOfRange {
+        leader_end: Option<i64>,
+    },
+    Paused {
+        until_ms: i64,
+    },
 }
 
 #[derive(Debug)]
@@ -116,6 +121,7 @@ struct FollowedPartition {
     fetch_offset: i64,
     last_fetched_epoch: Option<i32>,
     leader_high_watermark: Option<i64>,
+    /// The errors since the last successful append.
     failures: u32,
 }
 
@@ -225,11 +231,15 @@ impl ReplicaFetcher {
         self.is_long_fetch && self.has_new_partitions
     }
 
-    /// Called after a response. True if every partition keeps failing: the leader's name may have led to
-    /// another broker, which has its old address now. It then also resets the session.
+    /// The driver calls this once after each response, and must connect anew if the result is true. That is
+    /// the case if every partition keeps failing, because another broker may have taken over the leader's
+    /// old address.
+    ///
+    /// A true result also resets the session, and the next one comes only after `RECONNECT_INTERVAL_MS`.
     pub(crate) fn should_reconnect(&mut self, now_ms: i64) -> bool {
         let keeps_failing = |partition: &FollowedPartition| partition.failures >= FAILURES_TO_REPORT;
-        let should = std::mem::take(&mut self.was_refused_again)
+        let was_refused_again = std::mem::take(&mut self.was_refused_again);
+        let should = was_refused_again
             && now_ms >= self.no_reconnect_before_ms
             && self.partitions.values().all(keeps_failing);
         if should {
@@ -245,22 +255,15 @@ impl ReplicaFetcher {
         broker_epoch: i64,
         is_throttle_exceeded: bool,
     ) -> FetcherAction {
-        if std::mem::take(&mut self.has_new_partitions) {
+        if self.has_new_partitions {
+            self.has_new_partitions = false;
             self.burst_until_ms = now_ms + BURST_MS;
-            // A leader that was just elected is alive, whatever happened to earlier requests.
+            // A new partition suggests that the leader was just elected and is alive, so the backoff ends.
             (self.request_failures, self.no_request_before_ms) = (0, 0);
         }
-        // Pauses that are over end here. `queue_update` takes the partition out of `paused`.
-        while let Some(&(until_ms, key)) = self.paused.first()
-            && until_ms <= now_ms
-        {
-            self.queue_update(key, LogChange::Start);
-        }
+        self.end_due_pauses(now_ms);
         if !self.updates.is_empty() {
-            // Popping leaves the map its last node, so that the next response allocates none.
-            let mut updates = std::mem::take(&mut self.spare_updates);
-            updates.extend(std::iter::from_fn(|| Some(self.updates.pop_first()?.1)));
-            return FetcherAction::UpdateLogs(updates);
+            return FetcherAction::UpdateLogs(self.take_updates());
         }
         if now_ms < self.no_request_before_ms {
             return FetcherAction::Wait {
@@ -271,23 +274,37 @@ impl ReplicaFetcher {
             return FetcherAction::ListOffsets(self.list_offsets_request());
         }
         if is_throttle_exceeded {
+            let until_ms = now_ms + THROTTLE_PAUSE_MS;
             for key in std::mem::take(&mut self.throttled) {
-                self.set_phase(
-                    key,
-                    FetchPhase::Paused {
-                        until_ms: now_ms + THROTTLE_PAUSE_MS,
-                    },
-                );
+                self.set_phase(key, FetchPhase::Paused { until_ms });
             }
         }
         let resume_ms = self.paused.first().map(|(until_ms, _)| *until_ms);
         if self.session.is_empty() {
             // Nothing is left to fetch. The next request starts a new session, because in this one the leader
-            // would not repeat offsets that it has sent and that were not applied.
+            // would not repeat a high watermark that it has sent but that this follower has not applied.
             self.session.reset();
             return FetcherAction::Wait { until_ms: resume_ms };
         }
         FetcherAction::Fetch(self.fetch_request(now_ms, broker_epoch, resume_ms))
+    }
+
+    fn end_due_pauses(&mut self, now_ms: i64) {
+        while let Some(&(until_ms, key)) = self.paused.first()
+            && until_ms <= now_ms
+        {
+            // This takes the partition out of `paused`.
+            self.queue_update(key, LogChange::Start);
+        }
+    }
+
+    fn take_updates(&mut self) -> Vec<LogUpdate> {
+        let mut updates = std::mem::take(&mut self.spare_updates);
+        // A map that is emptied by popping keeps its last node, so that the next response allocates none.
+        while let Some((_, update)) = self.updates.pop_first() {
+            updates.push(update);
+        }
+        updates
     }
 
     /// Takes back an action that was carried out, so that the next of its kind needs no allocation.
@@ -298,7 +315,7 @@ impl ReplicaFetcher {
                 updates.shrink_to(SPARE_PARTITIONS_MAX);
                 self.spare_updates = updates;
             }
-            // A full request may be large.
+            // A full request is not kept, because it may be large.
             FetcherAction::Fetch(request) if request.session_epoch != INITIAL_EPOCH => {
                 self.spare_request = Some(request);
             }
@@ -308,17 +325,17 @@ impl ReplicaFetcher {
 
     /// The fetch waits on the leader at most until `resume_ms`, when the next paused partition is due.
     fn fetch_request(&mut self, now_ms: i64, broker_epoch: i64, resume_ms: Option<i64>) -> Box<FetchRequest> {
-        let limits = [
-            resume_ms.map(|resume_ms| resume_ms - now_ms),
-            (now_ms < self.burst_until_ms).then_some(SHORT_WAIT_MS),
-        ];
-        let wait_ms = limits
-            .into_iter()
-            .flatten()
-            .fold(self.config.wait_max_ms.into(), i64::min);
+        let mut wait_ms = i64::from(self.config.wait_max_ms);
+        if let Some(resume_ms) = resume_ms {
+            wait_ms = wait_ms.min(resume_ms - now_ms);
+        }
+        if now_ms < self.burst_until_ms {
+            wait_ms = wait_ms.min(SHORT_WAIT_MS);
+        }
         self.is_long_fetch = wait_ms > SHORT_WAIT_MS;
         let mut request = self.spare_request.take().unwrap_or_default();
         self.session.fill(&mut request);
+        // Current versions name the follower in `replica_state`, and leave this older field unset.
         request.replica_id = BrokerId(-1);
         request.replica_state.replica_id = BrokerId(self.node_id);
         request.replica_state.replica_epoch = broker_epoch;
@@ -346,6 +363,7 @@ impl ReplicaFetcher {
         let answers = response.partitions.drain(..);
         let error = ErrorCode::from_code(response.error_code);
         if error.is_error() {
+            // Each error resets the session's epoch below. After this one, the session's id is dropped too.
             if error == ErrorCode::FetchSessionIdNotFound {
                 self.session.on_response(INVALID_SESSION_ID);
             }
@@ -354,11 +372,14 @@ impl ReplicaFetcher {
         }
         self.request_failures = 0;
         self.session.on_response(response.session_id);
-        answers
-            .filter_map(|answer| self.on_answer(now_ms, answer))
-            .collect()
+        let mut errors = Vec::new();
+        for answer in answers {
+            errors.extend(self.on_answer(now_ms, answer));
+        }
+        errors
     }
 
+    /// Returns the partition's error if that is worth a log line.
     fn on_answer(&mut self, now_ms: i64, data: LeaderAnswer) -> Option<(TopicIdPartition, ErrorCode)> {
         let key = data.key;
         let partition = self.partitions.get_mut(&key)?;
@@ -385,7 +406,8 @@ impl ReplicaFetcher {
             (error, _) => {
                 let id = partition.id.clone();
                 self.was_refused_again |= partition.failures >= FAILURES_TO_REPORT;
-                return self.back_off(now_ms, key).then_some((id, error));
+                let is_worth_reporting = self.back_off(now_ms, key);
+                return is_worth_reporting.then_some((id, error));
             }
         }
         None
@@ -434,29 +456,24 @@ impl ReplicaFetcher {
             let Some(partition) = self.partitions.get(&key) else {
                 continue;
             };
-            let offset = offsets
-                .get(&(&*partition.id.topic_partition.topic, key.1))
-                .copied();
-            match (partition.phase, offset) {
-                (
-                    FetchPhase::OutOfRange {
-                        leader_end: Some(leader_end),
-                    },
-                    Some(leader_start),
-                ) => {
-                    self.queue_update(
-                        key,
-                        LogChange::OutOfRange {
-                            leader_start,
-                            leader_end,
-                        },
-                    );
-                }
+            let name = &partition.id.topic_partition;
+            let Some(&offset) = offsets.get(&(&*name.topic, name.partition)) else {
+                self.back_off(now_ms, key);
+                continue;
+            };
+            if let FetchPhase::OutOfRange {
+                leader_end: Some(leader_end),
+            } = partition.phase
+            {
+                let change = LogChange::OutOfRange {
+                    leader_start: offset,
+                    leader_end,
+                };
+                self.queue_update(key, change);
+            } else {
                 // This answer is the leader's end, and the next request asks for its start.
-                (_, Some(_)) => self.set_phase(key, FetchPhase::OutOfRange { leader_end: offset }),
-                (_, None) => {
-                    self.back_off(now_ms, key);
-                }
+                let leader_end = Some(offset);
+                self.set_phase(key, FetchPhase::OutOfRange { leader_end });
             }
         }
     }
@@ -469,9 +486,11 @@ impl ReplicaFetcher {
         position: Option<FollowerPosition>,
     ) -> bool {
         let key = update.partition.key();
-        // `add` has queued a new `Start` meanwhile, which makes this result void.
-        let was_added_again = self.updates.contains_key(&key);
-        let Some(partition) = self.partitions.get_mut(&key).filter(|_| !was_added_again) else {
+        if self.updates.contains_key(&key) {
+            // `add` has queued a new `Start` meanwhile, which makes this result void.
+            return false;
+        }
+        let Some(partition) = self.partitions.get_mut(&key) else {
             return false;
         };
         let Some(position) = position else {
@@ -480,14 +499,14 @@ impl ReplicaFetcher {
         if matches!(update.change, LogChange::Append { .. }) {
             partition.failures = 0;
         }
+        // `set_phase` is not needed, because a partition whose update has been taken is in no index.
         partition.phase = FetchPhase::Fetching;
         partition.fetch_offset = position.fetch_offset;
         partition.last_fetched_epoch = position.last_fetched_epoch;
-        if position.is_throttled
-            && partition
-                .leader_high_watermark
-                .is_none_or(|offset| position.fetch_offset < offset)
-        {
+        let is_behind = partition
+            .leader_high_watermark
+            .is_none_or(|offset| position.fetch_offset < offset);
+        if position.is_throttled && is_behind {
             self.throttled.insert(key);
         }
         let fetch = FetchPartition {
@@ -539,7 +558,8 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Changes the phase and keeps the indexes in step.
+    /// Changes the phase and takes the partition out of all indexes. For `Paused` and `OutOfRange` it then
+    /// enters the partition in the index of that phase. For `Updating`, `queue_update` does that.
     fn set_phase(&mut self, key: PartitionKey, phase: FetchPhase) {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;

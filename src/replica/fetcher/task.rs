@@ -36,12 +36,14 @@ const SYNCS_AT_ONCE_MAX: usize = 5;
 pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {
     let mut tasks = JoinSet::new();
     loop {
+        // The pool only ever appends fetchers, so the first `tasks.len()` of them have their tasks.
         for handle in manager.fetchers().all().into_iter().skip(tasks.len()) {
             let task = FetcherTask {
                 manager: manager.clone(),
                 links: links.clone(),
                 handle,
             };
+            // These wrappers change only how the task is woken and scheduled, to save processor time.
             tasks.spawn(calm_queue::queued(with_alarm(task.run())));
         }
         tokio::select! {
@@ -86,6 +88,7 @@ impl FetcherTask {
                     let _ = tokio::time::timeout(pause, self.handle.partition_added.notified()).await;
                 }
                 FetcherAction::Wait { until_ms: None } => {
+                    // Nothing is left to fetch, so the connection and the buffers are given up.
                     link = LeaderLink::default();
                     self.handle.partition_added.notified().await;
                 }
@@ -94,6 +97,7 @@ impl FetcherTask {
         }
     }
 
+    /// `done` is the previous action, whose memory the state machine reuses.
     fn next_action(&self, done: Option<FetcherAction>) -> FetcherAction {
         let (now_ms, broker_epoch) = (self.now_ms(), (self.links.broker_epoch)());
         let is_exceeded = self.manager.context.follower_throttle.lock().is_exceeded(now_ms);
@@ -109,26 +113,13 @@ impl FetcherTask {
     }
 
     async fn fetch(&self, link: &mut LeaderLink, request: &mut FetchRequest) {
-        let Self {
-            manager,
-            links,
-            handle,
-        } = self;
-        // Abandoning a fetch closes its connection. That may be the last one to be had, for instance while
-        // the name server is down, so another must work first.
-        let second_connection = async {
-            while !handle.fetcher.lock().should_abandon_fetch() {
-                handle.partition_added.notified().await;
-            }
-            tokio::time::sleep(ABANDON_GRACE).await;
-            Box::pin(connect(manager, links, handle)).await
-        };
-        let Some((peer, version)) = self.leader(&mut link.peer) else {
+        let Self { links, handle, .. } = self;
+        let Some((peer, metadata_version)) = self.peer_or_report_failure(&mut link.peer) else {
             return;
         };
         let response = &mut link.response;
         let sending = peer.send_again(
-            (fetch_version(version), links.socket_timeout),
+            (fetch_version(metadata_version), links.socket_timeout),
             &mut link.request_bytes,
             |version| for_version(request, version),
             |frame, version, correlation_id| response.decode(frame, version, correlation_id),
@@ -136,7 +127,7 @@ impl FetcherTask {
         let sent = tokio::select! {
             biased;
             sent = sending => sent,
-            peer = second_connection => {
+            peer = self.connection_for_abandoning() => {
                 link.peer = Some(peer);
                 return handle.fetcher.lock().on_fetch_abandoned();
             }
@@ -145,6 +136,17 @@ impl FetcherTask {
             Ok(()) => self.on_response(link),
             Err(error) => self.on_failure(peer, &error),
         }
+    }
+
+    /// Waits until the fetch in flight should be abandoned, and returns a second connection to go on with.
+    /// The first is closed only once the second works, because a new one may not be possible, for instance
+    /// while the name server is down.
+    async fn connection_for_abandoning(&self) -> Peer {
+        while !self.handle.fetcher.lock().should_abandon_fetch() {
+            self.handle.partition_added.notified().await;
+        }
+        tokio::time::sleep(ABANDON_GRACE).await;
+        Box::pin(connect(&self.manager, &self.links, &self.handle)).await
     }
 
     fn on_response(&self, link: &mut LeaderLink) {
@@ -166,10 +168,10 @@ impl FetcherTask {
     }
 
     async fn list_offsets(&self, peer: &mut Option<Peer>, request: ListOffsetsRequest) {
-        let Some((peer, version)) = self.leader(peer) else {
+        let Some((peer, metadata_version)) = self.peer_or_report_failure(peer) else {
             return;
         };
-        let (max_version, timeout) = (list_offsets_version(version), self.links.socket_timeout);
+        let (max_version, timeout) = (list_offsets_version(metadata_version), self.links.socket_timeout);
         let response = match peer.send_up_to(max_version, timeout, |_| request).await {
             Ok(response) => response,
             Err(error) => return self.on_failure(peer, &error),
@@ -194,26 +196,27 @@ impl FetcherTask {
         }
     }
 
-    /// Returns the leader at the address of its current registration, and the metadata.version that limits
-    /// the versions of requests. If there is no such address, it reports a failure to the state machine.
-    fn leader<'a>(&self, peer: &'a mut Option<Peer>) -> Option<(&'a mut Peer, MetadataVersion)> {
+    /// Makes `peer` point to the address of the leader's current registration. Returns the peer with the
+    /// metadata.version, which limits the versions of requests. If the leader has no address, the state
+    /// machine is told of a failed request, and the result is `None`.
+    fn peer_or_report_failure<'a>(
+        &self,
+        peer: &'a mut Option<Peer>,
+    ) -> Option<(&'a mut Peer, MetadataVersion)> {
         let (image, listener) = (self.manager.metadata.load(), &self.links.listener_name);
         let broker = image.cluster.broker(self.handle.leader_id);
-        let found = broker
-            .and_then(|broker| broker.listener(listener))
-            .and_then(|endpoint| {
-                peer.take_if(|peer| {
-                    *peer.address().host != *endpoint.host || peer.address().port != endpoint.port
-                });
-                if peer.is_none() {
-                    *peer = new_peer(&self.manager, &self.links, &self.handle);
-                }
-                peer.as_mut()
-            });
-        if found.is_none() {
-            self.report_failure(&format!("it has no listener named {listener}"));
+        if let Some(endpoint) = broker.and_then(|broker| broker.listener(listener)) {
+            let has_moved =
+                |peer: &Peer| *peer.address().host != *endpoint.host || peer.address().port != endpoint.port;
+            if peer.as_ref().is_none_or(has_moved) {
+                *peer = new_peer(&self.manager, &self.links, &self.handle);
+            }
+            if let Some(peer) = peer.as_mut() {
+                return Some((peer, image.features.metadata_version_or_minimum()));
+            }
         }
-        Some((found?, image.features.metadata_version_or_minimum()))
+        self.report_failure(&format!("it has no listener named {listener}"));
+        None
     }
 }
 
@@ -230,9 +233,10 @@ fn report_tiered_offsets(manager: &ReplicaManager, response: &LeaderResponse) {
 }
 
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
-/// another partition.
+/// another partition. All pass the disk *gate*, which keeps a stalled disk from blocking the runtime.
 async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: &[LogUpdate]) {
-    // The truncations are announced, so that the first one lowers the checkpointed recovery points for all.
+    // A truncation must lower its log's recovery point in a checkpoint file. If all are announced, the first
+    // one writes that file for all of them.
     let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
     let _expected = manager.log_manager().expect_truncations(truncations);
     let mut syncing = VecDeque::<(&LogUpdate, PooledJob<_>)>::new();
@@ -241,30 +245,20 @@ async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: 
         let partition = match manager.partition_of_topic(&update.partition, ReplicaError::UnknownTopicId) {
             Ok(partition) => partition,
             Err(error) => {
-                report_update(manager, handle, update, Some(Err(error)));
+                report_update(manager, handle, update, Err(error));
                 continue;
             }
         };
-        let syncs = may_sync(&partition, &update.change);
-        if !syncs && let Some(slot) = partition.free_slot(&manager.gate) {
-            let result = partition.apply_update(update);
-            drop(slot);
-            report_update(manager, handle, update, Some(result));
+        if !may_sync(&partition, &update.change) {
+            update_without_sync(manager, handle, partition, update).await;
             continue;
         }
         let (log, copy) = (partition.log(), update.clone());
         let work = move || partition.apply_update(&copy);
-        if !syncs {
-            // The disk gate runs this on the worker unless the disk stalls. `false` says that it does not
-            // sync.
-            let result = manager.gate.run(log.parent_path(), false, work).await;
-            report_update(manager, handle, update, result);
-            continue;
-        }
         if syncing.len() == SYNCS_AT_ONCE_MAX
             && let Some((oldest, job)) = syncing.pop_front()
         {
-            report_update(manager, handle, oldest, job.await);
+            report_update(manager, handle, oldest, pause_on_shutdown(job.await));
         }
         // An update that syncs runs on the blocking pool, as soon as its directory may use one more thread.
         let job = manager.gate.pool_turn(log.parent_path()).await.start(work);
@@ -272,8 +266,28 @@ async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: 
     }
     // The newest job usually ends last, so in this order the task is woken only once.
     for (update, job) in syncing.into_iter().rev() {
-        report_update(manager, handle, update, job.await);
+        report_update(manager, handle, update, pause_on_shutdown(job.await));
     }
+}
+
+/// If the gate has a free slot, as is usual, the update runs here at once and need not be copied.
+async fn update_without_sync(
+    manager: &ReplicaManager,
+    handle: &FetcherHandle,
+    partition: Arc<Partition>,
+    update: &LogUpdate,
+) {
+    if let Some(slot) = partition.free_slot(&manager.gate) {
+        let result = partition.apply_update(update);
+        drop(slot);
+        report_update(manager, handle, update, result);
+        return;
+    }
+    let (log, copy) = (partition.log(), update.clone());
+    let work = move || partition.apply_update(&copy);
+    let waits_for_disk = false;
+    let result = manager.gate.run(log.parent_path(), waits_for_disk, work).await;
+    report_update(manager, handle, update, pause_on_shutdown(result));
 }
 
 /// The log that the update will probably truncate, and the offset.
@@ -293,20 +307,27 @@ fn may_sync(partition: &Partition, change: &LogChange) -> bool {
     match change {
         LogChange::Start => false,
         LogChange::Append { records, .. } => {
-            !records.is_empty() && partition.log().syncs_appends() || partition.may_swap_logs()
+            let syncs_records = !records.is_empty() && partition.log().syncs_appends();
+            syncs_records || partition.may_swap_logs()
         }
         LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
     }
 }
 
-/// There is no result if the runtime shuts down.
+/// Where to fetch next, or `Ok(None)` if the fetcher has to pause for this partition.
+type AppliedUpdate = Result<Option<FollowerPosition>, ReplicaError>;
+
+/// Work that passes the gate has no result if the runtime shuts down.
+fn pause_on_shutdown(result: Option<AppliedUpdate>) -> AppliedUpdate {
+    result.unwrap_or(Ok(None))
+}
+
 fn report_update(
     manager: &ReplicaManager,
     handle: &FetcherHandle,
     update: &LogUpdate,
-    result: Option<Result<Option<FollowerPosition>, ReplicaError>>,
+    result: AppliedUpdate,
 ) {
-    let result = result.unwrap_or(Ok(None));
     let (position, now_ms) = (result.as_ref().ok().copied().flatten(), manager.context.now_ms());
     let keeps_failing = handle.fetcher.lock().on_log_updated(now_ms, update, position);
     if keeps_failing && let Err(error) = result {

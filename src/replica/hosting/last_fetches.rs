@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::io::switches::{Rule, is_off};
 use crate::replica::ReplicaManager;
 
-/// A healthy leader answers much sooner, and another one must not hold up the shutdown for long.
+/// A healthy leader answers much sooner, and an unhealthy one must not hold up the shutdown for long.
 const PATIENCE: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -28,21 +28,20 @@ impl ReplicaManager {
         let _ = self.metadata_log.set(raft);
     }
 
-    /// The removals in this node's metadata log, up to the end of `image`. That a snapshot lacks a topic
-    /// proves nothing, because so would metadata that was lost or has been restored from an older copy.
+    /// The removals in this node's metadata log, up to the end of `image`. A topic's absence from a
+    /// snapshot proves no removal: metadata that was lost, or restored from an older copy, lacks topics too.
     fn removals(&self, image: &MetadataImage) -> HashSet<Removal> {
         let mut removed = HashSet::new();
         let mut visit = |record: &MetadataRecord| match record {
             MetadataRecord::RemoveTopic(record) => {
                 removed.insert(Removal::Topic(record.topic_id));
             }
-            MetadataRecord::PartitionChange(record)
-                if record
-                    .replicas
-                    .as_ref()
-                    .is_some_and(|ids| !ids.contains(&self.config.node_id)) =>
-            {
-                removed.insert(Removal::Replica(record.topic_id, record.partition_id));
+            MetadataRecord::PartitionChange(record) => {
+                if let Some(replicas) = &record.replicas
+                    && !replicas.contains(&self.config.node_id)
+                {
+                    removed.insert(Removal::Replica(record.topic_id, record.partition_id));
+                }
             }
             _ => {}
         };
@@ -54,8 +53,8 @@ impl ReplicaManager {
         removed
     }
 
-    /// Apache Kafka does not tell removed logs from unknown ones (`LogManager.isStrayReplica`). This may also
-    /// restore the log's topic id.
+    /// Decides a log's standing, after restoring its topic id if that is lost. Apache Kafka does not tell
+    /// removed logs from unknown ones (`LogManager.isStrayReplica`).
     fn standing_of(
         &self,
         image: &MetadataImage,
@@ -71,7 +70,8 @@ impl ReplicaManager {
             Some(registration) if registration.replicas.contains(&self.config.node_id) => {
                 LogStanding::Assigned
             }
-            // The removal of a replica starts a leader epoch that its log has never seen.
+            // The removal of a replica starts a new leader epoch. So it proves nothing about a log that has
+            // reached the current epoch.
             Some(registration)
                 if log.latest_epoch() < Some(registration.leader_epoch)
                     && is_removed(Removal::Replica(topic_id, *partition)) =>
@@ -121,15 +121,14 @@ impl ReplicaManager {
         Some(topic_id)
     }
 
-    /// A broker that has fallen far behind gets a snapshot, which proves no removal either. So the logs of
-    /// the topics that it lacks are marked: their coming deletion makes strays of them, which keep their
-    /// records.
+    /// A broker that has fallen far behind gets a snapshot, which proves no removal (see `removals`). The
+    /// delta still lists the topics that the snapshot lacks as deleted. So this marks their logs as spared,
+    /// and the coming deletion keeps each of those logs as a stray.
     pub(super) fn spare_logs_that_a_snapshot_lacks(&self, delta: &MetadataDelta) {
-        for topic in delta
-            .topics_delta()
-            .deleted_topics()
-            .filter(|_| delta.is_snapshot())
-        {
+        if !delta.is_snapshot() {
+            return;
+        }
+        for topic in delta.topics_delta().deleted_topics() {
             let names = topic
                 .partitions
                 .keys()
@@ -165,7 +164,15 @@ impl ReplicaManager {
     ) -> Result<Arc<UnifiedLog>, LogError> {
         let config = self.log_config_of(&name.topic);
         let assigned = registration.directory_of(self.config.node_id);
-        let log_dir = self.directory_of_new_log(name, topic_id, assigned)?;
+        let log_dir = if self.log_manager().get(name).is_some() {
+            None
+        } else if self.has_accepted_move(name, topic_id, assigned) {
+            // The old log is gone, so the move's copy takes its place.
+            self.log_manager().replace_current_with_future(name)?;
+            None
+        } else {
+            self.directory_of_new_log(assigned)?
+        };
         let log = self
             .log_manager()
             .get_or_create_in(name, Some(topic_id), config, log_dir.as_deref())?;
@@ -177,43 +184,43 @@ impl ReplicaManager {
         Ok(log)
     }
 
+    /// True if a move between log directories has left its copy, the *future* log, in the `assigned`
+    /// directory. The controller has then accepted that move.
+    fn has_accepted_move(&self, name: &TopicPartition, topic_id: Uuid, assigned: Option<Uuid>) -> bool {
+        let Some(assigned_dir) = assigned.and_then(|id| self.directories.dir_of(id)) else {
+            return false;
+        };
+        let future = self.log_manager().future(name);
+        future.is_some_and(|future| {
+            **assigned_dir == *future.parent_dir() && future.topic_id() == Some(topic_id)
+        })
+    }
+
     /// The directory in which to create a missing log. `None` leaves the choice to the log manager.
     ///
     /// This fails if the log may exist in an offline directory: an empty log in its place would lose all
     /// acknowledged records.
-    fn directory_of_new_log(
-        &self,
-        topic_partition: &TopicPartition,
-        topic_id: Uuid,
-        assigned: Option<Uuid>,
-    ) -> Result<Option<PathBuf>, LogError> {
+    fn directory_of_new_log(&self, assigned: Option<Uuid>) -> Result<Option<PathBuf>, LogError> {
         let logs = self.log_manager();
-        if logs.get(topic_partition).is_some() {
-            return Ok(None);
-        }
         let assigned_dir = assigned.and_then(|id| self.directories.dir_of(id)).cloned();
-        if let Some(future) = logs.future(topic_partition)
-            && assigned_dir.as_deref() == Some(&*future.parent_dir())
-            && future.topic_id() == Some(topic_id)
-        {
-            // The controller had already accepted a move to this directory, and the old log is gone.
-            logs.replace_current_with_future(topic_partition)?;
-            return Ok(None);
-        }
         let is_online = assigned_dir
             .as_ref()
             .is_some_and(|dir| logs.is_log_dir_online(dir));
+        if is_online {
+            return Ok(assigned_dir);
+        }
         let is_unassigned =
             assigned.is_none_or(|id| id == directory_id::UNASSIGNED || id == directory_id::MIGRATING);
         let is_start = self.started.borrow().is_none();
         // A replica without a directory in the metadata is new if it comes while the broker runs. At the
         // start it may be an old one, in the offline directory.
-        if !is_online && logs.has_offline_log_dirs() && (is_start || !is_unassigned) {
+        let is_new_replica = is_unassigned && !is_start;
+        if logs.has_offline_log_dirs() && !is_new_replica {
             return Err(LogError::DirectoryOffline {
                 dir: assigned_dir.unwrap_or_else(|| "of this partition".into()),
             });
         }
-        Ok(assigned_dir.filter(|_| is_online))
+        Ok(None)
     }
 }
 

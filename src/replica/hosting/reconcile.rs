@@ -35,19 +35,8 @@ impl MetadataPublisher for ReplicaManager {
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let is_first = self.started.borrow().is_none();
-        if is_first && let Err(error) = self.load_logs(image) {
-            match error {
-                LogError::ShuttingDown => tracing::info!("loading the logs ends early: the node shuts down"),
-                _ => tracing::error!(%error, "could not load the logs"),
-            }
-            self.started.send_replace(Some(Err(error)));
-        } else if is_first {
-            // Retention runs already, and the last logs get their roles only after a while. Until then they
-            // count as followers, on which a jump of the clock deletes nothing.
-            self.log_manager()
-                .all_logs()
-                .iter()
-                .for_each(|log| log.set_follower(true));
+        if is_first {
+            self.load_logs_at_start(image);
         }
         if matches!(&*self.started.borrow(), Some(Err(_))) {
             return;
@@ -55,15 +44,7 @@ impl MetadataPublisher for ReplicaManager {
         // A snapshot does not prove that a topic was deleted, so the logs of those that it lacks keep their
         // records.
         self.spare_logs_that_a_snapshot_lacks(delta);
-        let changes = delta.topics_delta().local_changes(self.config.node_id);
-        let deleted = changes
-            .deletes
-            .into_iter()
-            .map(|(topic, _, partition)| TopicPartition { topic, partition });
-        let assigned = changes.leaders.into_iter().chain(changes.followers);
-        let mut changed: Vec<_> = deleted
-            .chain(assigned.map(|info| TopicPartition::new(info.topic, info.partition)))
-            .collect();
+        let mut changed = changed_partitions_of(delta, self.config.node_id);
         for resource in delta.changed_configs() {
             if resource.resource_type == ConfigResourceType::Topic {
                 // A lower `min.insync.replicas` can let the high watermark rise.
@@ -81,13 +62,43 @@ impl MetadataPublisher for ReplicaManager {
         } else {
             self.reconcile_queues.wait_for_roles(STALL_PATIENCE);
         }
-        if let Some(tiering) = self.context.tiering.get().filter(|_| has_changes) {
+        if has_changes && let Some(tiering) = self.context.tiering.get() {
             tiering.on_roles_or_configs_changed();
         }
     }
 }
 
+/// The partitions that `delta` takes from this broker, gives to it, or changes on it.
+fn changed_partitions_of(delta: &MetadataDelta, node_id: i32) -> Vec<TopicPartition> {
+    let changes = delta.topics_delta().local_changes(node_id);
+    let deleted = changes
+        .deletes
+        .into_iter()
+        .map(|(topic, _, partition)| TopicPartition { topic, partition });
+    let assigned = changes.leaders.into_iter().chain(changes.followers);
+    deleted
+        .chain(assigned.map(|info| TopicPartition::new(info.topic, info.partition)))
+        .collect()
+}
+
 impl ReplicaManager {
+    /// An error goes to `started`, after which all metadata updates are ignored.
+    fn load_logs_at_start(&self, image: &Arc<MetadataImage>) {
+        if let Err(error) = self.load_logs(image) {
+            match error {
+                LogError::ShuttingDown => tracing::info!("loading the logs ends early: the node shuts down"),
+                _ => tracing::error!(%error, "could not load the logs"),
+            }
+            self.started.send_replace(Some(Err(error)));
+            return;
+        }
+        // Retention runs already, and the last logs get their roles only after a while. Until then they
+        // count as followers, on which a jump of the clock deletes nothing.
+        for log in self.log_manager().all_logs().iter() {
+            log.set_follower(true);
+        }
+    }
+
     /// Waits until the logs of the published metadata have been created or deleted.
     pub(crate) async fn wait_for_logs(&self) {
         self.reconcile_queues.creations_and_deletions_ended().await;
@@ -95,31 +106,30 @@ impl ReplicaManager {
 
     /// Queues the partitions. A queue that gets no thread of its own is drained on this one.
     fn reconcile(&self, partitions: Vec<TopicPartition>) {
-        let with_queue = |name| match self.get_partition(&name).ok() {
-            Some(partition) => (
-                QueueId::Roles {
-                    log_dir: partition.log().parent_dir(),
-                },
-                name,
-            ),
-            None => (QueueId::CreationAndDeletion, name),
-        };
-        for queue in self
-            .reconcile_queues
-            .push(partitions.into_iter().map(with_queue).collect())
-        {
-            if !self.spawn_worker(queue.clone()) {
+        let work = partitions.into_iter().map(|name| (self.queue_of(&name), name));
+        let new_queues = self.reconcile_queues.push(work.collect());
+        for queue in new_queues {
+            let has_thread = self.spawn_worker(queue.clone());
+            if !has_thread {
                 self.drain(&queue);
             }
         }
     }
 
+    fn queue_of(&self, name: &TopicPartition) -> QueueId {
+        match self.get_partition(name) {
+            Ok(partition) => QueueId::Roles {
+                log_dir: partition.log().parent_dir(),
+            },
+            Err(_) => QueueId::CreationAndDeletion,
+        }
+    }
+
     fn spawn_worker(&self, queue: QueueId) -> bool {
-        let Some(manager) = self
-            .weak
-            .upgrade()
-            .filter(|_| self.reconcile_queues.uses_threads())
-        else {
+        if !self.reconcile_queues.uses_threads() {
+            return false;
+        }
+        let Some(manager) = self.weak.upgrade() else {
             return false;
         };
         let work = move || {
@@ -143,7 +153,8 @@ impl ReplicaManager {
                 if creates_and_deletes {
                     self.create_if_missing(&name);
                 }
-                if !self.update_role(&name) {
+                let has_stopped = self.update_role_or_stop(&name);
+                if has_stopped {
                     stopped.push(name);
                 }
                 self.reconcile_queues.report_progress(queue);
@@ -164,22 +175,22 @@ impl ReplicaManager {
             .then(|| (topic.id, registration.clone()))
     }
 
-    /// Returns false if it has stopped the partition, whose log is still to be deleted.
-    fn update_role(&self, name: &TopicPartition) -> bool {
+    /// Returns true if it has stopped the partition, whose log is still to be deleted.
+    fn update_role_or_stop(&self, name: &TopicPartition) -> bool {
         let Ok(partition) = self.get_partition(name) else {
-            return true;
+            return false;
         };
         let assignment = self.assignment(name);
         let Some((_, registration)) = assignment.filter(|(topic_id, _)| *topic_id == partition.id().topic_id)
         else {
             partition.on_deleted();
-            return false;
+            return true;
         };
         if let Err(error) = partition.apply_registration(&registration) {
             tracing::error!(partition = %name, %error, "could not become the leader");
             self.mark_offline(&[partition]);
         }
-        true
+        false
     }
 
     fn delete_unassigned(&self, partitions: &IndexSet<TopicPartition>) {
@@ -196,7 +207,8 @@ impl ReplicaManager {
                 has_deleted = true;
             } else if let Some(partition) = hosted.online().filter(|partition| partition.is_deleted()) {
                 // The partition was stopped, but then assigned here again before its log was deleted. The log
-                // stays for a new `Partition`. Only a move to another log directory ends, with its copy.
+                // stays, and `create_if_missing` gives it a new `Partition`. But a move to another log
+                // directory is cancelled, and its copy deleted.
                 partition.on_deleted();
                 self.remove_hosted(name);
                 self.cancel_move(name, None);
@@ -233,9 +245,14 @@ impl ReplicaManager {
             self.hosted_partition(name),
             None | Some(HostedPartition::WaitingForSpace(_))
         );
-        let Some((topic_id, registration)) = self.assignment(name).filter(|_| is_missing) else {
+        if !is_missing {
+            return;
+        }
+        let Some((topic_id, registration)) = self.assignment(name) else {
             return;
         };
+        // `config_changes` counts the changes of log configs, and is locked during each. After the log is
+        // opened, the lock is held until the partition is hosted, so that no change can miss the partition.
         let config_changes_before = *self.config_changes.lock();
         let opened = self.open_log(name, topic_id, &registration);
         let config_changes = self.config_changes.lock();
@@ -246,7 +263,8 @@ impl ReplicaManager {
                     log.update_config(self.log_config_of(&name.topic));
                 }
                 let partition = Partition::new(topic_id, log, self.context.clone());
-                // Batches that were refused before the partition was hosted must not be overtaken.
+                // The partition learns which batches were refused before it was hosted, so that it lets no
+                // later batch of their producers overtake them.
                 let mut early_batches = self.early_batches.lock();
                 *partition.refused_batches.lock() = early_batches.take(partition.id());
                 self.insert_hosted(name, HostedPartition::Online(Arc::new(partition)));
@@ -283,6 +301,7 @@ impl ReplicaManager {
         self.log_manager()
             .update_configs(&|topic| (self.topic_log_config)(&image.configs.topic_overrides(topic)));
         drop(config_changes);
+        // A lower `min.insync.replicas` can let the high watermarks rise.
         self.reconcile(
             self.online_partitions()
                 .iter()
@@ -295,20 +314,20 @@ impl ReplicaManager {
     fn update_topic_config(&self, topic: &str) -> Vec<TopicPartition> {
         let mut config_changes = self.config_changes.lock();
         *config_changes += 1;
-        let (logs, partitions) = (
-            self.log_manager().logs_of(topic),
-            self.online_partitions_of(topic),
-        );
+        let logs = self.log_manager().logs_of(topic);
+        let partitions = self.online_partitions_of(topic);
         // Most topics of a large cluster are on other brokers, and their configs need not be parsed.
         if logs.is_empty() && partitions.is_empty() {
             return Vec::new();
         }
         let config = self.log_config_of(topic);
         self.log_manager().update_topic_config(topic, config.clone());
-        let update = |partition: Arc<Partition>| {
+        for partition in &partitions {
             partition.update_config(config.clone());
-            partition.topic_partition().clone()
-        };
-        partitions.into_iter().map(update).collect()
+        }
+        let names = partitions
+            .iter()
+            .map(|partition| partition.topic_partition().clone());
+        names.collect()
     }
 }

@@ -109,13 +109,14 @@ impl ReconcileQueues {
 
     fn wait_for(&self, patience: Duration, is_awaited: impl Fn(&QueueId) -> bool) {
         let mut queues = self.queues.lock();
-        while let Some(deadline) = queues
-            .iter()
-            .filter(|(id, _)| is_awaited(id))
-            .map(|(_, queue)| queue.last_progress + patience)
-            .max()
-            && Instant::now() < deadline
-        {
+        loop {
+            let awaited = queues.iter().filter(|(id, _)| is_awaited(id));
+            let Some(deadline) = awaited.map(|(_, queue)| queue.last_progress + patience).max() else {
+                return;
+            };
+            if Instant::now() >= deadline {
+                return;
+            }
             threads::wait_until(&self.worker_ended, &mut queues, deadline);
         }
     }

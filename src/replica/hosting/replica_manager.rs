@@ -3,8 +3,8 @@
 //! `reconcile` fills their table from the metadata. The table is never locked during file work.
 //!
 //! File work passes the *gate*, which keeps a stalled disk from blocking the runtime's workers.
-//! `gate.run(log_dir, waits_for_disk, work)` runs it on the blocking pool if the flag is true, and otherwise
-//! inline unless the disk is stuck. It returns `None` if the runtime shuts down first.
+//! `gate.run(log_dir, waits_for_disk, work)` runs `work` on the blocking pool if `waits_for_disk` is true,
+//! and otherwise inline unless the disk is stuck. It returns `None` if the runtime shuts down first.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -62,9 +62,10 @@ pub struct ReplicaManager {
     pub(crate) clock: Arc<dyn Clock>,
     log_manager: Arc<LogManager>,
     pub(crate) metadata: MetadataCache,
-    /// It is searched for proof that a log on disk was removed from this broker.
+    /// At the start, the metadata log is searched for proof that a log on disk was removed from this broker.
     pub(in crate::replica) metadata_log: std::sync::OnceLock<crate::raft::RaftClient>,
     pub(crate) directories: Arc<DirectoryAssignments>,
+    /// The moves of logs between this broker's log directories.
     pub(crate) moves: Moves,
     pub(crate) weak: Weak<Self>,
     pub(in crate::replica) context: Arc<ReplicationContext>,
@@ -77,6 +78,7 @@ pub struct ReplicaManager {
     pub(in crate::replica) reconcile_queues: ReconcileQueues,
     /// Counts the changes of log configs and is held during one, so that a log being created misses none.
     pub(super) config_changes: Mutex<u64>,
+    /// Some log could not be created because its disk was full.
     pub(super) is_waiting_for_space: AtomicBool,
     pub(in crate::replica) shutdown_requested: Notify,
     verifies_transactions: AtomicBool,
@@ -178,6 +180,7 @@ impl ReplicaManager {
                 Err(self.context.not_hosted(topic_partition))
             }
             Some(HostedPartition::Online(partition)) => Ok(partition),
+            // The partition is offline, or waits for space on its disk.
             Some(_) => Err(ReplicaError::KafkaStorage {
                 partition: topic_partition.to_string(),
             }),
@@ -193,8 +196,8 @@ impl ReplicaManager {
         mismatch: ReplicaError,
     ) -> Result<Arc<Partition>, ReplicaError> {
         let partition = self.get_partition(&id.topic_partition)?;
-        let is_other = |known| !id.topic_id.is_nil() && id.topic_id != known;
-        if partition.topic_id().is_some_and(is_other) {
+        let has_other_id = partition.topic_id().is_some_and(|known| known != id.topic_id);
+        if has_other_id && !id.topic_id.is_nil() {
             return Err(mismatch);
         }
         Ok(partition)
@@ -254,7 +257,8 @@ impl ReplicaManager {
         })
     }
 
-    /// Runs `Partition::list_offset` behind the disk gate.
+    /// Answers ListOffsets for one partition. A search by time may go on in the remote store. If the gate
+    /// returns `None` because of a shutdown, the error is `RequestTimedOut`.
     pub async fn find_offset(
         &self,
         topic_partition: &TopicPartition,
@@ -266,30 +270,34 @@ impl ReplicaManager {
         let partition = self.get_partition(topic_partition)?;
         let log_dir = partition.log().parent_dir();
         let (epoch, needs_leader) = (current_leader_epoch, only_from_leader);
-        if !matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp) {
+        let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
+        if !is_by_time {
             let work = move || partition.list_offset(spec, isolation, epoch, needs_leader);
             let found = self.gate.run(&log_dir, false, work).await;
             return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
         }
         let searched = partition.clone();
+        // An `Effort` limits the work and the memory of the search, which returns `None` if it needs more.
         let search = move |effort: Effort| {
             effort.attempt(|allowance| {
                 searched.list_offset_within(spec, isolation, epoch, needs_leader, allowance)
             })
         };
-        // A search by time is first tried with a small allowance of work and memory. Even that runs on the
-        // pool, because it reads old parts of the log.
+        // A brief effort comes first. Even that runs on the pool, because it reads old parts of the log.
         let brief = search.clone();
-        let found = match self.gate.run(&log_dir, true, move || brief(Effort::Brief)).await {
-            // The brief effort was not enough.
-            Some(None) => self.gate.run_long(&log_dir, search).await,
-            found => found.flatten(),
+        let Some(found_briefly) = self.gate.run(&log_dir, true, move || brief(Effort::Brief)).await else {
+            return Err(ReplicaError::RequestTimedOut);
+        };
+        let found = match found_briefly {
+            Some(found) => Some(found),
+            // The brief effort was too little, so the search is repeated with larger ones.
+            None => self.gate.run_long(&log_dir, search).await,
         };
         let local = found.unwrap_or(Err(ReplicaError::RequestTimedOut))?;
         Box::pin(partition.search_remote(spec, isolation, local)).await
     }
 
-    /// It passes the gate, because an append that hangs on its disk holds the lock of the producers.
+    /// This runs on the pool, because an append that hangs on its disk holds the producers' lock.
     pub(crate) async fn active_producers(
         &self,
         topic_partition: &TopicPartition,
@@ -345,10 +353,13 @@ impl ReplicaManager {
                 topic_partition: name,
             } = partition.id();
             self.hosted.change(|table| {
-                if let Some(hosted) = table.get_mut(name).filter(|it| it.topic_id() == *topic_id) {
+                if let Some(hosted) = table.get_mut(name)
+                    && hosted.topic_id() == *topic_id
+                {
                     *hosted = HostedPartition::Offline(*topic_id);
                 }
             });
+            // Reads of the partition give another answer from now on.
             partition.waiters.on_minor_change();
         }
         for partition in partitions {
@@ -422,10 +433,10 @@ impl ReplicaManager {
         let partition = self.get_partition(topic_partition)?;
         // The load has to fail if the leadership has moved.
         partition.leader_offsets()?;
-        // The last argument asks for at least one batch.
+        let min_one_batch = true;
         Ok(partition
             .log()
-            .read_bytes(start_offset, max_bytes, FetchIsolation::LogEnd, true)?)
+            .read_bytes(start_offset, max_bytes, FetchIsolation::LogEnd, min_one_batch)?)
     }
 
     /// Returns false if the partition is offline or not hosted here.

@@ -20,7 +20,7 @@ use crate::replica::isr::replica_state::{IsrDecision, IsrProposal};
 
 /// The pause after a failure. It also follows a refusal, or each fetch would repeat the refused proposal.
 const RETRY_BACKOFF_MS: i64 = 50;
-/// A controller writes at most 10,000 records for one request.
+/// This stays well below the 10,000 records that a controller writes at most for one request.
 const PROPOSALS_PER_REQUEST_MAX: usize = 5_000;
 
 /// The proposals that the controller has not decided yet (Kafka's `AlterPartitionManager`).
@@ -57,9 +57,16 @@ impl AlterPartitionQueue {
         if now_ms < self.due_ms()? {
             return None;
         }
-        self.in_flight = std::iter::from_fn(|| self.unsent.pop_first())
-            .take(PROPOSALS_PER_REQUEST_MAX)
-            .collect();
+        // Nothing is in flight here, or no request would be due.
+        while self.in_flight.len() < PROPOSALS_PER_REQUEST_MAX
+            && let Some((key, proposal)) = self.unsent.pop_first()
+        {
+            self.in_flight.insert(key, proposal);
+        }
+        Some(self.request_in_flight(broker_id, broker_epoch))
+    }
+
+    fn request_in_flight(&self, broker_id: i32, broker_epoch: i64) -> AlterPartitionRequest {
         // The leader does not fetch from itself, so a proposal lacks its own broker epoch.
         let member = |&(id, epoch): &(i32, i64)| {
             let epoch = if id == broker_id { broker_epoch } else { epoch };
@@ -88,7 +95,7 @@ impl AlterPartitionQueue {
                 ),
             }
         }
-        Some(request)
+        request
     }
 
     /// Returns the proposals that are decided. `response` is `None` if the request failed or timed out.
@@ -98,8 +105,11 @@ impl AlterPartitionQueue {
         response: Option<&AlterPartitionResponse>,
     ) -> Vec<(PartitionKey, IsrProposal, IsrDecision)> {
         let mut decided = Vec::new();
-        let response = response.filter(|response| response.error_code == ErrorCode::None.code());
-        for topic in response.iter().flat_map(|response| &response.topics) {
+        let topics = match response {
+            Some(response) if response.error_code == ErrorCode::None.code() => response.topics.as_slice(),
+            _ => &[],
+        };
+        for topic in topics {
             for partition in &topic.partitions {
                 let key = (topic.topic_id, partition.partition_index);
                 let Some(proposal) = self.in_flight.remove(&key) else {
@@ -119,7 +129,9 @@ impl AlterPartitionQueue {
                         self.not_before_ms = now_ms + RETRY_BACKOFF_MS;
                         decided.push((key, proposal, IsrDecision::Refused));
                     }
-                    // The proposal stays pending at its partition, until newer metadata ends it.
+                    // The proposal is outdated, as it also is after a success whose epochs do not fit it. An
+                    // earlier attempt may have been applied, so the proposal stays pending at its partition
+                    // until newer metadata ends it.
                     ErrorCode::None
                     | ErrorCode::UnknownTopicOrPartition
                     | ErrorCode::UnknownTopicId
@@ -131,6 +143,7 @@ impl AlterPartitionQueue {
                 }
             }
         }
+        // The proposals that are still in flight have got no answer.
         for (key, proposal) in std::mem::take(&mut self.in_flight) {
             self.retry(now_ms, key, proposal);
         }

@@ -22,8 +22,10 @@
 const FETCH_PAUSE_MS: i64 = 3_000;
 /// A withdrawal or a repair is given up when it has not advanced for this long.
 const PROGRESS_TIMEOUT_MS: i64 = 60_000;
+/// The pause before the next repair after one has failed.
 const REPAIR_BACKOFF_MS: i64 = 3_600_000;
-/// A disk may be full only briefly. Each repair leaves the ISR, so this doubles up to `REPAIR_BACKOFF_MS`.
+/// The pause after a repair has found no space. It is short because a disk may be full only briefly. But each
+/// repair takes the replica out of the ISR, so the pause doubles up to `REPAIR_BACKOFF_MS`.
 const FIRST_REPAIR_PAUSE_MS: i64 = 10_000;
 /// Two damaged replicas would pass the leadership to and fro. This pause doubles up to `REPAIR_BACKOFF_MS`.
 const FIRST_HANDOVER_PAUSE_MS: i64 = 10_000;
@@ -69,12 +71,17 @@ impl SilentFollowers {
     /// `silence_ms` is how long none of them has fetched. With a session of 9 s and a lag time of 10 s, they
     /// are to blame for up to 5 s, may be alive until 11 s, and are alive from then on.
     pub fn after(silence_ms: Option<i64>, lag_time_max_ms: i64, session_timeout_ms: i64) -> Self {
+        // A follower that is not fenced after this much silence has proven to be alive.
         let proof_ms = session_timeout_ms + FENCING_DELAY_MS;
         // The ISR must not stay as it is for much longer than `replica.lag.time.max.ms` allows.
         let can_wait = proof_ms <= lag_time_max_ms.saturating_add(SHRINK_DELAY_MS_MAX);
-        // A follower that has fetched lately reaches the leader, and is only slow.
-        match silence_ms.filter(|silence_ms| can_wait && *silence_ms > lag_time_max_ms / 2) {
+        if !can_wait {
+            return Self::AreToBlame;
+        }
+        match silence_ms {
             None => Self::AreToBlame,
+            // A follower that has fetched lately reaches the leader, and is only slow.
+            Some(silence_ms) if silence_ms <= lag_time_max_ms / 2 => Self::AreToBlame,
             Some(silence_ms) if silence_ms < proof_ms => Self::MayBeAlive,
             Some(_) => Self::AreAlive,
         }
@@ -126,14 +133,21 @@ impl DoublingPause {
     }
 }
 
+/// A write to the log that was in progress at the last call of [`Handover::has_stalled`].
+#[derive(Debug, Clone, Copy)]
+struct ObservedWrite {
+    /// The log's start offset, recovery point and end offset. They change when the write gets ahead.
+    offsets: [i64; 3],
+    /// When these offsets were first seen.
+    since_ms: i64,
+}
+
 #[derive(Debug, Default)]
 pub struct Handover {
     phase: HandoverPhase,
     /// An append has found no space since the last check.
     has_refused_append: bool,
-    /// The log's start offset, recovery point and end offset during a write, and when they were first seen.
-    /// They change when the write gets ahead.
-    write: Option<([i64; 3], i64)>,
+    write: Option<ObservedWrite>,
     repair_pause: DoublingPause,
     handover_pause: DoublingPause,
 }
@@ -151,13 +165,17 @@ impl Handover {
         self.has_refused_append = true;
     }
 
-    /// Called periodically with the log's write in progress. True if it has been the same for a session.
+    /// Is called periodically with the log's offsets while a write is in progress, and otherwise with `None`.
+    /// It remembers the offsets, and returns true once they have stayed the same for a session.
     pub fn has_stalled(&mut self, now_ms: i64, write: Option<[i64; 3]>, session_timeout_ms: i64) -> bool {
-        if write != self.write.map(|(offsets, _)| offsets) {
-            self.write = write.map(|offsets| (offsets, now_ms));
+        if write != self.write.map(|observed| observed.offsets) {
+            self.write = write.map(|offsets| ObservedWrite {
+                offsets,
+                since_ms: now_ms,
+            });
         }
         self.write
-            .is_some_and(|(_, since_ms)| now_ms - since_ms >= session_timeout_ms.max(STALL_MS_MIN))
+            .is_some_and(|observed| now_ms - observed.since_ms >= session_timeout_ms.max(STALL_MS_MIN))
     }
 
     /// Called periodically. If there are several troubles, the first arm that matches decides.
@@ -165,8 +183,8 @@ impl Handover {
         use HandoverPhase::{DiskFull, HandingOver, Leaving, Repairing, Returning, Serving, Stalled};
         let can_leave = health.has_leader && health.other_isr_members > 0;
         let can_hand_over = can_leave && health.is_leader;
-        let blocks_appends =
-            std::mem::take(&mut self.has_refused_append) && health.is_disk_full && health.is_in_isr;
+        let has_refused_append = std::mem::take(&mut self.has_refused_append);
+        let blocks_appends = has_refused_append && health.is_disk_full && health.is_in_isr;
         let may_act_on_damage = health.is_damaged && now_ms >= self.repair_pause.until_ms;
         // A repair takes the replica out of the ISR, so the others must meet `min.insync.replicas` alone.
         let wants_repair = may_act_on_damage && can_leave && health.other_isr_members >= health.min_isr;
@@ -201,7 +219,8 @@ impl Handover {
             Leaving { .. } if health.is_withdrawn && !health.is_relied_on => {
                 (Repairing { deadline_ms }, Some(HandoverAction::StartRepair))
             }
-            // A fetch at the log end can bring the replica back into the ISR of an Apache Kafka leader.
+            // In these two cases the controller relies on the replica again, so it withdraws once more. A
+            // fetch at the log end can have brought it back into the ISR of an Apache Kafka leader.
             Leaving { .. } if health.is_withdrawn => leave_for_repair,
             Repairing { .. } if health.is_relied_on => leave_for_repair,
             // The withdrawal does not show in the metadata in time. Another assignment of a directory, such
@@ -212,6 +231,7 @@ impl Handover {
                 come_back
             }
 
+            // The request to return is repeated until the metadata shows it.
             Serving | Returning if health.is_withdrawn => come_back,
             // An Apache Kafka controller elects the replica only when its directory is assigned once more.
             Returning if !health.has_leader && health.is_relied_on => come_back,

@@ -77,7 +77,7 @@ pub struct PartitionState {
     previous_leadership: Option<(RangeInclusive<i32>, i64)>,
     /// Empty unless this broker leads.
     followers: Vec<FollowerProgress>,
-    /// The number of the newest round.
+    /// The number of the newest round of confirmation.
     confirmation_round: u64,
     lag_time_max_ms: i64,
 }
@@ -143,7 +143,7 @@ impl PartitionState {
     pub fn lead(&mut self, registration: &Arc<PartitionRegistration>, log_end_offset: i64, now_ms: i64) {
         let previous_epoch = self.leader_epoch();
         // A follower that has left the ISR must catch up again before the high watermark waits for it.
-        // Producers would stall while a restarted broker copies what it has missed.
+        // Otherwise producers would stall while a restarted broker copies what it has missed.
         for follower in &mut self.followers {
             if self.isr.contains(&follower.replica_id) && !registration.isr.contains(&follower.replica_id) {
                 follower.forget_fetches(None);
@@ -154,13 +154,7 @@ impl PartitionState {
             // Another broker may have led in the skipped epoch, and followers may have truncated for it.
             self.followers.clear();
         }
-        self.followers
-            .retain(|follower| registration.replicas.contains(&follower.replica_id));
-        for &id in &registration.replicas {
-            if id != registration.leader && self.follower(id).is_none() {
-                self.followers.push(FollowerProgress::new(id, now_ms));
-            }
-        }
+        self.match_followers_to(registration, now_ms);
         let leadership = self.leadership.get_or_insert(Leadership {
             first_epoch: registration.leader_epoch,
             epoch_start_offset: log_end_offset,
@@ -168,8 +162,20 @@ impl PartitionState {
         });
         if registration.leader_epoch > previous_epoch {
             leadership.epoch_start_offset = log_end_offset;
+            // Members of the ISR count as caught up now, so that they get the whole lag time to fetch again.
             for follower in &mut self.followers {
                 follower.forget_fetches(self.isr.contains(&follower.replica_id).then_some(now_ms));
+            }
+        }
+    }
+
+    /// Drops the followers that are no replicas any more, and adds the missing ones.
+    fn match_followers_to(&mut self, registration: &PartitionRegistration, now_ms: i64) {
+        self.followers
+            .retain(|follower| registration.replicas.contains(&follower.replica_id));
+        for &id in &registration.replicas {
+            if id != registration.leader && self.follower(id).is_none() {
+                self.followers.push(FollowerProgress::new(id, now_ms));
             }
         }
     }
@@ -228,6 +234,7 @@ impl PartitionState {
         self.pending.as_ref().map_or(&[], |proposal| &proposal.members)
     }
 
+    /// A proposal only adds or only removes members, so the union is the larger of the two.
     pub fn maximal_isr_size(&self) -> usize {
         self.isr.len().max(self.proposed_members().len())
     }
@@ -248,7 +255,7 @@ impl PartitionState {
             .find(|follower| follower.replica_id == replica_id)
     }
 
-    /// A copy of the log has the same offsets, but at other positions in its files.
+    /// A copy that replaces the leader's log has the same offsets, but at other positions in its files.
     pub fn forget_file_positions(&mut self) {
         for follower in &mut self.followers {
             follower.log_end = LogOffsetMetadata::offset_only(follower.log_end.message_offset);
@@ -273,8 +280,10 @@ impl PartitionState {
         self.confirmation_round
     }
 
-    /// True if no successor can have committed a record before this round began. The first successor comes
-    /// from the ISR, and a commit takes `min.insync.replicas` replicas that have left this leader.
+    /// True if no later leader can have committed a record before `round` began. A follower that has
+    /// confirmed the round still followed this leader then, so only the other, silent ones are in doubt.
+    /// They have committed nothing if they are fewer than the `min.insync.replicas` that a commit takes, or
+    /// if none of them is in the ISR, from which the next leader is elected.
     ///
     /// An eligible leader replica is not waited for. It is usually down, and Kafka serves reads meanwhile.
     pub(crate) fn is_confirmed(&self, round: u64, min_insync_replicas: i32) -> bool {
@@ -282,8 +291,9 @@ impl PartitionState {
             .followers
             .iter()
             .filter(|follower| follower.confirmed_round < round);
-        silent.clone().count() < self.effective_min_isr(min_insync_replicas)
-            || !silent.any(|follower| self.is_in_maximal_isr(follower.replica_id))
+        let are_too_few_to_commit = silent.clone().count() < self.effective_min_isr(min_insync_replicas);
+        let could_be_elected = |follower: &FollowerProgress| self.is_in_maximal_isr(follower.replica_id);
+        are_too_few_to_commit || !silent.any(could_be_elected)
     }
 
     /// How long no in-sync follower has fetched, if that suggests that this leader cannot be reached.
@@ -314,7 +324,8 @@ impl PartitionState {
                 .max(follower.last_fetch_ms())
                 .max(follower.caught_up_ms());
         }
-        (has_witness && self.effective_min_isr(min_insync_replicas) > 1).then_some(now_ms - last_heard_ms?)
+        let needs_followers = self.effective_min_isr(min_insync_replicas) > 1;
+        (has_witness && needs_followers).then_some(now_ms - last_heard_ms?)
     }
 
     pub fn is_withdrawn(&self, replica_id: i32) -> bool {
@@ -391,10 +402,11 @@ impl PartitionState {
         Some(self.propose(&isr))
     }
 
-    /// A silent follower that has all records stays in the ISR, unless a confirmation waits for it. Without a
-    /// write to the partition, stable offsets would otherwise be refused for ever.
+    /// A silent follower that has all records does not lag, unless a confirmation waits for it. If it stayed
+    /// in the ISR then, the round would never be confirmed on a partition that gets no writes.
     fn lags(&self, follower: &FollowerProgress, log_end_offset: i64, now_ms: i64) -> bool {
-        match follower.confirmed_round < self.confirmation_round {
+        let is_awaited = follower.confirmed_round < self.confirmation_round;
+        match is_awaited {
             true => !follower.was_caught_up_lately(now_ms, self.lag_time_max_ms),
             false => !follower.is_caught_up(log_end_offset, now_ms, self.lag_time_max_ms),
         }
@@ -437,9 +449,11 @@ impl PartitionState {
 
     /// Does nothing if metadata has ended the proposal in the meantime.
     pub fn end_proposal(&mut self, proposal: &IsrProposal, decision: IsrDecision) {
-        if self.pending.take_if(|pending| pending == proposal).is_some()
-            && let IsrDecision::Accepted { isr, partition_epoch } = decision
-        {
+        if self.pending.as_ref() != Some(proposal) {
+            return;
+        }
+        self.pending = None;
+        if let IsrDecision::Accepted { isr, partition_epoch } = decision {
             self.isr = isr;
             self.partition_epoch = partition_epoch;
         }
@@ -488,6 +502,13 @@ impl PartitionState {
     }
 }
 
+/// The time of a follower's fetch, and the leader's log end offset at that time.
+#[derive(Debug, Clone, Copy)]
+struct FetchSeen {
+    time_ms: i64,
+    leader_end_offset: i64,
+}
+
 /// What the leader knows of one follower (Kafka's `Replica`). Offsets are -1 until it has fetched.
 #[derive(Debug, Clone)]
 pub struct FollowerProgress {
@@ -498,8 +519,7 @@ pub struct FollowerProgress {
     /// The leader's offsets when it last read for this follower. A change can end the wait of a fetch.
     pub sent_log_start_offset: i64,
     pub sent_high_watermark: i64,
-    /// The time of its last fetch, and the leader's log end offset at that time.
-    last_fetch: Option<(i64, i64)>,
+    last_fetch: Option<FetchSeen>,
     /// The last time at which it had all of the leader's records.
     last_caught_up_ms: Option<i64>,
     /// Its idle fetches. The last of them counts as its last fetch, and as a time at which it was caught up.
@@ -543,7 +563,7 @@ impl FollowerProgress {
     }
 
     fn last_fetch_ms(&self) -> Option<i64> {
-        let read_ms = self.last_fetch.map(|(time_ms, _)| time_ms);
+        let read_ms = self.last_fetch.map(|fetch| fetch.time_ms);
         read_ms.max(self.last_idle_fetch_ms())
     }
 
@@ -551,11 +571,14 @@ impl FollowerProgress {
         self.last_caught_up_ms.max(self.last_idle_fetch_ms())
     }
 
-    /// Takes the times of the idle fetches over. Later requests of their session do not count.
+    /// Records the last idle fetch as a real one. Later requests of its session no longer count.
     fn settle_idle_fetches(&mut self) {
         self.last_caught_up_ms = self.caught_up_ms();
-        let end_offset = self.last_fetch.map(|(_, end_offset)| end_offset);
-        self.last_fetch = self.last_fetch_ms().zip(end_offset);
+        if let Some(time_ms) = self.last_fetch_ms()
+            && let Some(fetch) = &mut self.last_fetch
+        {
+            fetch.time_ms = time_ms;
+        }
         self.idle_fetches = None;
     }
 
@@ -569,7 +592,7 @@ impl FollowerProgress {
     /// Lets the requests of `session` count as fetches from `log_end`. Returns `None` unless the last fetch,
     /// which is one of this leader epoch, had found nothing to fetch there.
     pub(crate) fn begin_idle_fetches(&mut self, session: &Arc<LastRequestTime>) -> Option<IdleFetchesGuard> {
-        let (_, leader_end_offset) = self.last_fetch?;
+        let leader_end_offset = self.last_fetch?.leader_end_offset;
         if leader_end_offset != self.log_end.message_offset || self.is_parked() {
             return None;
         }
@@ -583,21 +606,27 @@ impl FollowerProgress {
     /// at the time of its previous fetch, if it now has all that the leader had then.
     pub fn record_fetch(&mut self, fetch_offset: LogOffsetMetadata, leader_end_offset: i64, now_ms: i64) {
         self.settle_idle_fetches();
-        let this_fetch = Some((now_ms, leader_end_offset));
-        for (time_ms, end_offset) in [self.last_fetch, this_fetch].into_iter().flatten() {
-            if fetch_offset.message_offset >= end_offset {
-                self.last_caught_up_ms = self.last_caught_up_ms.max(Some(time_ms));
-            }
+        if let Some(previous) = self.last_fetch
+            && fetch_offset.message_offset >= previous.leader_end_offset
+        {
+            self.last_caught_up_ms = self.last_caught_up_ms.max(Some(previous.time_ms));
+        }
+        if fetch_offset.message_offset >= leader_end_offset {
+            self.last_caught_up_ms = self.last_caught_up_ms.max(Some(now_ms));
         }
         if self.log_end.message_offset != fetch_offset.message_offset {
             self.deliveries = 0;
         }
         self.log_end = fetch_offset;
-        self.last_fetch = this_fetch;
+        self.last_fetch = Some(FetchSeen {
+            time_ms: now_ms,
+            leader_end_offset,
+        });
     }
 
-    /// Notes that its fetch has found records. Returns true if it seems to refuse them, but only at the 4th,
-    /// 8th, 16th delivery and so on, because the fault may be the follower's own.
+    /// Notes that the follower's fetch has found records. Returns true if the follower seems to refuse them,
+    /// so that the leader should check its own log for damage. The fault may as well be the follower's, so
+    /// that check is asked for only at the 4th, 8th, 16th delivery and so on.
     pub(crate) fn record_delivery(&mut self) -> bool {
         self.deliveries = self.deliveries.saturating_add(1);
         self.deliveries >= DELIVERIES_TO_SUSPECT && self.deliveries.is_power_of_two()

@@ -2,8 +2,8 @@
 //! A *report* tells the controller the offsets and last epochs of a replica, so that it can elect the best
 //! one. Reports wait on the *board*, `log_reports`, for this broker's next heartbeat.
 //!
-//! While a partition of this broker has no leader, it asks such replicas as a client would
-//! (`log_inquiry.rs`). Under ACLs that needs READ on the topic.
+//! While one of its partitions has no leader, this broker asks those brokers about their replicas, with the
+//! requests of a client (`log_inquiry.rs`). Under ACLs, these requests need READ on the topic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl ReplicaManager {
                 let mut peer = links.connector.peer(address);
                 for page in wanted.chunks(PARTITIONS_PER_REQUEST) {
                     match inquire(&mut peer, &image, page.to_vec()).await {
-                        // They join this broker's own reports of the same partitions.
+                        // The board keeps the new reports beside this broker's own for the same partitions.
                         Ok(reports) => self.context.log_reports.put_beside(self.config.node_id, reports),
                         Err(error) => {
                             tracing::debug!(%error, "a broker cannot be asked for its logs");
@@ -55,8 +55,8 @@ impl ReplicaManager {
         }
     }
 
-    /// For each such broker, the reports that are missing. They name only the partition, the broker and their
-    /// epochs, and `inquire` fills in the rest.
+    /// For each broker that cannot report, the reports that the board lacks. Each names only the partition
+    /// with its leader epoch, and the broker with its broker epoch. `inquire` fills in the rest.
     fn unreported_foreign_logs(
         &self,
         image: &MetadataImage,
@@ -64,8 +64,8 @@ impl ReplicaManager {
     ) -> BTreeMap<Address, Vec<LogReport>> {
         let (board, mut wanted) = (&self.context.log_reports, BTreeMap::<_, Vec<_>>::new());
         let brokers = image.cluster.brokers.values();
-        // A broker that has signed its registration is a kavka that reports its own logs.
-        for broker in brokers.filter(|it| !it.fenced && !it.is_signed()) {
+        // A kavka that reports its own logs shows that by a signature in its incarnation id.
+        for broker in brokers.filter(|broker| !broker.fenced && !broker.is_signed()) {
             let Some(listener) = broker.listener(listener_name) else {
                 continue;
             };
@@ -98,9 +98,17 @@ async fn inquire(
             ..report
         })
     };
-    // Each inquiry searches for a log's last epochs by one question after the other. A round asks the next
-    // question of all that are open, and drops those that get no answer.
-    let mut open: Vec<_> = reports.into_iter().map(start).collect();
+    let inquiries = reports.into_iter().map(start).collect();
+    run_inquiries(peer, image, inquiries).await
+}
+
+/// Each inquiry searches for a log's last epochs by one question after the other. A round asks the next
+/// question of all that are `open`, and drops those that get no answer.
+async fn run_inquiries(
+    peer: &mut Peer,
+    image: &MetadataImage,
+    mut open: Vec<LogInquiry>,
+) -> Result<Vec<LogReport>, ClientError> {
     let mut complete = Vec::new();
     loop {
         let done = open.extract_if(.., |inquiry| inquiry.question().is_none());
@@ -109,10 +117,11 @@ async fn inquire(
             return Ok(complete);
         }
         let answers = ask_for_epochs(peer, image, &open).await?;
-        open.retain_mut(|inquiry| {
-            let answer = answers.get(&key_of(&inquiry.report));
-            answer.inspect(|answer| inquiry.take_answer(**answer)).is_some()
-        });
+        open.retain(|inquiry| answers.contains_key(&key_of(&inquiry.report)));
+        for inquiry in &mut open {
+            let answer = answers[&key_of(&inquiry.report)];
+            inquiry.take_answer(answer);
+        }
     }
 }
 

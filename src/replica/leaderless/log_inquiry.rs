@@ -8,9 +8,11 @@
 
 use crate::metadata::lifecycle::log_report::{LogReport, REPORTED_EPOCHS_MAX};
 
+const BELOW_ALL_EPOCHS: i32 = -1;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum InquiryPhase {
-    /// The last epoch is at least `reached`, which is -1 at first, and below `beyond`.
+    /// The log's last epoch is at least `reached`, and below `beyond`.
     Searching {
         reached: i32,
         beyond: i32,
@@ -30,9 +32,11 @@ pub(super) enum EpochAnswer {
     },
 }
 
+/// The caller sends a Fetch for each `question` and passes the result to `take_answer`, until no question is
+/// left.
 #[derive(Debug)]
 pub(super) struct LogInquiry {
-    /// Its epochs, each with its start offset, are in descending order until `into_report`.
+    /// The report's epochs, each with its start offset, are in descending order until `into_report`.
     pub report: LogReport,
     phase: InquiryPhase,
 }
@@ -45,7 +49,7 @@ impl LogInquiry {
             report,
         };
         if inquiry.report.log_end_offset > 0 {
-            inquiry.search(-1, inquiry.report.leader_epoch.saturating_add(1));
+            inquiry.search(BELOW_ALL_EPOCHS, inquiry.report.leader_epoch.saturating_add(1));
         }
         inquiry
     }
@@ -54,12 +58,12 @@ impl LogInquiry {
     pub fn question(&self) -> Option<i32> {
         match self.phase {
             InquiryPhase::Searching { reached, beyond } => Some(reached.midpoint(beyond)),
+            // An epoch starts where the one before it ends.
             InquiryPhase::FindingStartOf(epoch) => Some(epoch - 1),
             InquiryPhase::Done => None,
         }
     }
 
-    /// Each epoch that is found must start below the later one. Any other answer ends the inquiry.
     pub fn take_answer(&mut self, answer: EpochAnswer) {
         let Some(asked) = self.question() else { return };
         if let EpochAnswer::Ends { high_watermark, .. } = answer {
@@ -73,25 +77,36 @@ impl LogInquiry {
                 EpochAnswer::Ends {
                     epoch, end_offset, ..
                 },
-            ) if self
-                .report
-                .epochs
-                .last()
-                .is_none_or(|(_, start)| end_offset < *start) =>
-            {
-                let report = &mut self.report;
-                report.epochs.push((later, end_offset));
-                // The inquiry ends at the start of the log, when the report is full, or at an epoch that has
-                // a committed record, because a comparison needs no earlier ones.
-                let is_enough = end_offset <= report.log_start_offset
-                    || (end_offset < report.high_watermark && end_offset < report.log_end_offset)
-                    || report.epochs.len() > REPORTED_EPOCHS_MAX;
-                self.find_start_of(if is_enough { -1 } else { epoch.min(asked) });
-            }
+            ) => self.take_start_of(later, end_offset, epoch.min(asked)),
             _ => self.phase = InquiryPhase::Done,
         }
     }
 
+    /// Notes where `epoch` starts, and goes on with `earlier_epoch` if that is needed.
+    fn take_start_of(&mut self, epoch: i32, start_offset: i64, earlier_epoch: i32) {
+        let report = &mut self.report;
+        // Each epoch must start below the later one. Any other answer ends the inquiry.
+        if let Some(&(_, later_start)) = report.epochs.last()
+            && start_offset >= later_start
+        {
+            self.phase = InquiryPhase::Done;
+            return;
+        }
+        report.epochs.push((epoch, start_offset));
+        let is_first = start_offset <= report.log_start_offset;
+        // A comparison of logs needs no epochs before one that has a committed record.
+        let has_committed_record =
+            start_offset < report.high_watermark && start_offset < report.log_end_offset;
+        // One more epoch than a report holds is collected, because `with_epochs` may drop the newest.
+        let has_enough_epochs = report.epochs.len() > REPORTED_EPOCHS_MAX;
+        if is_first || has_committed_record || has_enough_epochs {
+            self.phase = InquiryPhase::Done;
+        } else {
+            self.find_start_of(earlier_epoch);
+        }
+    }
+
+    /// Goes on with the binary search while an epoch lies between the two bounds.
     fn search(&mut self, reached: i32, beyond: i32) {
         match beyond - 1 > reached {
             true => self.phase = InquiryPhase::Searching { reached, beyond },
@@ -99,7 +114,8 @@ impl LogInquiry {
         }
     }
 
-    /// A negative epoch ends the inquiry. So does epoch 0, which starts where the log does.
+    /// Makes the start of `epoch` the next question. Epoch 0 needs none, because it starts where the log
+    /// does: it is noted at once, and the inquiry ends. A negative epoch only ends the inquiry.
     fn find_start_of(&mut self, epoch: i32) {
         if epoch == 0 {
             self.report.epochs.push((0, self.report.log_start_offset));

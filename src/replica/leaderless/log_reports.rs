@@ -11,8 +11,9 @@ use crate::replica::context::ReplicationContext;
 use crate::replica::{PartitionKey, ReplicaManager};
 
 impl ReplicationContext {
-    /// The caller holds the partition's role exclusively and has applied `registration`. So the log cannot
-    /// change any more before the partition has a leader again.
+    /// Replaces the partition's report, which heartbeats carry. Only a partition without a leader and with
+    /// other replicas needs one. The caller holds the lock of the partition's role exclusively and has
+    /// applied `registration`, so the log cannot change before the partition has a leader again.
     pub fn update_log_report(
         &self,
         (topic_id, partition): PartitionKey,
@@ -65,9 +66,9 @@ impl ReplicaManager {
             }
             let name = TopicPartition::new(topic.name.clone(), index);
             if self.log_manager().get(&name).is_none() {
-                return self
-                    .log_manager()
+                self.log_manager()
                     .note_missing_records(&name, "the log is not there");
+                return;
             }
         }
     }

@@ -13,7 +13,7 @@
 //! rate ends the pauses of the old one. An offline directory is noticed only after a pause.
 //!
 //! The copy in the target directory is the *future log*. An *assignment* tells the controller a replica's
-//! directory.
+//! directory. A log is *mirrored* once its appends write to the future log too.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -163,6 +163,7 @@ impl ReplicaManager {
             Ok(partition) => partition,
             Err(error @ ReplicaError::KafkaStorage { .. }) => return Err(error.into()),
             Err(error) => {
+                // The request fails, but a replica that comes to this broker later is created in `wanted`.
                 logs.set_preferred_log_dir(topic_partition, wanted);
                 return Err(match error {
                     ReplicaError::NotLeaderOrFollower { .. } => AlterLogDirError::ReplicaNotAvailable {
@@ -172,7 +173,8 @@ impl ReplicaManager {
                 });
             }
         };
-        // A move that has just lost its copy may still be listed.
+        // Any earlier move ends unless its copy is in the wanted directory. That includes a move which has
+        // just lost its copy, but is still listed.
         if logs
             .future(topic_partition)
             .is_none_or(|future| *future.parent_dir() != **wanted)
@@ -194,33 +196,36 @@ impl ReplicaManager {
         for future in self.log_manager().all_futures() {
             let topic_partition = future.topic_partition();
             match self.get_partition(topic_partition) {
-                // The old log was lost with its disk, and the new one was made beside the copy.
+                // The log was lost with its disk, and a new log was made in the copy's directory. The copy
+                // may hold the last records of the lost log, so it is kept.
                 Ok(partition) if partition.log().parent_dir() == future.parent_dir() => {
                     if let Err(error) = self.log_manager().keep_future_as_stray(topic_partition) {
                         tracing::warn!(partition = %topic_partition, %error, "could not set the copy of a lost log aside");
                     }
                 }
-                Ok(partition) => {
-                    let logs = self.log_manager();
-                    // Once the metadata names the copy's directory, each append must reach the copy too.
-                    let prepared = match self.directories.is_assigned(&self.metadata.load(), &future) {
-                        true => partition.start_mirror(logs, &future),
-                        false => logs.reset_future_if_compacted(&partition.log(), &future),
-                    };
-                    match prepared {
-                        Ok(()) => {
-                            tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");
-                            self.start_move(&partition);
-                        }
-                        Err(error) => {
-                            tracing::error!(partition = %topic_partition, %error, "could not restart the copy, so the move is cancelled");
-                            self.delete_copy(topic_partition);
-                        }
-                    }
-                }
-                // Its log's directory is offline.
+                Ok(partition) => self.resume_move(&partition, &future),
+                // The directory of the partition's log is offline, so the copy is left as it is.
                 Err(ReplicaError::KafkaStorage { .. }) => {}
                 Err(_) => self.delete_copy(topic_partition),
+            }
+        }
+    }
+
+    fn resume_move(&self, partition: &Arc<Partition>, future: &Arc<UnifiedLog>) {
+        let (logs, topic_partition) = (self.log_manager(), future.topic_partition());
+        // Once the metadata names the copy's directory, each append must reach the copy too.
+        let prepared = match self.directories.is_assigned(&self.metadata.load(), future) {
+            true => partition.start_mirror(logs, future),
+            false => logs.reset_future_if_compacted(&partition.log(), future),
+        };
+        match prepared {
+            Ok(()) => {
+                tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");
+                self.start_move(partition);
+            }
+            Err(error) => {
+                tracing::error!(partition = %topic_partition, %error, "could not restart the copy, so the move is cancelled");
+                self.delete_copy(topic_partition);
             }
         }
     }
@@ -267,11 +272,13 @@ impl ReplicaManager {
         };
         cancelled.is_cancelled.store(true, Ordering::Release);
         let was_told = cancelled.assignment.load(Ordering::Acquire) != NOT_ASSIGNED;
+        let Some(partition) = partition else {
+            return;
+        };
         // A swap that has already begun cannot be cancelled, so its result counts.
-        let stays_in =
-            partition.and_then(|partition| self.directories.id_of(&partition.log_dir_after_swap()));
-        if let Some(topic_id) = partition.and_then(Partition::topic_id)
-            && was_told
+        let stays_in = self.directories.id_of(&partition.log_dir_after_swap());
+        if was_told
+            && let Some(topic_id) = partition.topic_id()
             && let Some(directory) = stays_in
         {
             self.directories
@@ -279,8 +286,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Tells the controller the replica's directory. A move that has announced its target will not do so
-    /// again, so that target counts. The lock keeps this assignment in order with those of the move.
+    /// Tells the controller the replica's directory. If a move has announced its target, this repeats that
+    /// target, because the move will not do so again. The lock keeps the two assignments in order.
     pub(in crate::replica) fn announce_directory(&self, partition: &Partition) {
         let (state, name) = (self.moves.state.lock(), partition.topic_partition());
         let moving = state.moves.get(name);
@@ -291,6 +298,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Forgets the move, unless a newer move of the partition has taken its place.
     fn finish_move(&self, done: &Arc<Move>) {
         let mut state = self.moves.state.lock();
         if state
@@ -324,17 +332,20 @@ impl ReplicaManager {
             let _ = logs.delete_future(topic_partition);
             return MoveStep::Done;
         }
-        // A log is mirrored once its appends write to the future log too.
         let outcome = match partition.is_mirrored_to(&future) {
             true => self.swap_when_assigned(moving, &partition, &future),
             false => self.catch_up(moving, &partition, &future),
         };
-        outcome.unwrap_or_else(|error| {
-            if !moving.has_failed.swap(true, Ordering::AcqRel) {
-                tracing::error!(partition = %topic_partition, %error, "could not be moved to another log directory; it is tried again");
+        match outcome {
+            Ok(step) => step,
+            Err(error) => {
+                let had_failed = moving.has_failed.swap(true, Ordering::AcqRel);
+                if !had_failed {
+                    tracing::error!(partition = %topic_partition, %error, "could not be moved to another log directory; it is tried again");
+                }
+                MoveStep::Again(RETRY)
             }
-            MoveStep::Again(RETRY)
-        })
+        }
     }
 
     /// Copies one chunk. Under load the copy is never complete, so it has caught up once it reaches the end
@@ -346,16 +357,21 @@ impl ReplicaManager {
         partition: &Partition,
         future: &Arc<UnifiedLog>,
     ) -> Result<MoveStep, LogError> {
-        if moving.has_caught_up.swap(false, Ordering::AcqRel) {
+        let had_caught_up = moving.has_caught_up.swap(false, Ordering::AcqRel);
+        if had_caught_up {
             partition.start_mirror(self.log_manager(), future)?;
             return Ok(MoveStep::Finishing(Duration::ZERO));
         }
         let end_offset = partition.log().log_end_offset();
-        let pause = match partition.copy_to_future(future)? {
+        let copied = partition.copy_to_future(future)?;
+        let has_caught_up = copied == 0 || future.log_end_offset() >= end_offset;
+        let pause = match copied {
             0 => Duration::ZERO,
-            copied if future.log_end_offset() >= end_offset => self.pause_after(copied),
-            copied => return Ok(MoveStep::Again(self.pause_after(copied))),
+            _ => self.charge_to_move_rate(copied),
         };
+        if !has_caught_up {
+            return Ok(MoveStep::Again(pause));
+        }
         moving.has_caught_up.store(true, Ordering::Release);
         Ok(MoveStep::Finishing(pause))
     }
@@ -365,12 +381,12 @@ impl ReplicaManager {
     /// to the failed directory again. An only replica stays assigned to its copy, which a start adopts.
     fn report_failed_source(&self, moving: &Move) {
         let (image, index) = (self.metadata.load(), moving.topic_partition.partition);
-        if moving.assignment.load(Ordering::Acquire) != NOT_ASSIGNED
-            && image
-                .features
-                .metadata_version_or_minimum()
-                .is_directory_assignment_supported()
-            && let Some(HostedPartition::Offline(topic_id)) = self.hosted_partition(&moving.topic_partition)
+        let was_told = moving.assignment.load(Ordering::Acquire) != NOT_ASSIGNED;
+        let version = image.features.metadata_version_or_minimum();
+        if !was_told || !version.is_directory_assignment_supported() {
+            return;
+        }
+        if let Some(HostedPartition::Offline(topic_id)) = self.hosted_partition(&moving.topic_partition)
             && let Some(registration) = image.topics.partition(topic_id, index)
             && registration.replicas.len() > 1
             && let Some(directory) = self.directories.id_of(&moving.from)
@@ -387,7 +403,7 @@ impl ReplicaManager {
         future: &UnifiedLog,
     ) -> Result<MoveStep, LogError> {
         let target = future.parent_dir();
-        let supported = self
+        let records_directories = self
             .metadata
             .load()
             .features
@@ -398,26 +414,14 @@ impl ReplicaManager {
                 // After a power loss too, the copy must have what the current log has.
                 future.flush()?;
                 moving.assignment.store(ASSIGNING, Ordering::Release);
-                match (partition.topic_id(), self.directories.id_of(&target)) {
-                    (Some(topic_id), Some(directory)) if supported => {
-                        tracing::info!(partition = %moving.topic_partition, "the copy is complete, and the move waits for the controller");
-                        let _moves = self.moves.state.lock();
-                        if moving.is_cancelled.load(Ordering::Acquire) {
-                            return Ok(MoveStep::Done);
-                        }
-                        moving.announced_target.get_or_init(|| directory);
-                        let pending = PendingAssignment(Arc::clone(moving));
-                        let on_accepted = move || pending.accept();
-                        self.directories.assign(
-                            topic_id,
-                            moving.topic_partition.partition,
-                            directory,
-                            Some(Box::new(on_accepted)),
-                        );
-                    }
-                    // This metadata version does not record directories.
-                    _ => moving.assignment.store(ASSIGNED, Ordering::Release),
+                if records_directories
+                    && let Some(topic_id) = partition.topic_id()
+                    && let Some(directory) = self.directories.id_of(&target)
+                {
+                    return Ok(self.announce_move_target(moving, topic_id, directory));
                 }
+                // The controller cannot be told, so there is nothing to wait for.
+                moving.assignment.store(ASSIGNED, Ordering::Release);
                 Ok(MoveStep::Finishing(Duration::ZERO))
             }
             ASSIGNING => Ok(MoveStep::Finishing(POLL_INTERVAL)),
@@ -435,20 +439,40 @@ impl ReplicaManager {
         }
     }
 
-    /// The pause that keeps the moves below their rate after `bytes` more were copied. It is an hour at most.
-    fn pause_after(&self, bytes: usize) -> Duration {
+    fn announce_move_target(&self, moving: &Arc<Move>, topic_id: Uuid, directory: Uuid) -> MoveStep {
+        tracing::info!(partition = %moving.topic_partition, "the copy is complete, and the move waits for the controller");
+        // The lock keeps this assignment in order with those of `announce_directory`.
+        let _moves = self.moves.state.lock();
+        if moving.is_cancelled.load(Ordering::Acquire) {
+            return MoveStep::Done;
+        }
+        moving.announced_target.get_or_init(|| directory);
+        let (index, pending) = (
+            moving.topic_partition.partition,
+            PendingAssignment(Arc::clone(moving)),
+        );
+        let on_accepted = move || pending.accept();
+        self.directories
+            .assign(topic_id, index, directory, Some(Box::new(on_accepted)));
+        MoveStep::Finishing(Duration::ZERO)
+    }
+
+    /// Counts copied bytes, and returns the pause that keeps the moves below their rate, an hour at most.
+    fn charge_to_move_rate(&self, bytes: usize) -> Duration {
         let now_ms = self.clock.monotonic_ms() as f64;
         let mut state = self.moves.state.lock();
         let rate = self.rate_of_moves();
-        if std::mem::replace(&mut state.bytes_per_second, rate) != rate {
+        if state.bytes_per_second != rate {
+            state.bytes_per_second = rate;
             state.throttled_until_ms = now_ms;
         }
         let Some(bytes_per_second) = rate else {
             return Duration::ZERO;
         };
-        state.throttled_until_ms =
-            state.throttled_until_ms.max(now_ms) + bytes as f64 / bytes_per_second as f64 * 1000.0;
-        Duration::from_secs_f64(((state.throttled_until_ms - now_ms) / 1000.0).clamp(0.0, 3600.0))
+        let duration_ms = bytes as f64 / bytes_per_second as f64 * 1000.0;
+        state.throttled_until_ms = state.throttled_until_ms.max(now_ms) + duration_ms;
+        let pause_seconds = (state.throttled_until_ms - now_ms) / 1000.0;
+        Duration::from_secs_f64(pause_seconds.clamp(0.0, 3600.0))
     }
 
     fn rate_of_moves(&self) -> Option<u64> {
@@ -485,7 +509,7 @@ impl Pause {
 }
 
 impl Moves {
-    /// Returns `None` if the calling thread has to end.
+    /// Queues the move whose pause has `ended`, and takes the next. With `None` the calling thread must end.
     fn begin_step(&self, ended: Option<Pause>) -> Option<Arc<Move>> {
         let mut state = self.state.lock();
         match ended {
@@ -511,6 +535,7 @@ impl Moves {
 }
 
 impl Worker for Mover {
+    /// Returns how long the thread sleeps before the next call, or `None` to end it.
     fn turn(&mut self) -> Option<Duration> {
         let manager = self.manager.upgrade()?;
         if let Some(pause) = self.pause.as_mut().filter(|pause| pause.goes_on(&manager)) {

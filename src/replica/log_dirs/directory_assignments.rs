@@ -21,6 +21,7 @@ use crate::metadata::{MetadataCache, MetadataImage};
 use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId};
 use crate::protocol::{ApiError, ErrorCode};
+use crate::replica::isr::replica_state::UNKNOWN_BROKER_EPOCH;
 
 /// `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
@@ -124,10 +125,15 @@ impl DirectoryAssignments {
                 self.changed.notified().await;
                 continue;
             }
-            let broker_epoch = metadata.load().cluster.broker_epoch(self.node_id).unwrap_or(-1);
+            let broker_epoch = metadata
+                .load()
+                .cluster
+                .broker_epoch(self.node_id)
+                .unwrap_or(UNKNOWN_BROKER_EPOCH);
             let request = self.request(&sent, broker_epoch);
             let answer = assigner.assign(request).await;
-            if self.take_answer(sent, answer) {
+            let are_all_accepted = self.take_answer(sent, answer);
+            if are_all_accepted {
                 backoff.reset();
             } else {
                 tokio::time::sleep(backoff.next_delay()).await;
@@ -140,11 +146,11 @@ impl DirectoryAssignments {
         let mut waiting = self.waiting.lock();
         let mut batch = BTreeMap::new();
         while batch.len() < ASSIGNMENTS_PER_REQUEST_MAX
-            && let Some((replica, assignment)) = waiting.pop_first()
+            && let Some(((topic_id, partition), assignment)) = waiting.pop_first()
         {
-            let registration = image.topics.partition(replica.0, replica.1);
+            let registration = image.topics.partition(topic_id, partition);
             if registration.is_some_and(|registration| registration.replicas.contains(&self.node_id)) {
-                batch.insert(replica, assignment);
+                batch.insert((topic_id, partition), assignment);
             }
         }
         batch
@@ -179,21 +185,7 @@ impl DirectoryAssignments {
         answer: Result<AssignReplicasToDirsResponse, ApiError>,
     ) -> bool {
         match answer {
-            Ok(response) if response.error_code == 0 => {
-                let topics = response.directories.iter().flat_map(|dir| &dir.topics);
-                for topic in topics {
-                    for partition in topic
-                        .partitions
-                        .iter()
-                        .filter(|partition| partition.error_code == 0)
-                    {
-                        let accepted = sent.remove(&(topic.topic_id, partition.partition_index));
-                        if let Some(on_accepted) = accepted.and_then(|accepted| accepted.on_accepted) {
-                            on_accepted();
-                        }
-                    }
-                }
-            }
+            Ok(response) if response.error_code == 0 => complete_accepted(&mut sent, &response),
             Ok(response) => tracing::warn!(
                 error = %ErrorCode::from_code(response.error_code),
                 "the controller did not take the replicas' directories; they are sent again"
@@ -205,9 +197,26 @@ impl DirectoryAssignments {
         let is_done = sent.is_empty();
         let mut waiting = self.waiting.lock();
         for (replica, assignment) in sent {
+            // An assignment that was queued meanwhile is newer, and stays.
             waiting.entry(replica).or_insert(assignment);
         }
         is_done
+    }
+}
+
+/// Removes from `sent` the assignments that the controller has accepted, and calls their `on_accepted`.
+fn complete_accepted(sent: &mut BTreeMap<Replica, Assignment>, response: &AssignReplicasToDirsResponse) {
+    for topic in response.directories.iter().flat_map(|dir| &dir.topics) {
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.error_code == 0)
+        {
+            let accepted = sent.remove(&(topic.topic_id, partition.partition_index));
+            if let Some(on_accepted) = accepted.and_then(|accepted| accepted.on_accepted) {
+                on_accepted();
+            }
+        }
     }
 }
 

@@ -11,14 +11,16 @@
 //! | a batch is large or inflates much | on the blocking pool, a few at a time |
 //! | a batch needs much memory | on the blocking pool, one at a time in each directory |
 //!
-//! A *slot* is the right to work inline, and a *turn* the right to run one job on the pool.
+//! A *slot* is the right to work inline, and a *turn* the right to run one job on the pool. The gate
+//! *guards* the log directories that it was made with. Brief work in any other one needs neither right.
 //!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
-//! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
-//! threads for bulky requests. The few syncs of a roll or of a new leader epoch can hold a slot.
+//! for requests that need no disk. The protection has two gaps. The gate knows only the workers of the data
+//! runtime, so a stalled disk can still hold the separate threads for bulky requests. And the few syncs of a
+//! roll or of a new leader epoch run inline, within a slot, although other syncs go to the pool.
 //!
-//! Each partition of each request passes the gate. So a worker tries a slot of its own first, and what all
-//! workers share is written at most once in a millisecond.
+//! Each partition of each request passes the gate, so it must be cheap. A worker tries a slot of its own
+//! first, and the times of progress, which all workers share, are written at most once in a millisecond.
 
 use std::cell::Cell;
 use std::fmt;
@@ -70,12 +72,14 @@ impl Progress {
 
     /// Called before work begins. If nothing is at work, it records progress, because a pause is no stall.
     /// `is_working` looks at all slots, so it is asked only if it matters.
-    fn is_stuck(&self, now_ms: i64, is_working: impl FnOnce() -> bool) -> bool {
-        let age_ms = || now_ms - self.0.load(SeqCst);
-        if age_ms() > 0 && !is_working() {
+    fn record_if_idle(&self, now_ms: i64, is_working: impl FnOnce() -> bool) {
+        if self.0.load(SeqCst) < now_ms && !is_working() {
             self.record(now_ms);
         }
-        age_ms() > STUCK_MS
+    }
+
+    fn is_stuck(&self, now_ms: i64) -> bool {
+        now_ms - self.0.load(SeqCst) > STUCK_MS
     }
 }
 
@@ -86,7 +90,7 @@ const FREE: usize = 0;
 #[derive(Debug)]
 struct DirGate {
     path: PathBuf,
-    /// The numbers begin at 1.
+    /// The numbers begin at 1, because 0 is `FREE`.
     number: usize,
     progress: Progress,
     pooled: Arc<Semaphore>,
@@ -188,7 +192,7 @@ impl<T> Future for PooledJob<T> {
     }
 }
 
-/// The right to start one job on the pool without waiting.
+/// The right to start one job on the pool without waiting. An unguarded directory needs no permit.
 pub(crate) struct PoolTurn(Option<OwnedSemaphorePermit>);
 
 impl PoolTurn {
@@ -229,6 +233,7 @@ impl DiskGate {
         }
     }
 
+    /// With a single log directory, any path is taken to mean that one.
     fn dir(&self, path: &Path) -> Option<&DirGate> {
         match self.dirs.as_slice() {
             [only] => Some(only),
@@ -239,24 +244,28 @@ impl DiskGate {
     fn try_enter<'a>(&'a self, dir: &'a DirGate) -> SlotAttempt<'a> {
         let now_ms = self.clock.monotonic_ms();
         let holders = || self.slots.iter().map(|slot| slot.load(SeqCst));
-        if dir
-            .progress
-            .is_stuck(now_ms, || holders().any(|it| it == dir.number))
-        {
+        dir.progress
+            .record_if_idle(now_ms, || holders().any(|holder| holder == dir.number));
+        if dir.progress.is_stuck(now_ms) {
             return SlotAttempt::Stuck;
         }
-        let are_slots_stuck = self.progress.is_stuck(now_ms, || holders().any(|it| it != FREE));
-        let take = |slot: &&Slot| {
-            slot.load(SeqCst) == FREE && slot.compare_exchange(FREE, dir.number, SeqCst, SeqCst).is_ok()
-        };
-        match self.slots.iter().find(take) {
-            Some(slot) => SlotAttempt::Granted(InlineSlot {
-                gate: self,
-                dir,
-                slot,
-            }),
-            None if are_slots_stuck => SlotAttempt::Stuck,
-            None => SlotAttempt::Busy,
+        self.progress
+            .record_if_idle(now_ms, || holders().any(|holder| holder != FREE));
+        let are_slots_stuck = self.progress.is_stuck(now_ms);
+        for slot in self.slots.iter() {
+            let is_ours =
+                slot.load(SeqCst) == FREE && slot.compare_exchange(FREE, dir.number, SeqCst, SeqCst).is_ok();
+            if is_ours {
+                return SlotAttempt::Granted(InlineSlot {
+                    gate: self,
+                    dir,
+                    slot,
+                });
+            }
+        }
+        match are_slots_stuck {
+            true => SlotAttempt::Stuck,
+            false => SlotAttempt::Busy,
         }
     }
 
@@ -294,7 +303,10 @@ impl DiskGate {
     /// Returns a slot if one is free now, which is the usual case. Work in it may borrow what it needs. With
     /// `None`, the caller goes on to [`Self::run`].
     pub(crate) fn free_slot(&self, log_dir: &Path) -> Option<InlineSlot<'_>> {
-        match self.try_enter(self.dir(log_dir).filter(|_| self.has_slots)?) {
+        if !self.has_slots {
+            return None;
+        }
+        match self.try_enter(self.dir(log_dir)?) {
             SlotAttempt::Granted(inside) => Some(inside),
             SlotAttempt::Busy | SlotAttempt::Stuck => None,
         }
@@ -335,21 +347,24 @@ impl DiskGate {
 
     /// Waits until the directory may hold one more thread of the pool.
     pub(crate) async fn pool_turn(&self, log_dir: &Path) -> PoolTurn {
-        match self.pass(log_dir, true).await {
+        let waits_for_disk = true;
+        match self.pass(log_dir, waits_for_disk).await {
             Some(Pass::Pooled(permit)) => PoolTurn(Some(permit)),
             _ => PoolTurn(None),
         }
     }
 
-    /// For a caller that has a turn of the pool already. `None` means that the work has to go there.
+    /// For a caller that has a turn of the pool already. `None` means that the work must use that turn.
     pub(crate) async fn inline_slot(&self, log_dir: &Path) -> Option<InlineSlot<'_>> {
-        self.wait_for_slot(self.dir(log_dir).filter(|_| self.has_slots)?)
-            .await
+        if !self.has_slots {
+            return None;
+        }
+        self.wait_for_slot(self.dir(log_dir)?).await
     }
 
-    /// An `Effort` limits the work and the memory of an attempt, and `work` returns `None` if it needs more.
-    /// This is for work that has failed so with a brief effort. It gets a long one, and then an unlimited
-    /// one. Returns `None` if the runtime shuts down first.
+    /// Repeats work for which a brief `Effort`, a limit on an attempt's work and memory, was too little.
+    /// `work` returns `None` if it needs more. It gets a long effort first, if the gate guards the directory,
+    /// and then an unlimited one. Returns `None` if the runtime shuts down first.
     pub(crate) async fn run_long<T: Send + 'static>(
         &self,
         log_dir: &Path,
@@ -357,9 +372,13 @@ impl DiskGate {
     ) -> Option<T> {
         let work = Arc::new(work);
         let dir = self.dir(log_dir);
-        let long = dir.map(|dir| (Effort::Long, &dir.long_turns));
-        let unlimited = dir.map_or(&self.unguarded_turn, |dir| &dir.unlimited_turn);
-        for (effort, turns) in [long, Some((Effort::Unlimited, unlimited))].into_iter().flatten() {
+        let long_turns = dir.map(|dir| &dir.long_turns);
+        let unlimited_turn = dir.map_or(&self.unguarded_turn, |dir| &dir.unlimited_turn);
+        for (effort, turns) in [
+            (Effort::Long, long_turns),
+            (Effort::Unlimited, Some(unlimited_turn)),
+        ] {
+            let Some(turns) = turns else { continue };
             let (turn, work) = (turns.clone().acquire_owned().await.ok()?, work.clone());
             let timed = move || {
                 let began = Instant::now();

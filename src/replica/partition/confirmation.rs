@@ -3,7 +3,7 @@
 //! A replica stops fetching from its leader before it follows another or leads itself. So the leader ends the
 //! waiting fetches of its followers, and each fetch that comes after that response proves that its sender
 //! still followed. A fetch that merely arrives late would prove nothing. This costs one round trip, which
-//! concurrent requests share.
+//! concurrent requests share. Each such proof is a numbered *round*.
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ impl Partition {
             (state.leader_epoch(), state.begin_confirmation())
         };
         self.waiters.wake_followers();
+        // The next periodic check of ISRs and disks is to look at this partition.
         self.list_for_check();
         let confirmed = async {
             loop {

@@ -1,7 +1,10 @@
 //! What a partition does as a follower: it applies the leader's responses to its log.
 //!
-//! It never drops a record that may have been committed because a leader lacks it, but moves it to a folder
-//! of its own.
+//! If the leader lacks records that may have been committed, the follower does not drop them. It moves them
+//! to a folder of their own.
+//!
+//! The lock `role` keeps the partition from changing its role during an update, and `updating` lets only one
+//! fetcher apply a response at a time.
 
 use std::sync::atomic::Ordering;
 
@@ -54,25 +57,26 @@ impl Partition {
         let (_role, mut following) = (self.role.read(), self.updating.lock());
         // The periodic check must find a write that hangs.
         self.list_for_check();
-        if self.checked_state(Some(update.leader_epoch), false)?.is_leader() || self.stopped.get().is_some() {
+        let is_leader = self.state_in_epoch(update.leader_epoch)?.is_leader();
+        if is_leader || self.stopped.get().is_some() {
             return Ok(None);
         }
+        // This is the replacement if there is one, and otherwise the partition's log.
         let log = self.growing_log(&following);
-        // Another fetcher may have truncated the log already, and filled it up to the same offset again.
-        let is_stale_truncation = !matches!(update.change, LogChange::Append { .. })
-            && update.last_fetched_epoch != epoch_of_last_record(&log);
-        let is_current = |offset: i64| offset == log.log_end_offset() && !is_stale_truncation;
         let mut applied = Ok(());
-        if update.fetch_offset.is_none_or(is_current) {
+        if is_for_present_end(update, &log) {
             if matches!(update.change, LogChange::Append { .. }) {
                 following.matched_epoch = Some(update.leader_epoch);
             }
             // A follower that may have missed a tombstone or a marker fetches its whole log anew.
-            applied = match self.has_missed_compaction(&mut following, &log, &update.change) {
+            let has_missed = self.check_for_missed_compaction(&mut following, &log, &update.change);
+            applied = match has_missed {
                 true => self.replace_after_missed_compaction(&mut following),
                 false => self.change_log(&mut following, &log, update),
             };
         }
+        // A replacement is begun, given up or completed even after a failed change. So the error of `applied`
+        // is returned only by this call.
         self.advance_replacement(&mut following, update, applied)?;
         // During a move to another log directory, the future log gets the same change.
         self.update_mirror()?;
@@ -85,7 +89,8 @@ impl Partition {
             return !self.is_only_replica();
         }
         let log = self.log.load();
-        if log.high_watermark() >= log.log_end_offset() || !self.state().registration().has_leader() {
+        let is_all_committed = log.high_watermark() >= log.log_end_offset();
+        if is_all_committed || !self.state().registration().has_leader() {
             return false;
         }
         let leader_epoch = Some(self.leader_epoch());
@@ -126,10 +131,12 @@ impl Partition {
                 // A leader cannot find a divergence below its log start. If all of this log lies there, and
                 // it ends with uncommitted records of an earlier leader, these must not become committed
                 // unchecked. So the log starts anew, as if it were out of range.
-                if log_start_offset >= end_offset
-                    && log.high_watermark() < end_offset
-                    && epoch_of_last_record(log) != Some(update.leader_epoch)
-                {
+                let is_below_leader_start = end_offset <= log_start_offset;
+                let has_unchecked_tail = || {
+                    log.high_watermark() < end_offset
+                        && epoch_of_last_record(log) != Some(update.leader_epoch)
+                };
+                if is_below_leader_start && has_unchecked_tail() {
                     log.truncate_fully_and_start_at(end_offset, None)?;
                 }
                 if let Some(replacement) = &mut following.replacement {
@@ -137,7 +144,8 @@ impl Partition {
                 }
                 let appended = self.append_as_follower(log, records, update.leader_epoch);
                 // On a full disk the log start offset still has to follow: that is what frees space.
-                if follow_offsets(log, high_watermark, log_start_offset)? {
+                let has_risen = follow_offsets(log, high_watermark, log_start_offset)?;
+                if has_risen {
                     self.waiters.on_high_watermark(self.log.load().high_watermark());
                 }
                 return Ok(appended?);
@@ -162,8 +170,9 @@ impl Partition {
                 }
             }
         }
+        // Only a truncation or a new start gets here. If it has not moved the log end, the same fetch would
+        // get the same response, so the fetcher must back off.
         if log.log_end_offset() == end_offset {
-            // The same fetch would get the same response, so the fetcher must back off.
             return Err(self.out_of_range(end_offset));
         }
         self.waiters.on_state_change();
@@ -171,19 +180,18 @@ impl Partition {
     }
 
     fn truncate(&self, following: &mut Following, log: &UnifiedLog, offset: i64) -> Result<(), LogError> {
-        // `log` is the replacement then. Nothing needs to be kept of it, because the old log has all its
-        // records.
+        // While there is a replacement, that is `log`. Nothing needs to be kept of it, because the old log
+        // has all its records.
         if following.replacement.is_some() {
             return log.truncate_to(offset).map(drop);
         }
         let (high_watermark, end_offset) = (log.high_watermark(), log.log_end_offset());
         // If any of the records from `first` on may be committed, they are kept in a folder of their own.
         let first = offset.max(log.log_start_offset());
-        if first
-            < high_watermark
-                .max(following.possibly_committed_end)
-                .min(end_offset)
-        {
+        let possibly_committed_end = high_watermark
+            .max(following.possibly_committed_end)
+            .min(end_offset);
+        if first < possibly_committed_end {
             let folder = log.truncate_and_set_aside(offset)?;
             self.context.logs.note_stray(&folder);
             let verdict = match first < high_watermark {
@@ -224,8 +232,11 @@ impl Partition {
                 "the leader sent a batch of an older epoch than the last one in this log",
             ));
         }
-        let bytes = append_replicated(log, records, leader_epoch)
-            .inspect_err(|error| self.on_append_failure(error))?;
+        let appended = append_replicated(log, records, leader_epoch);
+        if let Err(error) = &appended {
+            self.on_append_failure(error);
+        }
+        let bytes = appended?;
         if bytes == 0 {
             return Err(corrupt("the leader sent a batch of a newer epoch than its own"));
         }
@@ -247,6 +258,18 @@ impl Partition {
                 .record(self.context.now_ms(), bytes);
         }
     }
+}
+
+/// False if the update answers a fetch from a position that is no longer the end of `log`.
+fn is_for_present_end(update: &LogUpdate, log: &UnifiedLog) -> bool {
+    // Only `LogChange::Start` has no offset, because it answers no fetch.
+    let Some(fetch_offset) = update.fetch_offset else {
+        return true;
+    };
+    // Another fetcher may have truncated the log already, and filled it up to the same offset again.
+    let is_stale_truncation = !matches!(update.change, LogChange::Append { .. })
+        && update.last_fetched_epoch != epoch_of_last_record(log);
+    fetch_offset == log.log_end_offset() && !is_stale_truncation
 }
 
 fn corrupt(reason: &str) -> LogError {

@@ -28,15 +28,17 @@ impl Partition {
         self.log.load().parent_dir()
     }
 
-    /// Copies one more chunk, and returns the number of bytes copied.
+    /// Cuts `future` back to what the current log has, copies one more chunk, and returns its size in bytes.
     pub(crate) fn copy_to_future(&self, future: &UnifiedLog) -> Result<usize, LogError> {
         let current = self.log();
         truncate_like(future, &current)?;
         let records = loop {
-            let records =
-                current.read_bytes(future.log_end_offset(), CHUNK_BYTES, FetchIsolation::LogEnd, true)?;
-            // The fetcher may have truncated and refilled the current log since the check.
-            if !truncate_like(future, &current)? {
+            let (offset, min_one_batch) = (future.log_end_offset(), true);
+            let records = current.read_bytes(offset, CHUNK_BYTES, FetchIsolation::LogEnd, min_one_batch)?;
+            // The fetcher may have truncated and refilled the current log since the last `truncate_like`. The
+            // records then do not continue the future log, and are read again.
+            let has_end_moved = truncate_like(future, &current)?;
+            if !has_end_moved {
                 break records;
             }
         };
@@ -51,7 +53,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Copies the rest while appends wait. From then on they keep the future log complete.
+    /// Copies the rest while appends wait for the lock `mirror`. From then on each append keeps the future
+    /// log complete, through `update_mirror`.
     pub(crate) fn start_mirror(
         &self,
         logs: &Arc<LogManager>,
@@ -76,10 +79,10 @@ impl Partition {
     /// Copies each change of the current log. A future log that cannot follow is deleted, and its move ends.
     pub(super) fn update_mirror(&self) -> Result<(), LogError> {
         let mut mirror = self.mirror.lock();
-        let Some((future, logs)) = mirror
-            .as_ref()
-            .and_then(|mirror| mirror.future.upgrade().zip(mirror.logs.upgrade()))
-        else {
+        let Some(Mirror { future, logs }) = mirror.as_ref() else {
+            return Ok(());
+        };
+        let (Some(future), Some(logs)) = (future.upgrade(), logs.upgrade()) else {
             return Ok(());
         };
         let name = self.topic_partition();
@@ -89,7 +92,7 @@ impl Partition {
         };
         match self.copy_rest(&future) {
             Ok(()) => return Ok(()),
-            // The future log may be all that is left of this replica.
+            // The current log's directory has failed, so the future log may be all that is left, and stays.
             Err(error) if !logs.is_log_dir_online(&self.log().parent_dir()) => return Err(error),
             Err(error) if is_wanted() => {
                 tracing::warn!(partition = %name, %error, "the move is cancelled because its copy cannot be written");
@@ -152,9 +155,11 @@ impl Partition {
     }
 }
 
-/// Removes from `future` the records that `current` no longer has. Returns whether its end moved.
+/// Removes from `future` the records that `current` no longer has, and restarts `future` if it ends before
+/// the local start of `current`. Returns whether the end of `future` moved.
 fn truncate_like(future: &UnifiedLog, current: &UnifiedLog) -> Result<bool, LogError> {
     let end_before = future.log_end_offset();
+    // As a follower does with its leader, this cuts back epoch by epoch until the two logs agree.
     loop {
         let shared_epoch = future.latest_epoch().min(current.latest_epoch());
         let shared_end = match shared_epoch.and_then(|epoch| current.end_offset_for_epoch(epoch)) {

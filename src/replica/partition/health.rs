@@ -11,40 +11,44 @@
 use std::sync::atomic::Ordering;
 
 use super::Partition;
+use crate::log::UnifiedLog;
 use crate::replica::isr::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
 
+fn is_damaged(log: &UnifiedLog) -> bool {
+    log.first_damaged_offset().is_some() || log.lacks_records()
+}
+
 impl Partition {
-    /// Makes the next periodic check look at this partition. This has to follow the change that it is for,
-    /// or precede it while `role` is held.
+    /// Makes the next periodic check look at this partition. A caller makes its change first, or holds the
+    /// lock `role` until it has made it. Otherwise the check could find the partition at rest, and unlist it.
     pub(super) fn list_for_check(&self) {
-        if !self.is_listed_for_check.swap(true, Ordering::AcqRel) {
+        let was_listed = self.is_listed_for_check.swap(true, Ordering::AcqRel);
+        if !was_listed {
             self.context.check_list.add(self.topic_partition().clone());
         }
     }
 
     /// Ends a periodic check. The partition stays listed unless further checks would do nothing.
     pub(crate) fn list_unless_at_rest(&self) {
-        // The mark goes first, so that a change is either seen here or lists the partition again.
+        // The flag is cleared before anything is read, so that a concurrent change is either seen below or
+        // lists the partition again.
         self.is_listed_for_check.swap(false, Ordering::AcqRel);
-        // Whoever holds the role may be about to write. Once it is free, all that it has changed can be seen.
+        // The holder of the lock `role` may be about to write. If the lock is free, the changes of all
+        // earlier holders can be seen.
         let may_change = self.role.is_locked();
         let log = self.log.load();
         let is_watched = {
             let state = self.state();
             state.has_follower_to_watch(log.log_end_offset()) || state.is_withdrawn(self.context.node_id)
         };
-        if may_change
-            || is_watched
-            || log.write_in_progress().is_some()
-            || log.first_damaged_offset().is_some()
-            || log.lacks_records()
-            || !self.handover.lock().is_at_rest()
-        {
+        let is_writing = || log.write_in_progress().is_some();
+        let is_handing_over = || !self.handover.lock().is_at_rest();
+        if may_change || is_watched || is_writing() || is_damaged(&log) || is_handing_over() {
             self.list_for_check();
         }
     }
 
-    /// Called periodically, because it compares the log with the one that the last call saw.
+    /// Notes the write in progress, and returns true if earlier calls have seen that same one for too long.
     pub(crate) fn has_stalled_write(&self) -> bool {
         let (context, write) = (&self.context, self.log.load().write_in_progress());
         self.handover
@@ -63,7 +67,7 @@ impl Partition {
         );
         // A follower that stays silent and unfenced for a whole session is taken to be alive. But without a
         // quorum nobody is fenced, and a new controller gives the dead a new session. So the silence counts
-        // only since this broker last lacked a controller.
+        // only since this broker last had no controller or a new one.
         let lost_ms = context.controller_lost_ms.load(Ordering::Relaxed);
         let silence_ms = silence_ms.map(|ms| ms.min(context.now_ms().saturating_sub(lost_ms)));
         SilentFollowers::after(silence_ms, context.lag_time_max_ms, context.session_timeout_ms())
@@ -73,7 +77,7 @@ impl Partition {
     /// are alive but cannot fetch from this leader.
     pub(crate) fn check_handover(&self, is_stalled: bool, is_unreachable: bool) -> Option<HandoverAction> {
         let (log, node_id) = (self.log.load(), self.context.node_id);
-        let is_damaged = log.first_damaged_offset().is_some() || log.lacks_records();
+        let is_damaged = is_damaged(&log);
         let state = self.state();
         let others = state
             .isr()

@@ -22,9 +22,12 @@ use crate::replica::{ACKS_ALL, ReplicaError};
 /// `DeleteRecordsRequest.HIGH_WATERMARK`.
 const DELETE_UP_TO_HIGH_WATERMARK: i64 = -1;
 
+/// What an append has added for the fetches that wait.
 fn new_bytes(origin: AppendOrigin, info: &LogAppendInfo) -> NewBytes {
+    if info.duplicate {
+        return NewBytes::Records(0);
+    }
     match origin {
-        _ if info.duplicate => NewBytes::Records(0),
         AppendOrigin::Coordinator => NewBytes::Marker(info.valid_bytes),
         _ => NewBytes::Records(info.valid_bytes),
     }
@@ -57,7 +60,9 @@ impl Partition {
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
         let (info, due) = self.write_validated(batch, required_acks, expected_epoch, now_ms, check)?;
-        due.map_or(Ok(()), |due| self.sync(due))?;
+        if let Some(due) = due {
+            self.sync(due)?;
+        }
         Ok(info)
     }
 
@@ -73,18 +78,19 @@ impl Partition {
     ) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> {
         let _role = self.role.read();
         let (log, origin) = (self.log.load(), batch.origin);
-        // With `flush.messages`, the high watermark stays below the batch while it is entered in `unsynced`.
-        let unsynced = log
-            .syncs_appends()
-            .then(|| self.unsynced.add(log.log_end_offset_metadata()));
-        let written = self.write_as_leader(&log, batch, (required_acks, expected_epoch), now_ms, check);
-        let Some(number) = unsynced else {
-            // This log does not sync its appends, so the batch is done.
-            let (info, high_watermark) = (written?, self.raise_high_watermark());
-            self.waiters.on_append(new_bytes(origin, &info), high_watermark);
-            high_watermark.inspect(|offset| self.report_to_listeners(*offset));
+        if !log.syncs_appends() {
+            let info = self.write_as_leader(&log, batch, required_acks, expected_epoch, now_ms, check)?;
+            let raised = self.raise_high_watermark();
+            self.waiters.on_append(new_bytes(origin, &info), raised);
+            if let Some(high_watermark) = raised {
+                self.report_to_listeners(high_watermark);
+            }
             return Ok((info, None));
-        };
+        }
+        // With `flush.messages`, the batch gets an entry in `unsynced` before it is written. The high
+        // watermark stays below the batch until that entry, which `number` names, is removed.
+        let number = self.unsynced.add(log.log_end_offset_metadata());
+        let written = self.write_as_leader(&log, batch, required_acks, expected_epoch, now_ms, check);
         if let Ok(info) = &written {
             self.waiters.on_append(new_bytes(origin, info), None);
         }
@@ -104,19 +110,21 @@ impl Partition {
         &self,
         log: &UnifiedLog,
         batch: ValidatedAppend,
-        (required_acks, expected_epoch): (i16, Option<i32>),
+        required_acks: i16,
+        expected_epoch: Option<i32>,
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
-        // The periodic check must find a write that hangs, and afterwards the followers that lack it.
+        // The periodic check must find this write if it hangs.
         self.list_for_check();
-        let origin = batch.origin;
         // The refusal of an idempotent producer's batch is remembered, so that its next batches, which are in
-        // flight already, do not overtake it.
-        let sequenced = BatchHeader::parse(&batch.records)
-            .ok()
-            .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0)
-            .map(|batch| BatchStart::from(&batch));
+        // flight already, do not overtake it. `sequenced` is `None` for all other batches.
+        let sequenced = match BatchHeader::parse(&batch.records) {
+            Ok(header) if batch.origin == AppendOrigin::Client && header.producer_id >= 0 => {
+                Some(BatchStart::from(&header))
+            }
+            _ => None,
+        };
         let refuse = |error| match sequenced {
             Some(batch) => self.refuse_sequenced(log, batch, error, now_ms),
             None => error,
@@ -129,13 +137,15 @@ impl Partition {
                 .map_err(|error| refuse(error.into()))?;
         }
         let converted = batch.converted_records();
-        let mut info = log
-            .append_validated(batch, leader_epoch, now_ms, check)
-            .inspect_err(|error| self.on_append_failure(error))
-            .map_err(|error| refuse(error.into()))?;
+        let appended = log.append_validated(batch, leader_epoch, now_ms, check);
+        if let Err(error) = &appended {
+            self.on_append_failure(error);
+        }
+        let mut info = appended.map_err(|error| refuse(error.into()))?;
         if let Some(batch) = sequenced {
             self.refused_batches.lock().on_appended(batch);
         }
+        // Now the periodic check must watch the followers that lack the batch.
         self.list_for_check();
         // During the end of a move to another log directory, the new log gets each batch at once.
         self.update_mirror()?;
@@ -148,8 +158,7 @@ impl Partition {
 
     /// Returns the leader epoch if this broker leads and enough replicas are in sync.
     fn epoch_for_append(&self, required_acks: i16, expected_epoch: Option<i32>) -> Result<i32, ReplicaError> {
-        // With `true` it fails unless this broker leads.
-        let state = self.checked_state(expected_epoch, true)?;
+        let state = self.leader_state_in_epoch(expected_epoch)?;
         let required = self.log.load().min_insync_replicas();
         if required_acks == ACKS_ALL && state.is_under_min_isr(required) {
             let partition = self.topic_partition().to_string();
@@ -162,9 +171,9 @@ impl Partition {
         Ok(state.leader_epoch())
     }
 
-    /// Remembers the refusal of an idempotent producer's batch, and returns the error that it gets. That is
-    /// `error`, unless the batch is out of order only because an earlier one was refused: then it gets that
-    /// one's error.
+    /// Returns the error for an idempotent producer's refused batch. That is `error`, unless the batch is out
+    /// of order only because an earlier batch was refused: then it is the earlier batch's error. A refusal
+    /// that a retry may overcome is also remembered.
     fn refuse_sequenced(
         &self,
         log: &UnifiedLog,
@@ -192,11 +201,12 @@ impl Partition {
     /// batches and lead again before their producers hear of it.
     pub(super) fn refuse_uncommitted_batches(&self) {
         let batches = self.log().first_uncommitted_batches();
-        // Appends compare this with their own time, which is not the monotonic one.
+        // This is the wall clock, because appends compare the time of a refusal with their own `now_ms`.
         let now_ms = self.context.clock.now_ms();
         let mut refused = self.refused_batches.lock();
         for batch in batches {
-            refused.remember(batch, batch.sequence == 0, self.not_leader(), now_ms);
+            let is_first = batch.sequence == 0;
+            refused.remember(batch, is_first, self.not_leader(), now_ms);
         }
     }
 
@@ -322,7 +332,8 @@ impl Partition {
         self.change_state(|state| state.end_proposal(proposal, decision));
     }
 
-    /// Counts and logs it if `change` alters the ISR of a partition that this broker leads.
+    /// Applies `change`, and notifies whoever depends on the state. If this broker was the leader, a change
+    /// of the ISR is also counted and logged.
     pub(super) fn change_state(&self, change: impl FnOnce(&mut PartitionState)) {
         let mut state = self.state();
         let (was_leader, before) = (state.is_leader(), state.isr().to_vec());
@@ -338,12 +349,10 @@ impl Partition {
             return;
         }
         let counters = &self.context.counters;
-        counters
-            .isr_shrinks
-            .add(before.iter().any(|id| !after.contains(id)).into());
-        counters
-            .isr_expands
-            .add(after.iter().any(|id| !before.contains(id)).into());
+        let has_shrunk = before.iter().any(|id| !after.contains(id));
+        let has_expanded = after.iter().any(|id| !before.contains(id));
+        counters.isr_shrinks.add(has_shrunk.into());
+        counters.isr_expands.add(has_expanded.into());
         tracing::info!(partition = %self.topic_partition(), "the ISR changed from {before:?} to {after:?}");
     }
 
@@ -371,7 +380,8 @@ impl Partition {
             );
             return Err(ReplicaError::PolicyViolation { partition });
         }
-        if log.maybe_increment_log_start_offset(offset)? {
+        let has_risen = log.maybe_increment_log_start_offset(offset)?;
+        if has_risen {
             self.waiters.wake_followers();
         }
         Ok((offset, self.low_watermark()?))

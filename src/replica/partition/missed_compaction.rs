@@ -3,11 +3,12 @@
 //! The cleaner drops both after `delete.retention.ms`. A replica that was away for that long would keep the
 //! deleted value for ever, or never see its transaction end, so it must fetch its whole log anew. No leader
 //! says what it has dropped, so the sign is a gap in the fetched offsets. The cleaner stays below the high
-//! watermark, so a member of the ISR or an eligible leader replica never sees one.
+//! watermark, so a member of the ISR or an eligible leader replica never sees such a gap.
 //!
-//! A gap is harmless during a *first copy*, in which a log is fetched from its start: a value that was copied
-//! had not been cleaned, and its tombstone stays for `delete.retention.ms` more. That holds only without a
-//! long pause, and only for one leader, because each replica cleans by itself.
+//! A gap is harmless during a *first copy*, in which a log is fetched from its start: if the leader sends
+//! a value, it has not yet cleaned that value away. So the value's tombstone stays on the leader for at least
+//! `delete.retention.ms` more, and the copy reaches it. That holds only if the copy makes no long pause, and
+//! only for one leader, because each replica cleans by itself.
 
 use bytes::Bytes;
 
@@ -21,14 +22,14 @@ const PAUSE_MS_MIN: i64 = 500;
 
 /// True if these batches, which were fetched from `offset` on, leave out an offset.
 pub(super) fn has_gap(records: &Bytes, mut offset: i64) -> bool {
-    Batches::of_bytes(records)
-        .map_while(Result::ok)
-        .any(|(header, _)| {
-            let skips = header.base_offset > offset;
-            offset = header.next_offset();
-            // A compressed message of the old formats tells only its last offset, so it counts as a gap.
-            skips || is_thinned(&header)
-        })
+    for (header, _) in Batches::of_bytes(records).map_while(Result::ok) {
+        // A compressed message of the old formats tells only its last offset, so it counts as a gap.
+        if header.base_offset > offset || is_thinned(&header) {
+            return true;
+        }
+        offset = header.next_offset();
+    }
+    false
 }
 
 /// Only compaction takes records out of a batch. A gap between batches may also be damage.
@@ -66,19 +67,19 @@ impl FirstCopy {
         self.source = None;
     }
 
-    /// Notes that the log is fetched anew. The limit keeps the shift in `goes_on` from overflowing.
+    /// Notes that the log is fetched anew. The limit keeps the shift in `on_response` from overflowing.
     pub fn on_new_attempt(&mut self) {
         self.attempts = (self.attempts + 1).min(30);
     }
 
     /// Notes a response. Returns true if it continues the copy without a long pause.
-    pub fn goes_on(&mut self, leader: i32, now_ms: i64, delete_retention_ms: i64) -> bool {
+    pub fn on_response(&mut self, leader: i32, now_ms: i64, delete_retention_ms: i64) -> bool {
         let pause_ms_max = (delete_retention_ms / 2).max(PAUSE_MS_MIN << self.attempts);
-        self.source = self
+        let goes_on = self
             .source
-            .filter(|(source, last_ms)| *source == leader && now_ms - last_ms <= pause_ms_max)
-            .map(|_| (leader, now_ms));
-        self.source.is_some()
+            .is_some_and(|(source, last_ms)| source == leader && now_ms - last_ms <= pause_ms_max);
+        self.source = goes_on.then_some((leader, now_ms));
+        goes_on
     }
 }
 
@@ -106,8 +107,8 @@ mod missed_compaction_test {
             let mut copy = FirstCopy::default();
             (0..attempts).for_each(|_| copy.on_new_attempt());
             copy.begin(1, 0);
-            assert_eq!(copy.goes_on(leader, pause_ms, 0), goes_on);
-            assert_eq!(copy.goes_on(1, pause_ms, 0), goes_on);
+            assert_eq!(copy.on_response(leader, pause_ms, 0), goes_on);
+            assert_eq!(copy.on_response(1, pause_ms, 0), goes_on);
         }
     }
 }

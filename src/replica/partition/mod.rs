@@ -103,7 +103,7 @@ pub struct Partition {
     id: TopicIdPartition,
     context: Arc<ReplicationContext>,
     /// A move to another log directory replaces the log while it holds `role` exclusively. A follower
-    /// that has fetched it anew does so while it holds `updating`.
+    /// that has fetched the log anew replaces it while holding `updating`.
     log: ArcSwap<UnifiedLog>,
     role: RwLock<()>,
     updating: Mutex<Following>,
@@ -247,14 +247,15 @@ impl Partition {
         registration: &Arc<PartitionRegistration>,
     ) -> Result<(), LogError> {
         let _role = self.lock_role();
-        // A new leader writes its epoch, and the check must find that write if it hangs.
+        // A new leader writes its epoch to disk. The partition is listed before that, so that the periodic
+        // check notices if the write hangs.
         self.list_for_check();
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
             return Ok(());
         }
+        // A new leader's log may lack records that remote storage has. It then gets no role yet:
+        // `tiering/leading` compares the two first, and takes the role afterwards.
         if let Some(tiering) = self.context.tiering.get()
-            // The log may lack records that remote storage has. `tiering/leading` compares them, and then
-            // gives the partition its role.
             && self.must_ask_store(registration)
         {
             self.context.fetchers.remove(self.id.key());
@@ -267,11 +268,10 @@ impl Partition {
 
     /// The caller holds `role` exclusively.
     fn take_role(&self, registration: &Arc<PartitionRegistration>) -> Result<(), LogError> {
-        // This is the partition's first role. The directory `LOST` means that the replica had withdrawn
-        // before, so it has to ask to return.
-        if self.leader_epoch() < 0
-            && registration.directory_of(self.context.node_id) == Some(directory_id::LOST)
-        {
+        // A replica that finds its directory `LOST` when it gets its first role had withdrawn before it was
+        // opened, so it has to ask to return.
+        let is_first_role = self.leader_epoch() < 0;
+        if is_first_role && registration.directory_of(self.context.node_id) == Some(directory_id::LOST) {
             *self.handover.lock() = Handover::returning();
         }
         let is_new_epoch = registration.leader_epoch > self.leader_epoch();
@@ -291,6 +291,7 @@ impl Partition {
         // If the partition has no leader, the controller is told how far this log goes.
         self.context
             .update_log_report(self.id.key(), &self.log(), registration);
+        // The periodic check has to see the new role, also if the caller is not `apply_registration`.
         self.list_for_check();
         if is_new_epoch {
             self.waiters.on_state_change();
@@ -336,7 +337,7 @@ impl Partition {
         if registration.leader_recovery_state == LeaderRecoveryState::Recovering {
             self.updating.lock().on_unclean_election(&self.log());
         }
-        // A follower's high watermark can go back.
+        // A follower's high watermark can go back, so the next leadership must report any offset anew.
         self.listeners.lock().reported_high_watermark = -1;
         self.for_each_listener(|listener| listener.on_become_follower(self.topic_partition()));
         if registration.has_leader() {
@@ -354,7 +355,8 @@ impl Partition {
     }
 
     pub(crate) fn on_deleted(&self) {
-        if self.stop(StopReason::Deleted) {
+        let was_running = self.stop(StopReason::Deleted);
+        if was_running {
             self.for_each_listener(|listener| listener.on_deleted(self.topic_partition()));
         }
     }
@@ -372,7 +374,8 @@ impl Partition {
         self.waiters.on_minor_change();
         let _role = self.lock_role();
         // The rest must not be done twice: a new partition with the same key may have a fetcher by now.
-        if self.has_resigned.swap(true, Ordering::Relaxed) {
+        let had_resigned = self.has_resigned.swap(true, Ordering::Relaxed);
+        if had_resigned {
             return false;
         }
         self.state().resign(self.log().high_watermark());
@@ -418,8 +421,22 @@ impl Partition {
         Ok(state)
     }
 
+    /// The state of a leader or a follower, if the partition is in this leader epoch.
+    fn state_in_epoch(&self, epoch: i32) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
+        let needs_leader = false;
+        self.checked_state(Some(epoch), needs_leader)
+    }
+
+    fn leader_state_in_epoch(
+        &self,
+        epoch: Option<i32>,
+    ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
+        let needs_leader = true;
+        self.checked_state(epoch, needs_leader)
+    }
+
     fn leader_state(&self) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
-        self.checked_state(None, true)
+        self.leader_state_in_epoch(None)
     }
 
     fn check_leads(&self) -> Result<(), ReplicaError> {

@@ -1,6 +1,7 @@
 //! Looks up a partition's offsets: by time or position (ListOffsets), and by leader epoch.
 
 use super::Partition;
+use crate::record::NO_TIMESTAMP;
 use crate::record::effort::Allowance;
 use crate::replica::{FetchIsolation, OffsetResult, OffsetSpec, ReplicaError};
 
@@ -26,6 +27,7 @@ impl Partition {
     }
 
     /// Returns `None` if no record matches. `isolation` is `None` for followers and the debugging consumer.
+    /// Without `needs_leader`, a follower answers too.
     pub(crate) fn list_offset(
         &self,
         spec: OffsetSpec,
@@ -53,27 +55,15 @@ impl Partition {
     ) -> Result<Option<OffsetResult>, ReplicaError> {
         let role = self.role.read();
         let log = self.log.load();
+        let checked_state = || self.checked_state(current_leader_epoch, needs_leader);
         let (leader_epoch, epoch_start_offset) = {
-            let state = self.checked_state(current_leader_epoch, needs_leader)?;
+            let state = checked_state()?;
             (state.leader_epoch(), state.epoch_start_offset())
-        };
-        // A search may have to decompress batches, and a change of the role must not wait for that. So it
-        // releases the lock, and fails afterwards if the leader epoch has changed.
-        let search = |timestamp| -> Result<_, ReplicaError> {
-            drop(role);
-            let found = log.search_by_time(timestamp, allowance);
-            if self
-                .checked_state(current_leader_epoch, needs_leader)?
-                .leader_epoch()
-                != leader_epoch
-            {
-                return Err(self.not_leader());
-            }
-            Ok(found?)
         };
         // A new leader's high watermark can be below the one that consumers saw on the previous leader. They
         // get an error instead of an offset that goes back (KIP-207). This is decided before the offset is
         // read, since the high watermark can rise in between.
+        // On a follower `epoch_start_offset` is `None`, which compares as lower than any offset.
         let is_behind = isolation.is_some() && epoch_start_offset > Some(log.high_watermark());
         let visible_end = match isolation {
             Some(FetchIsolation::TxnCommitted) => log.last_stable_offset(),
@@ -82,34 +72,39 @@ impl Partition {
         };
         let position = |offset, leader_epoch| {
             Ok(Some(OffsetResult {
-                timestamp: -1,
+                timestamp: NO_TIMESTAMP,
                 offset,
                 leader_epoch,
             }))
         };
         // A log that begins with old message formats has no epoch at its start.
         let with_epoch = |offset| position(offset, log.epoch_for_offset(offset));
-        let found = match spec {
-            // This becomes OFFSET_NOT_AVAILABLE below.
-            OffsetSpec::Latest if is_behind => None,
+        let timestamp = match spec {
+            OffsetSpec::Latest if is_behind => return Err(self.offset_not_available()),
             OffsetSpec::Latest => return position(visible_end, Some(self.leader_epoch())),
             OffsetSpec::Earliest => return with_epoch(log.log_start_offset()),
             OffsetSpec::EarliestLocal => return with_epoch(log.local_log_start_offset()),
-            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
-                let offset = self.tiered_offset(&log, spec)?;
-                return with_epoch(match spec {
+            OffsetSpec::LatestTiered => return with_epoch(self.tiered_offset(&log, spec)?),
+            OffsetSpec::EarliestPendingUpload => {
+                let mut offset = self.tiered_offset(&log, spec)?;
+                if isolation.is_none() {
                     // Another broker asks, and will act on the answer, so it gets a more cautious one.
-                    OffsetSpec::EarliestPendingUpload if isolation.is_none() => {
-                        self.pending_upload_for_broker(&log, offset)?
-                    }
-                    _ => offset,
-                });
+                    offset = self.pending_upload_for_broker(&log, offset)?;
+                }
+                return with_epoch(offset);
             }
             // Without a time, the search is for the largest one.
-            OffsetSpec::MaxTimestamp => search(None)?,
-            OffsetSpec::Timestamp(timestamp) => search(Some(timestamp))?,
+            OffsetSpec::MaxTimestamp => None,
+            OffsetSpec::Timestamp(timestamp) => Some(timestamp),
         };
-        match found.filter(|found| found.offset < visible_end) {
+        // A search may have to decompress batches, and a change of the role must not wait for that. So it
+        // runs without the lock, and fails afterwards if the leader epoch has changed.
+        drop(role);
+        let found = log.search_by_time(timestamp, allowance);
+        if checked_state()?.leader_epoch() != leader_epoch {
+            return Err(self.not_leader());
+        }
+        match found?.filter(|found| found.offset < visible_end) {
             Some(found) => Ok(Some(OffsetResult {
                 timestamp: found.timestamp,
                 offset: found.offset,
@@ -126,7 +121,7 @@ impl Partition {
         current_leader_epoch: Option<i32>,
         leader_epoch: i32,
     ) -> Result<Option<(i32, i64)>, ReplicaError> {
-        let _state = self.checked_state(current_leader_epoch, true)?;
+        let _state = self.leader_state_in_epoch(current_leader_epoch)?;
         Ok(self.log.load().end_offset_for_epoch(leader_epoch))
     }
 }

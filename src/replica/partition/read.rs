@@ -57,8 +57,8 @@ impl Partition {
         self.fetch_records_waking(params, request, limits, is_first_read, None)
     }
 
-    /// Like `fetch_records`. If records must first be downloaded from remote storage, the end of that wakes
-    /// `waker`, or without one the fetches that wait for this partition.
+    /// Like `fetch_records`. If records must first be downloaded from remote storage, the end of the
+    /// download wakes `waker`. Without a `waker`, it wakes the fetches that wait for this partition.
     pub(crate) fn fetch_records_waking(
         &self,
         params: &FetchParams,
@@ -74,8 +74,9 @@ impl Partition {
             false => self.fetch_for_consumer(&log, params, request, limits),
         };
         match read {
+            // The offset may lie below the local log, and in remote storage.
             Err(error @ ReplicaError::Log(LogError::OffsetOutOfRange { .. })) => self
-                .fetch_remote(&log, (params, request.fetch_offset), limits, waker)
+                .fetch_remote(&log, params, request.fetch_offset, limits, waker)
                 .ok_or(error),
             read => read,
         }
@@ -116,7 +117,10 @@ impl Partition {
         request: &FetchPartition,
     ) -> Option<i32> {
         let may_redirect = self.context.config.has_follower_reads && !params.is_from_follower();
-        let rack = params.rack.as_deref().filter(|_| may_redirect)?;
+        if !may_redirect {
+            return None;
+        }
+        let rack = params.rack.as_deref()?;
         state.preferred_read_replica(rack, request.fetch_offset, &self.context.metadata.load().cluster)
     }
 
@@ -153,16 +157,21 @@ impl Partition {
             limits.min_one_batch,
         );
         if let Err(LogError::CorruptRecord { .. }) = found {
+            // One byte is enough to cover the batch at this offset.
             self.look_for_damage(log, request.fetch_offset, 1);
         }
         let found = found?;
-        // A follower that keeps asking for the same records may be refusing them as damaged.
-        if is_first_read && self.record_follower_fetch(params, request, &found, leader_end_offset)? {
-            self.look_for_damage(log, request.fetch_offset, found.size_in_bytes());
+        if is_first_read {
+            let is_stuck = self.record_follower_fetch(params, request, &found, leader_end_offset)?;
+            // A follower that keeps asking for the same records may be refusing them as damaged.
+            if is_stuck {
+                self.look_for_damage(log, request.fetch_offset, found.size_in_bytes());
+            }
         }
         let mut read = PartitionRead::of(log, offsets_of(log), found, params.isolation, limits);
-        read.is_urgent &= !is_held_back;
-        read.is_urgent |= self.must_answer_at_once(params.replica_id, &read.data);
+        let has_urgent_news = self.record_answer(params.replica_id, &read.data);
+        // A follower that is held back gets no records, so older segments are no reason to answer it at once.
+        read.is_urgent = has_urgent_news || (read.is_urgent && !is_held_back);
         Ok(read)
     }
 
@@ -179,7 +188,7 @@ impl Partition {
 
     /// Returns whether the follower is in the ISR.
     fn check_is_follower(&self, replica_id: i32, request: &FetchPartition) -> Result<bool, ReplicaError> {
-        let state = self.checked_state(request.current_leader_epoch, true)?;
+        let state = self.leader_state_in_epoch(request.current_leader_epoch)?;
         match (state.follower(replica_id), request.current_leader_epoch) {
             (Some(_), _) => Ok(state.isr().contains(&replica_id)),
             // It may have heard of a reassignment before this broker, so it should try again.
@@ -215,20 +224,23 @@ impl Partition {
         }
         let has_moved = follower.log_end.message_offset != position.message_offset;
         let starts_later = follower.log_start_offset < request.log_start_offset;
-        // Other fetches of this partition must read again in two cases. If the follower's session has parked
-        // it, this fetch may be a late one, so the session must state its position anew. And with reads from
-        // followers, a follower's offsets decide whether consumers are sent to it.
-        let must_read_again = follower.is_parked()
-            || self.context.config.has_follower_reads
-                && (has_moved || follower.log_start_offset != request.log_start_offset);
+        let has_new_offsets = has_moved || follower.log_start_offset != request.log_start_offset;
+        // With reads from followers, a follower's offsets decide whether consumers are sent to it.
+        let affects_consumers = self.context.config.has_follower_reads && has_new_offsets;
+        // A session does not read a partition that it has parked. So if the partition is parked, this fetch
+        // may be an old one that overwrites the follower's position, and the session must state that anew.
+        let others_must_read_again = follower.is_parked() || affects_consumers;
         follower.broker_epoch = params.replica_epoch;
         follower.log_start_offset = request.log_start_offset;
         follower.record_fetch(position, leader_end_offset, self.context.now_ms());
         // This fetch follows the last answer to the follower, so it confirms the round of that answer.
         let confirms = follower.confirmed_round < follower.answered_round;
         follower.confirmed_round = follower.answered_round;
-        let is_stuck =
-            found.size_in_bytes() > 0 && !found.first_entry_incomplete && follower.record_delivery();
+        let gets_records = found.size_in_bytes() > 0 && !found.first_entry_incomplete;
+        let mut is_stuck = false;
+        if gets_records {
+            is_stuck = follower.record_delivery();
+        }
         let high_watermark = self.log.load().high_watermark();
         if let Some(proposal) = state.propose_expansion(params.replica_id, high_watermark, &image.cluster) {
             self.context.submit_proposal(self.id.key(), proposal);
@@ -239,7 +251,7 @@ impl Partition {
         if has_moved {
             self.list_for_check();
         }
-        if must_read_again {
+        if others_must_read_again {
             self.waiters.on_minor_change();
         }
         if confirms {
@@ -258,15 +270,16 @@ impl Partition {
     /// Notes what the follower is told, and returns true if that is news which must not wait. There are three
     /// kinds: a new round, which the follower's next fetch is to confirm; a new log start offset, for which a
     /// DeleteRecords request waits; and a new high watermark, for which consumers of the follower wait.
-    fn must_answer_at_once(&self, replica_id: i32, data: &FetchPartitionData) -> bool {
+    fn record_answer(&self, replica_id: i32, data: &FetchPartitionData) -> bool {
         let mut state = self.state();
         let round = state.confirmation_round();
         let Some(follower) = state.follower_mut(replica_id) else {
             return false;
         };
-        let has_news = std::mem::replace(&mut follower.answered_round, round) < round
+        let has_news = follower.answered_round < round
             || follower.sent_log_start_offset < data.log_start_offset
             || (follower.sent_high_watermark < data.high_watermark && self.context.config.has_follower_reads);
+        follower.answered_round = round;
         follower.sent_log_start_offset = data.log_start_offset;
         follower.sent_high_watermark = data.high_watermark;
         has_news
@@ -282,6 +295,7 @@ impl Partition {
             return Ok(None);
         };
         match log.end_offset_for_epoch(last_fetched_epoch) {
+            // An unknown epoch, or an offset below the log start, counts as out of range.
             Some((epoch @ 0.., end_offset @ 0..)) if request.fetch_offset >= log.log_start_offset() => {
                 let diverges = epoch < last_fetched_epoch || end_offset < request.fetch_offset;
                 Ok(diverges.then_some(DivergingEpoch { epoch, end_offset }))
@@ -308,13 +322,16 @@ impl Partition {
             FetchIsolation::HighWatermark => log.high_watermark(),
             FetchIsolation::TxnCommitted => log.last_stable_offset(),
         };
-        // In turn: an error or a redirection, a stopped partition, other offsets, records to read or an
-        // offset out of range, and a log that diverges.
-        !is_served_here
-            || self.stopped.get().is_some()
-            || (told.high_watermark, told.log_start_offset) != (log.high_watermark(), log.log_start_offset())
-            || !(visible_end..=log.log_end_offset()).contains(&request.fetch_offset)
-            || !matches!(self.diverging_epoch(&log, request), Ok(None))
+        if !is_served_here || self.stopped.get().is_some() {
+            return true;
+        }
+        let has_same_offsets =
+            (told.high_watermark, told.log_start_offset) == (log.high_watermark(), log.log_start_offset());
+        // Below this range there are records to read, and above it the offset is out of range.
+        let is_at_end = (visible_end..=log.log_end_offset()).contains(&request.fetch_offset);
+        let agrees_with_log = || matches!(self.diverging_epoch(&log, request), Ok(None));
+        let is_same_answer = has_same_offsets && is_at_end && agrees_with_log();
+        !is_same_answer
     }
 
     /// Lets each request of `session` count as this fetch, without a read. Returns `None` unless a read would
@@ -326,7 +343,7 @@ impl Partition {
         request: &FetchPartition,
         session: &Arc<LastRequestTime>,
     ) -> Option<IdleFetchesGuard> {
-        let mut state = self.checked_state(request.current_leader_epoch, true).ok()?;
+        let mut state = self.leader_state_in_epoch(request.current_leader_epoch).ok()?;
         let (is_in_sync, round) = (
             state.isr().contains(&params.replica_id),
             state.confirmation_round(),
@@ -335,8 +352,10 @@ impl Partition {
         let is_known = follower.broker_epoch == params.replica_epoch
             && follower.log_start_offset == request.log_start_offset
             && follower.log_end.message_offset == request.fetch_offset;
-        (is_in_sync && is_known && follower.confirmed_round == round)
-            .then(|| follower.begin_idle_fetches(session))?
+        match is_in_sync && is_known && follower.confirmed_round == round {
+            true => follower.begin_idle_fetches(session),
+            false => None,
+        }
     }
 
     /// Counts bytes that are sent to a consumer.
@@ -396,10 +415,9 @@ impl PartitionRead {
             FetchIsolation::TxnCommitted => log.last_stable_offset_metadata(),
         };
         // A read stays within one segment, so waiting adds nothing to a read from an older one.
-        let is_urgent = start.message_offset < end.message_offset
-            && !start.is_offset_only()
-            && !end.is_offset_only()
-            && start.on_older_segment(&end);
+        let are_segments_known = !start.is_offset_only() && !end.is_offset_only();
+        let is_urgent =
+            start.message_offset < end.message_offset && are_segments_known && start.on_older_segment(&end);
         let is_at_end = found.size_in_bytes() == 0 && limits.max_bytes > 0 && !found.first_entry_incomplete;
         data.aborted_transactions = found.aborted_transactions;
         // A part of a batch is of no use to the fetcher.

@@ -36,20 +36,21 @@ impl Refill {
     }
 
     /// True if `log` is still the partition's, its topic is no longer tiered, and it has records in remote
-    /// storage alone. A move to another directory goes first, because the swap would cancel it.
+    /// storage alone. False while the log moves to another directory, because `finish` would cancel the move.
     pub fn is_wanted(partition: &Partition, log: &Arc<UnifiedLog>) -> bool {
-        Arc::ptr_eq(&partition.log(), log)
-            && partition.stopped.get().is_none()
-            && log.tier_policy().is_none()
-            && log.has_remote_part()
-            && partition
+        let is_in_use = Arc::ptr_eq(&partition.log(), log) && partition.stopped.get().is_none();
+        let lacks_remote_records = || log.tier_policy().is_none() && log.has_remote_part();
+        let is_moving = || {
+            partition
                 .context
                 .logs
                 .future(partition.topic_partition())
-                .is_none()
+                .is_some()
+        };
+        is_in_use && lacks_remote_records() && !is_moving()
     }
 
-    /// The offset of the next record. Retention may have passed the refill's end.
+    /// The offset of the next record to copy. It skips what retention has deleted from the old log meanwhile.
     pub fn next_offset(&self) -> i64 {
         self.new.log_end_offset().max(self.old.log_start_offset())
     }
@@ -58,10 +59,12 @@ impl Refill {
     pub fn append(&self, offset: i64, slice: &FileSlice) -> Result<(), LogError> {
         let mut records = vec![0; slice.length];
         let read = slice.file.read_at(&mut records, slice.position);
-        if read.and_then(|length| slice.guard.check().map(|()| length)).ok() != Some(slice.length) {
+        let is_complete = read.is_ok_and(|length| slice.guard.check().is_ok() && length == slice.length);
+        if !is_complete {
             let reason = format!("the records at offset {offset} cannot be read");
             return Err(LogError::CorruptRecord { reason });
         }
+        // The refill ends below `offset` if `next_offset` has skipped records. It then starts anew there.
         if self.new.log_end_offset() < offset {
             self.new.truncate_fully_and_start_at(offset, None)?;
         }
@@ -82,18 +85,22 @@ impl Refill {
         // This leaves little to flush under the lock.
         new.flush()?;
         let _role = partition.lock_role();
-        let is_whole = || !new.has_remote_part() && new.log_start_offset() <= self.old.log_start_offset();
-        // The swap needs a refill that is still wanted, and has every record from the old start to the end.
-        if !(Self::is_wanted(partition, &self.old) && partition.complete_copy(new)? && is_whole()) {
+        if !Self::is_wanted(partition, &self.old) {
+            return Ok(false);
+        }
+        let reaches_end = partition.complete_copy(new)?;
+        let reaches_start =
+            || !new.has_remote_part() && new.log_start_offset() <= self.old.log_start_offset();
+        if !reaches_end || !reaches_start() {
             return Ok(false);
         }
         // A follower may be fetching the old log anew into yet another log, which is dropped now.
         partition.discard_replacement(&mut partition.updating.lock());
-        // With `false` the old log is deleted, and not kept as a stray.
+        let keeps_old = false;
         partition
             .context
             .logs
-            .swap_in_replacement(&self.old, new, false)?;
+            .swap_in_replacement(&self.old, new, keeps_old)?;
         partition.adopt_copy(new.clone());
         self.is_adopted = true;
         Ok(true)

@@ -2,13 +2,15 @@
 //! example, a producer's batch 0 is refused just before this broker becomes the leader, and its batch 1
 //! arrives just after. Pure.
 //!
-//! They must not overtake it. A log accepts any sequence number from a producer that it does not know,
-//! because the producer's state may have expired. librdkafka would take the success of the second batch as
-//! proof that the first one was written too, and report records as delivered that are in no log.
+//! Batch 1 must not overtake batch 0. But a log accepts any sequence number from a producer that it does not
+//! know, because the producer's state may have expired. librdkafka would take the success of batch 1 as proof
+//! that batch 0 was written too, and report records as delivered that are in no log. So the partition asks
+//! `overtaken_by` before the append, and treats such a batch as out of order.
 //!
-//! They must not get OUT_OF_ORDER_SEQUENCE_NUMBER either. librdkafka would take a new epoch, and write again
-//! whatever is unconfirmed on any partition. So they get the refusal that they would have got a moment
-//! earlier. That happens only a few times, so a producer that has given up a batch still learns of the gap.
+//! Batch 1 must not get OUT_OF_ORDER_SEQUENCE_NUMBER either. librdkafka would take a new epoch, and write
+//! again whatever is unconfirmed on any partition. So the partition replaces that error by the earlier
+//! refusal, which `repeat_for` returns. A refusal is repeated only a few times, so a producer that has given
+//! up a batch still learns of the gap.
 //!
 //! A batch that is uncommitted when its leader resigns counts as refused too, because it may be truncated.
 
@@ -23,7 +25,7 @@ use crate::replica::{ReplicaError, TopicIdPartition};
 
 const PRODUCERS_MAX: usize = 1_000;
 const EARLY_BATCHES_MAX: usize = 20_000;
-/// No topic has a longer name.
+/// No topic has a longer name, so a batch for a longer one need not be remembered.
 const TOPIC_LENGTH_MAX: usize = 249;
 /// Only requests that were in flight at the refusal can overtake, and clients give those up sooner than this.
 const REMEMBER_MS: i64 = 120_000;
@@ -99,7 +101,8 @@ impl RefusedBatches {
     /// Remembers a batch that came just before its partition was hosted or led here. It counts as its
     /// producer's first.
     pub fn remember_early(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: i64) {
-        self.remember(batch.into(), true, not_leader(id), now_ms);
+        let is_first = true;
+        self.remember(batch.into(), is_first, not_leader(id), now_ms);
     }
 
     fn push(&mut self, refusal: Refusal) {
@@ -110,16 +113,19 @@ impl RefusedBatches {
         if self.refusals.len() == PRODUCERS_MAX {
             // A first batch that is overtaken is lost, so the oldest other refusal makes room. If all are
             // first ones, the oldest goes, but only for another first one.
-            match self.refusals.iter().position(|other| !other.is_first) {
-                None if !refusal.is_first => return,
-                oldest => self.refusals.remove(oldest.unwrap_or(0)),
+            let evicted = match self.refusals.iter().position(|other| !other.is_first) {
+                Some(index) => index,
+                None if refusal.is_first => 0,
+                None => return,
             };
+            self.refusals.remove(evicted);
         }
         self.refusals.push_back(refusal);
     }
 
     fn forget(&mut self, is_over: impl Fn(&Refusal) -> bool) {
         self.refusals.retain(|refusal| !is_over(refusal));
+        // With the last refusal, the error and the memory of the queue go too.
         if self.refusals.is_empty() && self.last_error.is_some() {
             *self = Self::default();
         }
@@ -142,10 +148,12 @@ impl RefusedBatches {
         overtaken.map(|refusal| refusal.batch.sequence)
     }
 
-    /// Returns the error for a batch that would leave a gap, if a refusal explains the gap.
+    /// Returns the error for a batch that would leave a gap, if a refusal explains the gap, and counts
+    /// that repeat.
     pub fn repeat_for(&mut self, batch: BatchStart) -> Option<ReplicaError> {
         let explains = |refusal: &&mut Refusal| refusal.precedes(batch) && refusal.repeats < REPEATS_MAX;
-        self.refusals.iter_mut().find(explains)?.repeats += 1;
+        let refusal = self.refusals.iter_mut().find(explains)?;
+        refusal.repeats += 1;
         self.last_error.as_deref().cloned()
     }
 }
@@ -186,7 +194,8 @@ impl EarlyBatches {
         };
         let key = (topic, name.partition, batch.producer_id);
         // There is no log to ask, so the batch counts as its producer's first.
-        let refusal = Refusal::new(batch.into(), true, now_ms);
+        let is_first = true;
+        let refusal = Refusal::new(batch.into(), is_first, now_ms);
         match self.batches.get_mut(&key) {
             Some(earlier) => earlier.renew(refusal),
             None => drop(self.batches.insert(key, refusal)),
@@ -195,11 +204,13 @@ impl EarlyBatches {
 
     /// Removes the batches of a partition that is hosted from now on.
     pub fn take(&mut self, id: &TopicIdPartition) -> RefusedBatches {
-        let (name, mut taken) = (&id.topic_partition, Vec::new());
+        let (name, mut taken) = (&id.topic_partition, Vec::<Refusal>::new());
         for topic in [TopicKey::Id(id.topic_id), TopicKey::Name(name.topic.clone())] {
             let keys = (topic.clone(), name.partition, 0)..=(topic, name.partition, i64::MAX);
             let keys = Vec::from_iter(self.batches.range(keys).map(|(key, _)| key.clone()));
-            taken.extend(keys.iter().filter_map(|key| self.batches.remove(key)));
+            for key in &keys {
+                taken.extend(self.batches.remove(key));
+            }
         }
         // A producer can have been refused under both keys, and its latest epoch counts.
         taken.sort_by_key(|refusal| refusal.batch.producer_epoch);
@@ -207,7 +218,9 @@ impl EarlyBatches {
             refusals: VecDeque::new(),
             last_error: (!taken.is_empty()).then(|| Box::new(not_leader(id))),
         };
-        taken.into_iter().for_each(|refusal| refused.push(refusal));
+        for refusal in taken {
+            refused.push(refusal);
+        }
         refused
     }
 }

@@ -3,9 +3,9 @@
 //!
 //! The records go to a *replacement* beside the old log. Until that has reached the old end, the old log
 //! stays the partition's, unchanged: it is what a restart finds, what the controller is told about and what
-//! an election gets. A replacement begins only after the present leader has found that the old log is a
-//! prefix of its own (`matched_epoch`), and it ends with that leader's epoch. So the old log has every record
-//! below the replacement's fetch offset, which the leader takes this replica to hold.
+//! an election gets. The leader takes this replica to hold every record below the replacement's fetch offset.
+//! The old log does hold those records: a replacement begins only after the present leader has found that the
+//! old log is a prefix of the leader's (`matched_epoch`), and no replacement outlasts that leader's epoch.
 //!
 //! The partition's `handover` decides when a damaged replica leaves the ISR for a repair, and when it
 //! returns.
@@ -53,7 +53,7 @@ impl Partition {
 
     /// True if the fetched records have a gap that may hide a dropped tombstone. It also keeps `first_copy`
     /// up to date: gaps are harmless while a log is copied from its start without a long pause.
-    pub(super) fn has_missed_compaction(
+    pub(super) fn check_for_missed_compaction(
         &self,
         following: &mut Following,
         log: &UnifiedLog,
@@ -87,10 +87,11 @@ impl Partition {
             let cleaned_to = log.log_dir().cleaned_to(self.topic_partition());
             has_thinned_batch(records) || cleaned_to.is_ok_and(|offset| offset.is_some())
         };
+        let is_first_copy = first_copy.on_response(leader, now_ms, config.delete_retention_ms);
+        let has_suspect_gap = !is_first_copy && has_gap(records, end_offset);
         // A large log is fetched anew only if its last write is old enough for a tombstone to have expired
         // since.
-        let has_missed = !first_copy.goes_on(leader, now_ms, config.delete_retention_ms)
-            && has_gap(records, end_offset)
+        let has_missed = has_suspect_gap
             && (config.is_compacted() || was_compacted())
             && may_hide_deletions(log.size_in_bytes(), age_ms(), config.delete_retention_ms);
         // The first copy ends with an empty response at the high watermark. That offset alone would not do:
@@ -106,7 +107,8 @@ impl Partition {
         following: &mut Following,
     ) -> Result<(), ReplicaError> {
         self.discard_replacement(following);
-        self.begin_replacement(following, false)?;
+        let is_repair = false;
+        self.begin_replacement(following, is_repair)?;
         following.first_copy.on_new_attempt();
         Ok(())
     }
@@ -142,43 +144,56 @@ impl Partition {
         applied: Result<(), ReplicaError>,
     ) -> Result<(), ReplicaError> {
         let is_repairing = self.handover.lock().is_repairing();
-        let advanced = match (&following.replacement, &applied) {
-            (None, _) if is_repairing && following.matched_epoch == Some(update.leader_epoch) => {
-                self.begin_replacement(following, true)
-            }
-            (None, _) => Ok(()),
-            (Some(replacement), _) if replacement.is_repair && !is_repairing => {
-                self.discard_replacement(following);
-                Ok(())
-            }
-            // The error discards the replacement below, because a second copy must not keep the disk full for
-            // all other partitions.
-            (Some(_), Err(ReplicaError::Log(error))) if error.is_no_space() => applied.clone(),
-            (Some(replacement), _) => {
-                let end_offset = replacement.log.log_end_offset();
-                if update.fetch_offset.is_some_and(|offset| offset < end_offset) {
-                    self.handover.lock().on_repair_progress(self.context.now_ms());
-                }
-                match end_offset >= self.log.load().log_end_offset() {
-                    true => self.swap_in_replacement(following),
-                    false => Ok(()),
-                }
-            }
-        };
+        let advanced = self.step_replacement(following, update, &applied, is_repairing);
         if let Err(error) = &advanced {
             self.discard_replacement(following);
             if is_repairing {
-                tracing::warn!(partition = %self.topic_partition(), %error, "the repair of the log is put off");
-                let (mut handover, now_ms) = (self.handover.lock(), self.context.now_ms());
-                match error {
-                    ReplicaError::Log(error) if error.is_no_space() => {
-                        handover.on_repair_without_space(now_ms)
-                    }
-                    _ => handover.on_repair_failed(now_ms),
-                }
+                self.put_off_repair(error);
             }
         }
         advanced.and(applied)
+    }
+
+    /// Does the work of `advance_replacement`, which discards the replacement if this returns an error.
+    fn step_replacement(
+        &self,
+        following: &mut Following,
+        update: &LogUpdate,
+        applied: &Result<(), ReplicaError>,
+        is_repairing: bool,
+    ) -> Result<(), ReplicaError> {
+        let Some(replacement) = &following.replacement else {
+            if is_repairing && following.matched_epoch == Some(update.leader_epoch) {
+                self.begin_replacement(following, is_repairing)?;
+            }
+            return Ok(());
+        };
+        if replacement.is_repair && !is_repairing {
+            self.discard_replacement(following);
+            return Ok(());
+        }
+        // A second copy must not keep the disk full for all other partitions.
+        if matches!(applied, Err(ReplicaError::Log(error)) if error.is_no_space()) {
+            return applied.clone();
+        }
+        let end_offset = replacement.log.log_end_offset();
+        let has_grown = update.fetch_offset.is_some_and(|offset| offset < end_offset);
+        if has_grown {
+            self.handover.lock().on_repair_progress(self.context.now_ms());
+        }
+        if end_offset >= self.log.load().log_end_offset() {
+            self.swap_in_replacement(following)?;
+        }
+        Ok(())
+    }
+
+    fn put_off_repair(&self, error: &ReplicaError) {
+        tracing::warn!(partition = %self.topic_partition(), %error, "the repair of the log is put off");
+        let (mut handover, now_ms) = (self.handover.lock(), self.context.now_ms());
+        match error {
+            ReplicaError::Log(error) if error.is_no_space() => handover.on_repair_without_space(now_ms),
+            _ => handover.on_repair_failed(now_ms),
+        }
     }
 
     fn swap_in_replacement(&self, following: &mut Following) -> Result<(), ReplicaError> {
@@ -186,13 +201,15 @@ impl Partition {
             return Ok(());
         };
         // Without compaction a gap may mean that the leader has lost records which the old log still has.
+        // The old log is then kept for the operator, as a stray.
         let keeps_old = replacement.has_gap && !old.config().is_compacted();
         self.context
             .logs
             .swap_in_replacement(&old, &replacement.log, keeps_old)?;
         self.swap_log(replacement.log.clone());
         following.replacement = None;
-        // The mirror passed the old log's appends on to its copy in another log directory.
+        // During a move between log directories, the mirror passes appends on to a copy of the old log. That
+        // log is gone, so the mirror ends.
         *self.mirror.lock() = None;
         self.handover.lock().on_repaired();
         self.context.check_requested.notify_one();

@@ -18,7 +18,8 @@ impl Partition {
     pub(super) fn fetch_remote(
         &self,
         log: &UnifiedLog,
-        (params, offset): (&FetchParams, i64),
+        params: &FetchParams,
+        offset: i64,
         limits: ReadLimits,
         waker: Option<&Waker>,
     ) -> Option<PartitionRead> {
@@ -34,13 +35,8 @@ impl Partition {
             return Some(read);
         }
         let own_waker = Waker::from(self.waiters.clone());
-        match tiering.fetch(
-            (self.id.key(), log),
-            offset,
-            params.isolation,
-            limits,
-            waker.unwrap_or(&own_waker),
-        ) {
+        let waker = waker.unwrap_or(&own_waker);
+        match tiering.fetch((self.id.key(), log), offset, params.isolation, limits, waker) {
             RemoteFetch::Records(slice, aborted) => {
                 (read.data.records, read.data.aborted_transactions) = (vec![slice], aborted);
                 return Some(read);
@@ -64,44 +60,48 @@ impl Partition {
     /// The last offset in remote storage, or the first that waits for its copy. As in Kafka, it is -1 if
     /// there is none or the topic is not tiered.
     pub(super) fn tiered_offset(&self, log: &UnifiedLog, spec: OffsetSpec) -> Result<i64, ReplicaError> {
-        let Some(tiering) = self.context.tiering.get().filter(|_| log.tier_policy().is_some()) else {
+        let (Some(tiering), Some(_)) = (self.context.tiering.get(), log.tier_policy()) else {
             return Ok(-1);
         };
-        let end = tiering
+        // Until the catalog is known, the answer is an error. Then `remote_end` is the offset after the last
+        // remote record, or `None` if there is no such record.
+        let remote_end = tiering
             .remote_end(self.id.key(), log)
             .ok_or_else(|| self.offset_not_available())?;
+        if matches!(spec, OffsetSpec::LatestTiered) {
+            return Ok(remote_end.map_or(-1, |end| end - 1));
+        }
         let start = log.log_start_offset();
-        // `end` is the offset after the last remote record. The other spec is `EarliestPendingUpload`.
-        Ok(match (spec, end) {
-            (OffsetSpec::LatestTiered, end) => end.unwrap_or(0) - 1,
-            (_, Some(end)) => end.max(start),
-            (_, None) if start == log.local_log_start_offset() => start,
-            (_, None) => -1,
+        Ok(match remote_end {
+            Some(end) => end.max(start),
+            None if start == log.local_log_start_offset() => start,
+            // The log begins below its local segments, but the catalog shows none of those records.
+            None => -1,
         })
     }
 
-    /// Turns `offset`, the first that waits for its copy, into the answer to another broker, which acts on
-    /// it. A follower skips the records below it, so it is capped at the end of what remote storage has of
-    /// this log. A leader takes -1 for a promise that no segment leaves this disk because of its copy, so a
-    /// log that is still tiered answers with an error in place of -1.
+    /// Turns `offset`, the first that waits for its copy, into the answer that another broker acts on:
+    /// - A follower skips the records below it. So it is capped at the end of what remote storage has.
+    /// - A leader that switches tiering off takes -1 for a promise that this replica no longer deletes local
+    ///   segments that were copied. So a log that is still tiered answers with an error in place of -1.
     pub(super) fn pending_upload_for_broker(
         &self,
         log: &UnifiedLog,
         offset: i64,
     ) -> Result<i64, ReplicaError> {
-        match offset {
-            ..0 if log.tier_policy().is_some() || log.tiered_since().is_some() => {
-                Err(self.offset_not_available())
-            }
-            _ => Ok(offset.min(log.tiered_end().max(log.local_log_start_offset()))),
+        if offset < 0 && (log.tier_policy().is_some() || log.tiered_since().is_some()) {
+            return Err(self.offset_not_available());
         }
+        let stored_end = log.tiered_end().max(log.local_log_start_offset());
+        Ok(offset.min(stored_end))
     }
 
     /// Notes whether another replica has records that neither this one nor remote storage has. If so, this
     /// one counts as damaged: the next periodic check makes it give up any leadership, and fetch its log
     /// anew.
     pub(in crate::replica) fn set_lacks_records(&self, log: &UnifiedLog, lacks: bool) {
-        if log.set_lacks_records(lacks) && lacks {
+        let has_changed = log.set_lacks_records(lacks);
+        if has_changed && lacks {
             tracing::warn!(
                 "{}: another replica has records on its disk that neither this one nor remote storage has",
                 self.topic_partition()
@@ -117,17 +117,19 @@ impl Partition {
         let (log, node_id) = (self.log(), self.context.node_id);
         let is_alone = registration.leader == node_id && registration.isr == [node_id];
         let may_be_short = log.log_start_offset() == log.log_end_offset() || !log.has_survived_whole();
-        is_alone
-            && registration.leader_epoch > 0
-            && may_be_short
-            && !self.has_led.load(Ordering::Relaxed)
-            && self.updating.lock().matched_epoch.is_none()
-            && log.tier_policy().is_some()
-            && self
-                .context
+        // In epoch 0 the partition has had no earlier leader epoch, in which records could have been copied.
+        let is_later_epoch = registration.leader_epoch > 0;
+        let is_at_risk = is_alone && is_later_epoch && may_be_short;
+        let is_checked =
+            || self.has_led.load(Ordering::Relaxed) || self.updating.lock().matched_epoch.is_some();
+        let has_catalog = || {
+            self.context
                 .tiering
                 .get()
                 .is_some_and(|tiering| tiering.has_catalog())
+        };
+        let store_may_have_records = || log.tier_policy().is_some() && has_catalog();
+        is_at_risk && !is_checked() && store_may_have_records()
     }
 
     /// True while this replica of a tiered topic has records and is due to lead, but has not led since the
@@ -139,6 +141,8 @@ impl Partition {
         is_next_leader && has_records && !self.has_led.load(Ordering::Relaxed) && log.tier_policy().is_some()
     }
 
+    /// True while this replica's leadership is put off because `must_ask_store` held. The wait ends in
+    /// `lead_after_remote_storage`, or when newer metadata gives the replica a role.
     pub(in crate::replica) fn waits_for_store(&self) -> bool {
         self.awaited_leadership.lock().is_some() && self.stopped.get().is_none()
     }
@@ -152,7 +156,7 @@ impl Partition {
     ) -> Result<(), LogError> {
         let _role = self.lock_role();
         let awaited = self.awaited_leadership.lock().clone();
-        let Some(registration) = awaited.filter(|_| self.stopped.get().is_none()) else {
+        let (Some(registration), None) = (awaited, self.stopped.get()) else {
             return Ok(());
         };
         self.list_for_check();
@@ -170,7 +174,8 @@ impl Partition {
         self.take_role(&registration)
     }
 
-    /// Completes a search by time whose result on disk is `local`.
+    /// Completes a search by time whose result on disk is `local`. A match in remote storage comes earlier in
+    /// the log, so it replaces `local`.
     pub(in crate::replica) async fn search_remote(
         &self,
         spec: OffsetSpec,
@@ -181,10 +186,10 @@ impl Partition {
             return Ok(local);
         };
         let log = self.log();
-        let found = tiering
-            .search((self.id.key(), &log), spec, local.map(|it| it.timestamp))
-            .await;
-        let Some(found) = found.ok_or_else(|| self.offset_not_available())? else {
+        let local_timestamp = local.map(|found| found.timestamp);
+        let searched = tiering.search((self.id.key(), &log), spec, local_timestamp).await;
+        let earlier_record = searched.ok_or_else(|| self.offset_not_available())?;
+        let Some(found) = earlier_record else {
             return Ok(local);
         };
         let is_visible =
@@ -199,9 +204,11 @@ impl Partition {
     /// Does nothing unless this broker still leads in that epoch.
     pub(in crate::replica) fn raise_log_start(&self, leader_epoch: i32, offset: i64) -> Result<(), LogError> {
         let _role = self.role.read();
-        // With `true`, the check also requires this broker to be the leader.
-        let leads = self.checked_state(Some(leader_epoch), true).is_ok();
-        if leads && self.log().maybe_increment_log_start_offset(offset)? {
+        if self.leader_state_in_epoch(Some(leader_epoch)).is_err() {
+            return Ok(());
+        }
+        let has_risen = self.log().maybe_increment_log_start_offset(offset)?;
+        if has_risen {
             self.waiters.wake_followers();
         }
         Ok(())
@@ -215,7 +222,7 @@ impl Partition {
         beginning: &LocalBeginning,
     ) -> Result<(), ReplicaError> {
         let (_role, following) = (self.role.read(), self.updating.lock());
-        let is_leader = self.checked_state(Some(leader_epoch), false)?.is_leader();
+        let is_leader = self.state_in_epoch(leader_epoch)?.is_leader();
         let log = self.growing_log(&following);
         if is_leader || self.stopped.get().is_some() || log.log_end_offset() >= beginning.offset {
             return Ok(());

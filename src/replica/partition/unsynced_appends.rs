@@ -1,10 +1,10 @@
 //! The appends of a leader that `flush.messages` has yet to sync. No consumer may see their records, even if
-//! all followers have them. The threads that sync bound their number.
+//! all followers have them. The number of these appends is bounded by the number of threads that sync.
 //!
 //! `role` is the partition's lock that appends share, and that a change of leadership takes exclusively. A
-//! write and its sync can run on different threads, so `role` is free in between. Whoever takes it
-//! exclusively syncs first. Otherwise a former leader could report unsynced records as replicated, or a
-//! position from before a truncation could become the high watermark.
+//! write and its sync can run on different threads, so `role` is free in between. Whoever takes `role`
+//! exclusively must therefore sync first. Otherwise a former leader could report unsynced records as
+//! replicated, or a position from before a truncation could become the high watermark.
 
 use std::sync::Arc;
 
@@ -43,14 +43,18 @@ impl UnsyncedAppends {
 
     /// The part of the log up to `log_end` that no append holds back.
     pub(super) fn limit(&self, log_end: LogOffsetMetadata) -> LogOffsetMetadata {
-        let lower = |one, other| std::cmp::min_by_key(one, other, |it: &LogOffsetMetadata| it.message_offset);
-        let appends = self.0.lock();
-        appends.log_ends.iter().map(|(_, end)| *end).fold(log_end, lower)
+        let mut lowest = log_end;
+        for (_, end) in &self.0.lock().log_ends {
+            if end.message_offset < lowest.message_offset {
+                lowest = *end;
+            }
+        }
+        lowest
     }
 }
 
-/// An append that is written. The high watermark stays below it until [`Partition::sync`] gets this. If that
-/// never happens, as after a panic, it stays there until the next `lock_role`.
+/// An append that is written but not synced. It holds the high watermark back until it is passed to
+/// [`Partition::sync`]. If that never happens, as after a panic, the next `lock_role` ends the hold.
 #[must_use]
 pub(crate) struct DueSync {
     pub(super) log: Arc<UnifiedLog>,
@@ -65,19 +69,24 @@ impl Partition {
         self.list_for_check();
         let synced = due.log.flush_if_due();
         self.unsynced.remove(due.number);
-        synced.inspect(|()| self.raise_and_announce_high_watermark())
+        synced?;
+        self.raise_and_announce_high_watermark();
+        Ok(())
     }
 
-    /// True if a write may have to wait for a sync: that of `lock_role`, or that of the future log
-    /// (`mirror`), which gets each append too while the replica moves to another log directory.
+    /// True if a write may have to wait for a sync. That is so while `lock_role`, which syncs, holds `role`.
+    /// It is also so while the replica moves to another log directory: the future log (`mirror`) then gets
+    /// each append too, and may sync it.
     pub(crate) fn may_sync_in_write(&self) -> bool {
-        self.role.try_read().is_none() || self.mirror.try_lock().is_none_or(|mirror| mirror.is_some())
+        let may_have_mirror = || self.mirror.try_lock().is_none_or(|mirror| mirror.is_some());
+        self.role.try_read().is_none() || may_have_mirror()
     }
 
     /// Takes `role` exclusively, with no append left half done.
     pub(super) fn lock_role(&self) -> RwLockWriteGuard<'_, ()> {
         let role = self.role.write();
-        if !std::mem::take(&mut self.unsynced.0.lock().log_ends).is_empty() {
+        let unsynced = std::mem::take(&mut self.unsynced.0.lock().log_ends);
+        if !unsynced.is_empty() {
             // After a failure the directory is offline, and each append gets the error from its own sync.
             if self.log().flush_if_due().is_ok() {
                 self.raise_and_announce_high_watermark();

@@ -8,8 +8,8 @@
 //! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
 //! *privileged*: they can evict those of consumers.
 //!
-//! The public methods take and return whole lists. The node takes the same steps one partition at a time
-//! (`open_fetch`), and a test compares the two.
+//! The public methods take and return whole lists of partitions. A running node takes the same steps one
+//! partition at a time, in `open_fetch`. A test checks that both ways give the same results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -161,13 +161,21 @@ struct FetchSession {
     idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
 }
 
-/// Whether a session is privileged, its size and its id. The lowest key is evicted first, so consumers go
-/// before followers, and small sessions before large ones.
-type EvictableKey = (bool, usize, i32);
+/// The lowest key is evicted first, so consumers go before followers, and small sessions before large ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct EvictableKey {
+    privileged: bool,
+    size: usize,
+    id: i32,
+}
 
 impl FetchSession {
     fn evictable_key(&self) -> EvictableKey {
-        (self.privileged, self.cached_size, self.id)
+        EvictableKey {
+            privileged: self.privileged,
+            size: self.cached_size,
+            id: self.id,
+        }
     }
 }
 
@@ -178,8 +186,11 @@ pub struct FetchSessionShard {
     first_id: i32,
     id_range: i32,
     sessions: OwnKeyMap<i32, FetchSession>,
+    /// The time of each session's last use, and its id.
     last_used: BTreeSet<(i64, i32)>,
+    /// The sessions that were older than `MIN_EVICTION_MS` at their last use.
     evictable_by_all: BTreeSet<EvictableKey>,
+    /// The same, and all sessions of consumers.
     evictable_by_privileged: BTreeSet<EvictableKey>,
     partitions: usize,
     evictions: u64,
@@ -238,8 +249,8 @@ impl FetchSessionShard {
             Ok(FetchKind::Incremental { epoch }) => {
                 let mut partitions = Vec::new();
                 if let Some(all) = self.partitions_mut(metadata.session_id) {
-                    all.for_each_active(topic_name, |it| {
-                        partitions.push((it.partition.clone(), it.request))
+                    all.for_each_active(topic_name, |cached| {
+                        partitions.push((cached.partition.clone(), cached.request))
                     });
                 }
                 FetchContext::Incremental {
@@ -268,7 +279,11 @@ impl FetchSessionShard {
             });
         }
         self.check(request.metadata, request.uses_topic_ids)?;
-        if !request.requested.iter().all(|(it, _)| it.is_cacheable()) {
+        if !request
+            .requested
+            .iter()
+            .all(|(partition, _)| partition.is_cacheable())
+        {
             return Err(self.evict_oversized(session_id));
         }
         let session = self
@@ -294,7 +309,8 @@ impl FetchSessionShard {
             self.remove(session_id);
             return Ok(FetchKind::Sessionless);
         }
-        if self.partitions - session.cached_size + partitions.len() > SHARD_PARTITIONS_MAX {
+        let in_other_sessions = self.partitions - session.cached_size;
+        if in_other_sessions + partitions.len() > SHARD_PARTITIONS_MAX {
             return Err(self.evict_oversized(session_id));
         }
         let epoch = next_epoch(session.epoch);
@@ -309,7 +325,7 @@ impl FetchSessionShard {
     }
 
     /// Like `partitions_mut`, for the response to the request that has given the session its `epoch`. It
-    /// fails if another request has advanced the session in the meantime.
+    /// returns `Ok(None)` if the session is gone, and fails if another request has advanced the session.
     pub(super) fn partitions_at(
         &mut self,
         session_id: i32,
@@ -359,10 +375,14 @@ impl FetchSessionShard {
         if self.partitions + answers.len() > SHARD_PARTITIONS_MAX || !answers.iter().all(is_cacheable) {
             return INVALID_SESSION_ID;
         }
-        // The new session competes with the key that it would have. It has no id yet, so 0 stands in.
-        let room = self.sessions.len() < self.slots
-            || self.try_evict(privileged, (privileged, answers.len(), 0), now_ms);
-        if !room {
+        // The new session competes with the key that it would have. It has no id yet.
+        let key = EvictableKey {
+            privileged,
+            size: answers.len(),
+            id: INVALID_SESSION_ID,
+        };
+        let is_full = self.sessions.len() >= self.slots;
+        if is_full && !self.try_evict(key, now_ms) {
             return INVALID_SESSION_ID;
         }
         let mut partitions = SessionPartitions::default();
@@ -386,8 +406,9 @@ impl FetchSessionShard {
         id
     }
 
-    /// Removes from `answers` the partitions without news, and returns the answers that may be parked. This
-    /// fails if another request has advanced the session beyond `epoch` in the meantime.
+    /// Leaves in `answers` only those with news, and notes that the fetcher gets them. Returns the *quiet*
+    /// answers, which tell at most offsets, so that the caller may park their partitions. If another request
+    /// has advanced the session beyond `epoch` in the meantime, this empties `answers` and fails.
     pub fn finish_incremental(
         &mut self,
         session_id: i32,
@@ -395,16 +416,23 @@ impl FetchSessionShard {
         answers: &mut Vec<SessionResponse>,
     ) -> Result<Vec<SessionResponse>, SessionError> {
         let mut quiet = Vec::new();
-        let partitions = self.partitions_at(session_id, epoch);
-        // If the session was evicted during the request, the response holds all that was read, as in Kafka.
-        let Some(partitions) = partitions.inspect_err(|_| answers.clear())? else {
-            return Ok(quiet);
+        let partitions = match self.partitions_at(session_id, epoch) {
+            Ok(Some(partitions)) => partitions,
+            // The session was evicted during the request. The response holds all that was read, as in Kafka.
+            Ok(None) => return Ok(quiet),
+            Err(error) => {
+                answers.clear();
+                return Err(error);
+            }
         };
         answers.retain(|answer| {
             let Some(number) = partitions.number_if_active(&answer.partition) else {
                 return true;
             };
-            quiet.extend(is_quiet(&answer.data).then(|| answer.clone()));
+            if is_quiet(&answer.data) {
+                quiet.push(answer.clone());
+            }
+            // This notes that the fetcher gets the answer, and returns whether that is news.
             partitions.tell(number, &answer.data)
         });
         Ok(quiet)
@@ -444,12 +472,14 @@ impl FetchSessionShard {
         let Some(partitions) = self.partitions_mut(session_id) else {
             return Vec::new();
         };
-        let unpark = |&(topic_id, index): &PartitionKey| {
-            let number = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))?;
-            let cached = partitions.unpark(number)?;
-            Some((cached.place, (cached.partition.clone(), cached.request)))
-        };
-        let by_place = BTreeMap::from_iter(keys.iter().filter_map(unpark));
+        let mut by_place = BTreeMap::new();
+        for &(topic_id, index) in keys {
+            if let Some(number) = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))
+                && let Some(cached) = partitions.unpark(number)
+            {
+                by_place.insert(cached.place, (cached.partition.clone(), cached.request));
+            }
+        }
         by_place.into_values().collect()
     }
 
@@ -460,7 +490,8 @@ impl FetchSessionShard {
     }
 
     pub(in crate::replica) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
-        Some(self.sessions.get(&session_id)?.idle.as_ref()?.0.clone())
+        let AssertUnwindSafe(idle) = self.sessions.get(&session_id)?.idle.as_ref()?;
+        Some(idle.clone())
     }
 
     fn new_session_id(&self, random: &mut dyn FnMut() -> u32) -> i32 {
@@ -474,20 +505,20 @@ impl FetchSessionShard {
 
     /// A new session evicts one that has long been unused, an unprivileged one if it is privileged itself, or
     /// a smaller one that is older than `MIN_EVICTION_MS`.
-    fn try_evict(&mut self, privileged: bool, key: EvictableKey, now_ms: i64) -> bool {
+    fn try_evict(&mut self, key: EvictableKey, now_ms: i64) -> bool {
         let Some(&(last_used_ms, oldest)) = self.last_used.first() else {
             return false;
         };
         let victim = if now_ms - last_used_ms > MIN_EVICTION_MS {
             oldest
         } else {
-            let evictable = if privileged {
+            let evictable = if key.privileged {
                 &self.evictable_by_privileged
             } else {
                 &self.evictable_by_all
             };
             match evictable.first() {
-                Some(first) if key >= *first => first.2,
+                Some(first) if key >= *first => first.id,
                 _ => return false,
             }
         };
@@ -523,8 +554,8 @@ impl FetchSessionShard {
         let before_ms = std::mem::replace(&mut session.last_used_ms, now_ms);
         let is_new = !self.last_used.remove(&(before_ms, session_id));
         self.last_used.insert((now_ms, session_id));
-        let [was_old_enough, old_enough] =
-            [before_ms, now_ms].map(|ms| ms - session.created_ms > MIN_EVICTION_MS);
+        let was_old_enough = before_ms - session.created_ms > MIN_EVICTION_MS;
+        let old_enough = now_ms - session.created_ms > MIN_EVICTION_MS;
         // Most requests change nothing by which a session is evictable.
         if !is_new && old_enough == was_old_enough && session.cached_size == session.partitions.len() {
             return;

@@ -39,8 +39,8 @@ impl FetchSessionCache {
         answers: &[SessionResponse],
         now_ms: i64,
     ) -> i32 {
-        let mut shard =
-            self.shards[self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len()].lock();
+        let index = self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len();
+        let mut shard = self.shards[index].lock();
         let (is_follower, mut random) = (params.is_from_follower(), || fastrand::u32(..));
         let session_id = shard.maybe_create(is_follower, uses_topic_ids, answers, &mut random, now_ms);
         if session_id != INVALID_SESSION_ID {
@@ -51,10 +51,14 @@ impl FetchSessionCache {
 
     /// The numbers of sessions, of their partitions, and of evictions so far.
     pub(in crate::replica) fn counts(&self) -> (usize, usize, u64) {
-        let counts = self.shards.iter().map(|shard| shard.lock().counts());
-        counts.fold((0, 0, 0), |sum, one| {
-            (sum.0 + one.0, sum.1 + one.1, sum.2 + one.2)
-        })
+        let (mut sessions, mut partitions, mut evictions) = (0, 0, 0);
+        for shard in &self.shards {
+            let (shard_sessions, shard_partitions, shard_evictions) = shard.lock().counts();
+            sessions += shard_sessions;
+            partitions += shard_partitions;
+            evictions += shard_evictions;
+        }
+        (sessions, partitions, evictions)
     }
 
     /// The partitions without news, which the session's fetches skip.

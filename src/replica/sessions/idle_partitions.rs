@@ -19,10 +19,10 @@
 //! A follower's request also counts as a fetch of its parked partitions, so that it stays in their ISRs
 //! (`idle_fetches`).
 //!
-//! The lock of the parked partitions is taken before that of the session's shard, and is held from the look
-//! at the session's epoch to the end of a step. So a request changes nothing once a later request of
-//! its session has arrived. Parking also takes the locks of a partition that no file work holds, and those
-//! come after the shard's.
+//! The order of locks is `parked`, the session's shard, and then the locks of a partition. Of the last,
+//! parking takes only those that are never held during file work. A request holds `parked` from its check of
+//! the session's epoch until it has made its changes. So a request changes nothing once a later request of
+//! its session has arrived.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -45,7 +45,7 @@ use crate::security::Principal;
 use crate::security::acl::AccessControlEntry;
 use crate::shared_map::SharedMap;
 
-/// The end of a large fetch lets other sessions have their shard after this many partitions.
+/// While a large fetch finishes, it lets other sessions have the shard's lock after this many partitions.
 const PARTITIONS_A_STEP: usize = 256;
 
 /// Who has sent a fetch.
@@ -92,12 +92,15 @@ impl SessionReader {
         let (params, Some(access)) = (&self.params, &self.access) else {
             return false;
         };
-        (params.replica_id, params.replica_epoch) == (other.replica_id, other.replica_epoch)
-            && (params.isolation, params.allow_follower) == (other.isolation, other.allow_follower)
-            && params.rack == other.rack
-            && (&access.principal, access.address) == (sender.principal, sender.address)
-            && Arc::ptr_eq(&access.brokers, &sender.image.cluster.brokers)
-            && access.acls.is_clone_of(&sender.image.acls.by_id)
+        let is_same_replica =
+            (params.replica_id, params.replica_epoch) == (other.replica_id, other.replica_epoch);
+        let reads_alike = (params.isolation, params.allow_follower)
+            == (other.isolation, other.allow_follower)
+            && params.rack == other.rack;
+        let is_same_client = (&access.principal, access.address) == (sender.principal, sender.address);
+        let has_same_metadata = Arc::ptr_eq(&access.brokers, &sender.image.cluster.brokers)
+            && access.acls.is_clone_of(&sender.image.acls.by_id);
+        is_same_replica && reads_alike && is_same_client && has_same_metadata
     }
 }
 
@@ -113,30 +116,34 @@ struct ParkedPartitions {
     by_number: OwnKeyMap<PartitionNumber, ParkedPartition>,
     /// The epoch that the session's newest request has given it.
     epoch: i32,
-    /// It gets the same answers as the sender of that request. Its limits and times may be older ones.
+    /// Equal to the sender of that request in all that decides an answer. Its limits and times may be older.
     reader: SessionReader,
     /// The memory of the last request, for the next.
     spare: FetchWork,
 }
 
 impl ParkedPartitions {
-    /// Ends the watches of these partitions, and shows `on_unparked` those that were parked.
+    /// Ends the watches of these partitions, and shows `on_unparked` those that were parked. Returns false
+    /// if the session is gone.
     fn unpark(
         &mut self,
-        (shard, session_id): (&mut FetchSessionShard, i32),
+        shard: &mut FetchSessionShard,
+        session_id: i32,
         numbers: &[PartitionNumber],
         mut on_unparked: impl FnMut(&CachedPartition),
-    ) -> Option<()> {
+    ) -> bool {
         for number in numbers {
             self.by_number.remove(number);
         }
-        let partitions = shard.partitions_mut(session_id)?;
+        let Some(partitions) = shard.partitions_mut(session_id) else {
+            return false;
+        };
         for number in numbers {
             if let Some(cached) = partitions.unpark(*number) {
                 on_unparked(cached);
             }
         }
-        Some(())
+        true
     }
 }
 
@@ -183,7 +190,7 @@ impl IdlePartitions {
     pub fn unpark(&self, manager: &ReplicaManager) -> Vec<(SessionPartition, FetchPartition)> {
         let (mut parked, mut by_place) = (self.parked.lock(), BTreeMap::new());
         let mut shard = manager.fetch_sessions().shard_of(self.session_id);
-        parked.unpark((&mut shard, self.session_id), &self.changed.take(), |cached| {
+        parked.unpark(&mut shard, self.session_id, &self.changed.take(), |cached| {
             by_place.insert(cached.place, (cached.partition.clone(), cached.request));
         });
         self.last_request.advance(manager.context.now_ms());
@@ -203,6 +210,22 @@ impl IdlePartitions {
                 self.park_if_unchanged(&mut parked, &mut shard, manager, answer, number);
             }
         }
+    }
+
+    /// Unparks the partitions that have had an event, or all if the same request could now get other answers.
+    fn unpark_outdated(
+        &self,
+        parked: &mut ParkedPartitions,
+        shard: &mut FetchSessionShard,
+        params: &FetchParams,
+        sender: FetchSender<'_>,
+    ) {
+        let mut numbers = self.changed.take();
+        if !parked.reader.gets_same_answers_as(params, sender) {
+            numbers = parked.by_number.keys().copied().collect();
+            parked.reader = SessionReader::new(params, sender);
+        }
+        parked.unpark(shard, self.session_id, &numbers, |_| {});
     }
 
     fn park_if_unchanged(
@@ -274,21 +297,15 @@ impl ReplicaManager {
         let idle = shard
             .idle_partitions(session_id)
             .ok_or(SessionError::IdNotFound)?;
-        // The shard's lock comes second, so it is given up if this one has to be waited for. That happens
-        // only if two requests of the session overlap.
+        // By the order of locks, `parked` must not be waited for while the shard is held. So the shard is
+        // released for such a wait, which happens only if two requests of the session overlap.
         let mut parked = match idle.parked.try_lock() {
             Some(parked) => parked,
             None => MutexGuard::unlocked(&mut shard, || idle.parked.lock()),
         };
         shard.check(request.metadata, request.uses_topic_ids)?;
-        // The partitions are unparked that have had an event or that the request names. All are if the same
-        // request could now get other answers.
-        let mut numbers = idle.changed.take();
-        if !parked.reader.gets_same_answers_as(params, sender) {
-            numbers = parked.by_number.keys().copied().collect();
-            parked.reader = SessionReader::new(params, sender);
-        }
-        parked.unpark((&mut shard, session_id), &numbers, |_| {});
+        idle.unpark_outdated(&mut parked, &mut shard, params, sender);
+        // The shard unparks the partitions that the request names, and the closure ends their watches.
         let kind = shard.apply(request, &mut |number| drop(parked.by_number.remove(&number)))?;
         let (FetchKind::Incremental { epoch }, Some(partitions)) = (kind, shard.partitions_mut(session_id))
         else {
@@ -335,10 +352,14 @@ impl SessionFetch {
         self.has_parked
     }
 
-    /// Lets the parked partitions wake `waiter`. Returns `None` if the fetch must call `add_changed` first.
+    /// Lets the parked partitions wake `waiter`. Returns `None` if a parked partition has had an event
+    /// already, or if a later request has arrived. The fetch must then call `add_changed` and not sleep.
     pub(in crate::replica) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
         let parked = self.idle.parked.lock();
-        (parked.epoch == self.epoch).then(|| self.idle.changed.forward_to(waiter))?
+        if parked.epoch != self.epoch {
+            return None;
+        }
+        self.idle.changed.forward_to(waiter)
     }
 
     /// Adds the parked partitions that have had an event since the request arrived, and keeps the session's
@@ -357,12 +378,12 @@ impl SessionFetch {
             return true;
         }
         let mut shard = manager.fetch_sessions().shard_of(session_id);
-        let unparked = parked.unpark((&mut shard, session_id), &numbers, |it| {
-            partitions.push(unread(it))
+        let has_session = parked.unpark(&mut shard, session_id, &numbers, |cached| {
+            partitions.push(unread(cached))
         });
         drop(shard);
         partitions.sort_unstable_by_key(|fetched| fetched.place);
-        unparked.is_some()
+        has_session
     }
 
     /// Removes from `partitions` those without news, notes in the session what the response tells of the
@@ -374,6 +395,7 @@ impl SessionFetch {
     ) -> Result<(), SessionError> {
         let (mut parked, session_id) = (self.idle.parked.lock(), self.session_id());
         let mut shard = manager.fetch_sessions().shard_of(session_id);
+        // This fails if a later request has advanced the session.
         shard.partitions_at(session_id, self.epoch)?;
         let mut done = 0;
         partitions.retain(|FetchedPartition { answer, place, .. }| {

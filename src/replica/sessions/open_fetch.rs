@@ -1,8 +1,8 @@
-//! Takes a fetch through its session: it opens, reads and finishes, with or without a session.
+//! Takes a fetch, with or without a session, through its steps: `open`, `refuse`, `read` and `finish`.
 //!
-//! Between these steps the caller authorizes the partitions and charges its quotas. A session must not learn
-//! of a response that a quota withholds. All steps work on one list of partitions, whose memory a session
-//! keeps for its next request.
+//! The caller authorizes the partitions in `refuse`. It charges its quotas before `finish`, because a session
+//! must not learn of a response that a quota withholds. All steps work on one list of partitions, whose
+//! memory a session keeps for its next request.
 
 use super::fetch_session::{
     FetchKind, INVALID_SESSION_ID, SHARD_PARTITIONS_MAX, SessionError, SessionPartition, SessionRequest,
@@ -22,7 +22,7 @@ pub(crate) struct OpenFetch<'a> {
     /// Only an incremental fetch has a session yet.
     session: Option<SessionFetch>,
     work: FetchWork,
-    /// These are not read.
+    /// The partitions that `refuse` has taken out of `work`. `read` puts them back, unread, at the end.
     refused: Vec<FetchedPartition>,
 }
 
@@ -74,13 +74,14 @@ impl<'a> OpenFetch<'a> {
         };
         self.refused
             .extend(self.work.partitions.extract_if(.., is_refused));
+        // `refused` has memory of its own, so the list gives back the room of the partitions that have left.
         if !self.refused.is_empty() {
             self.work.partitions.shrink_to_fit();
         }
     }
 
-    /// True if some partition was not refused. The *parked* ones count too, which the session skips until
-    /// they have news.
+    /// True if some partition was not refused. *Parked* partitions count too. They belong to the session, but
+    /// are left out of the list until they have news.
     pub fn has_partitions(&self) -> bool {
         !self.work.partitions.is_empty() || self.session.as_ref().is_some_and(SessionFetch::has_parked)
     }

@@ -16,12 +16,14 @@ use crate::replica::{FetchPartition, FetchPartitionData};
 /// No two partitions of a session ever get the same number.
 pub(in crate::replica) type PartitionNumber = u64;
 
-/// The broker chooses the keys of such a map, so a quick hash is safe. A client's keys need the default one.
+/// A map with a quick hash, for keys that the broker chooses. Keys that a client chooses need the default
+/// hash, which resists deliberate collisions.
 pub(super) type OwnKeyMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Places are ordered as the session reads their partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::replica) struct SessionPlace {
+    /// A partition that moves to the end of the order gets a turn above all others.
     turn: u64,
     pub number: PartitionNumber,
 }
@@ -55,8 +57,8 @@ impl ToldOffsets {
         log_start_offset: -1,
     };
 
-    /// A fetcher ignores the offsets beside an error or a divergence. The -1 makes the next response repeat
-    /// them.
+    /// A fetcher ignores the offsets beside an error or a divergence. The high watermark then counts as -1,
+    /// which differs from any real one, so that the next response repeats the offsets.
     pub(super) fn by(answer: &FetchPartitionData) -> Self {
         let is_ignored = answer.error.is_some() || answer.diverging_epoch.is_some();
         Self {
@@ -148,12 +150,13 @@ impl SessionPartitions {
     /// Returns the number that the partition had.
     pub(super) fn remove(&mut self, partition: &SessionPartition) -> Option<PartitionNumber> {
         let number = self.numbers.remove(&SessionKey::of(partition))?;
-        self.active.remove(&self.all.remove(&number)?.place);
+        let cached = self.all.remove(&number)?;
+        self.active.remove(&cached.place);
         Some(number)
     }
 
-    /// The limit on the partitions of all sessions would not bound their memory if a session kept the room of
-    /// those that it has forgotten.
+    /// Shrinks the maps if less than a quarter of their room is used. The limit on the number of partitions
+    /// in all sessions bounds the memory only if a session frees the room of the partitions that it removes.
     pub(super) fn release_spare_room(&mut self) {
         if self.all.capacity() > 4 * self.len() {
             self.all.shrink_to_fit();
@@ -204,7 +207,9 @@ impl SessionPartitions {
         cached.is_none_or(|cached| cached.told.differ_from(answer))
     }
 
-    /// Like [`Self::is_news`], and notes that the fetcher gets to know the answer.
+    /// Notes that the fetcher gets this answer, and moves the partition to the end of the order if the answer
+    /// has records. Returns true if the response must include the answer. For a parked or unknown partition,
+    /// nothing is noted and the result is true.
     pub(super) fn tell(&mut self, number: PartitionNumber, answer: &FetchPartitionData) -> bool {
         let Some(cached) = self.all.get_mut(&number).filter(|cached| !cached.is_parked) else {
             return true;
@@ -215,6 +220,8 @@ impl SessionPartitions {
             self.next_turn += 1;
             self.active.insert(cached.place);
         }
-        std::mem::replace(&mut cached.told, ToldOffsets::by(answer)).differ_from(answer)
+        let is_news = cached.told.differ_from(answer);
+        cached.told = ToldOffsets::by(answer);
+        is_news
     }
 }

@@ -38,7 +38,7 @@ impl TestSession {
         }
     }
 
-    /// Names the partition in the next request. Only `fetch` sends that.
+    /// Adds the partition to the request that the next call of `fetch` sends.
     pub fn request(&mut self, (id, request): (TopicIdPartition, FetchPartition)) {
         let partition = SessionPartition::of(id);
         self.requested.retain(|(other, _)| *other != partition);
@@ -72,7 +72,8 @@ impl TestSession {
         self.metadata.epoch = next_epoch(self.metadata.epoch);
         let mut fetch = OpenFetch::open(manager, request, &self.params, sender)?;
         fetch.read().await;
-        fetch.finish(std::mem::take(&mut self.is_throttled), 0)?;
+        let (is_withheld, now_ms) = (std::mem::take(&mut self.is_throttled), 0);
+        fetch.finish(is_withheld, now_ms)?;
         self.metadata.session_id = fetch.session_id();
         Ok(fetch.answers().cloned().collect())
     }

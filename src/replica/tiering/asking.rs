@@ -41,7 +41,11 @@ impl<'a> OtherReplica<'a> {
             let state = partition.state();
             (state.registration().leader, state.leader_epoch())
         };
-        let asking_id = Some(tiering.parts.node_id).filter(|id| *id != broker_id)?;
+        let asking_id = tiering.parts.node_id;
+        if broker_id == asking_id {
+            return None;
+        }
+        // The leader is asked like a follower, but for the id in the requests.
         let follower = Self::follower(tiering, links, partition, broker_id, leader_epoch)?;
         Some(Self {
             asking_id,

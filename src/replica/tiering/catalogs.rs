@@ -19,8 +19,10 @@ use crate::replica::PartitionKey;
 
 const INFLATED_BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// A counter that stands for time, and orders this broker's questions for a partition's end. The first is 1.
+/// A counter that stands for time. A caller that needs a fresh catalog gets a new moment from `refresh`. The
+/// partition's end is then asked for, and once the reading reaches it, `log_as_of` answers for that moment.
 pub(super) type Moment = u64;
+const FIRST_MOMENT: Moment = 1;
 
 /// How far one partition of the topic has been read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub(super) struct Position {
 
 impl Position {
     fn is_loaded(&self) -> bool {
-        self.complete_at > 0
+        self.complete_at >= FIRST_MOMENT
     }
 }
 
@@ -49,21 +51,22 @@ struct State {
 }
 
 impl State {
-    fn index_of(&self, key: PartitionKey) -> usize {
-        events::partition_of(key.0, key.1, self.partitions.len()) as usize
+    fn index_of(&self, (topic_id, partition): PartitionKey) -> usize {
+        events::partition_of(topic_id, partition, self.partitions.len()) as usize
     }
 
     fn cursor(&self, index: usize) -> Option<Cursor> {
         let (position, _) = self.partitions.get(index)?;
         // The end is asked for again only once the last answer is reached. A busy partition would never be
         // complete if each answer replaced the one before.
-        let has_reached_end = position.complete_at == position.end.0;
+        let (asked_at, _) = position.end;
+        let has_reached_end = position.complete_at == asked_at;
         Some(Cursor {
             topic_id: self.topic_id,
             partition: index as i32,
             position: *position,
             moment: self.now,
-            needs_end: has_reached_end && position.end.0 < *self.wanted.get(index)?,
+            needs_end: has_reached_end && asked_at < *self.wanted.get(index)?,
         })
     }
 }
@@ -125,7 +128,7 @@ impl Catalogs {
 
     /// Returns `None` until the catalog of `key` has been read to its end once. That is not an empty log.
     pub(super) fn log(&self, key: PartitionKey) -> Option<Arc<RemoteLog>> {
-        self.log_as_of(key, 1)
+        self.log_as_of(key, FIRST_MOMENT)
     }
 
     /// Returns `None` until all has been read that was committed before a moment that `refresh` has returned.
@@ -135,14 +138,17 @@ impl Catalogs {
         (position.complete_at >= moment).then(|| catalog.log(key))
     }
 
-    /// The offset from which a partition of the topic may describe segments that are in the store.
+    /// The offset from which a partition of the topic must keep its records, because they may describe
+    /// segments that are still in the store. It is 0 for a partition that this broker does not follow.
     pub(super) fn needed_from(&self, topic_id: Uuid, partition: i32) -> i64 {
         let state = self.state.lock();
-        let read = state.partitions.get(partition as usize);
-        read.filter(|_| state.topic_id == topic_id)
-            .map_or(0, |(position, catalog)| {
-                catalog.oldest_announcement().unwrap_or(position.offset)
-            })
+        if state.topic_id != topic_id {
+            return 0;
+        }
+        match state.partitions.get(partition as usize) {
+            Some((position, catalog)) => catalog.oldest_announcement().unwrap_or(position.offset),
+            None => 0,
+        }
     }
 
     pub(super) fn has_finished_segment(&self) -> bool {
@@ -152,34 +158,39 @@ impl Catalogs {
         segments.any(|segment| segment.state == SegmentState::CopyFinished)
     }
 
-    /// The logs of topics that `is_gone` names, each with its partition of the topic. It also makes the
-    /// catalogs forget those of them that are empty.
-    pub(super) fn orphans(&self, is_gone: impl Fn(Uuid) -> bool) -> Vec<(i32, PartitionKey)> {
+    /// An *orphan* is the log of a deleted topic, as `is_gone` tells. This forgets the empty orphans. It
+    /// returns the other orphans of the loaded catalogs, each as the index of its catalog and its key.
+    pub(super) fn prune_and_list_orphans(&self, is_gone: impl Fn(Uuid) -> bool) -> Vec<(i32, PartitionKey)> {
         let mut orphans = Vec::new();
         for (index, (position, catalog)) in (0..).zip(&mut self.state.lock().partitions) {
             catalog.forget(&is_gone);
-            let gone = catalog
-                .logs()
-                .filter(|(key, _)| position.is_loaded() && is_gone(key.0));
-            orphans.extend(gone.map(|(key, _)| (index, *key)));
+            for (key, _) in catalog.logs() {
+                let (topic_id, _) = *key;
+                if position.is_loaded() && is_gone(topic_id) {
+                    orphans.push((index, *key));
+                }
+            }
         }
         orphans
     }
 
-    /// Applies what a response has brought for `cursor`. It does nothing if the partition has moved on since,
-    /// for two leaders may be asked at a time. Returns true if the partition is now complete up to a later
-    /// moment.
+    /// Applies what a response has brought for `cursor`. Two leaders may be asked at a time, so the position
+    /// may have changed since the cursor was made. The response is then ignored. Returns true if the
+    /// partition is now complete up to a later moment.
     pub(super) fn change(&self, cursor: &Cursor, change: impl FnOnce(&mut Position, &mut Catalog)) -> bool {
         let mut state = self.state.lock();
         let is_same_topic = state.topic_id == cursor.topic_id;
         let partition = state.partitions.get_mut(cursor.partition as usize);
-        let Some((position, catalog)) = partition.filter(|it| is_same_topic && it.0 == cursor.position)
-        else {
+        let Some((position, catalog)) = partition else {
             return false;
         };
+        if !is_same_topic || *position != cursor.position {
+            return false;
+        }
         change(position, catalog);
-        if position.offset >= position.end.1 {
-            position.complete_at = position.end.0;
+        let (asked_at, end_offset) = position.end;
+        if position.offset >= end_offset {
+            position.complete_at = asked_at;
         }
         let is_news = position.complete_at > cursor.position.complete_at;
         drop(state);
@@ -200,10 +211,10 @@ pub(super) fn events_in(records: &Bytes, mut position: Position) -> (Vec<(i64, E
         let records = records_of_bounded(&batch, INFLATED_BATCH_BYTES_MAX)
             .into_iter()
             .flatten();
-        for record in records
-            .flatten()
-            .filter(|record| !header.is_control() && record.offset >= position.offset)
-        {
+        for record in records.flatten() {
+            if header.is_control() || record.offset < position.offset {
+                continue;
+            }
             match record.value.as_ref().and_then(Event::decode) {
                 Some(event) => events.push((record.offset, event)),
                 None => tracing::debug!(

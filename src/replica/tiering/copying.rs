@@ -54,29 +54,11 @@ pub(super) async fn run(
         leader_epoch,
         copy: None,
     };
-    let mut pause = Duration::ZERO;
-    let failed = loop {
-        let failed = match copier.copy_next(&job).await {
-            Ok(CopyOutcome::Copied) => {
-                pause = Duration::ZERO;
-                continue;
-            }
-            Ok(CopyOutcome::Failed(segment)) => segment,
-            Ok(CopyOutcome::NothingDue) => return,
-            Err(_) if !copier.leads() => return,
-            Err(error) => return warn(&format!("copy {}", copier.partition.topic_partition()), &error),
-        };
-        if !copier.discard(&failed).await {
-            break failed;
-        }
-        // Each attempt leaves a segment in the catalog, which a store that is down must not fill.
-        let interval = copier.tiering.interval();
-        pause = (pause * 2).clamp(interval, interval * PAUSE_INTERVALS_MAX);
-        copier.pause_after(&failed, pause).await;
+    let Some(leftover) = copier.copy_while_due(&job).await else {
+        return;
     };
-    // Only a `discard` that returned false ends the loop here. It may have left objects that no deletion job
-    // knows of. The job is dropped before they are deleted, because the next copies need not wait for that.
-    let (tiering, key, segments) = (copier.tiering, job.key.0, [failed]);
+    // The job is dropped before the objects are deleted, because the next copies need not wait for that.
+    let (tiering, key, segments) = (copier.tiering, job.key, [leftover]);
     drop(job);
     tiering
         .retry_until_done("delete a failed copy", || tiering.delete_marked(key, &segments))
@@ -84,6 +66,34 @@ pub(super) async fn run(
 }
 
 impl Copier {
+    /// Copies until nothing is due or an error occurs. If `discard` cannot take care of a failed copy, this
+    /// ends early and returns that copy, whose objects the caller must delete.
+    async fn copy_while_due(&mut self, job: &Job) -> Option<Arc<RemoteSegment>> {
+        let mut pause = Duration::ZERO;
+        loop {
+            match self.copy_next(job).await {
+                Ok(CopyOutcome::Copied) => pause = Duration::ZERO,
+                Ok(CopyOutcome::NothingDue) => return None,
+                Ok(CopyOutcome::Failed(failed)) => {
+                    let is_taken_care_of = self.discard(&failed).await;
+                    if !is_taken_care_of {
+                        return Some(failed);
+                    }
+                    // Each attempt leaves a segment in the catalog, which a store that is down must not fill.
+                    let interval = self.tiering.interval();
+                    pause = (pause * 2).clamp(interval, interval * PAUSE_INTERVALS_MAX);
+                    self.pause_after(&failed, pause).await;
+                }
+                Err(error) => {
+                    if self.leads() {
+                        warn(&format!("copy {}", self.partition.topic_partition()), &error);
+                    }
+                    return None;
+                }
+            }
+        }
+    }
+
     fn leads(&self) -> bool {
         let partition = &self.partition;
         partition.leader_epoch() == self.leader_epoch && partition.is_leader() && !partition.is_deleted()
@@ -97,13 +107,12 @@ impl Copier {
         };
         let (key, name) = (self.partition.id().key(), segment.partition.clone());
         tiering.meters.add(&name.topic, TierMeter::CopyRequests, 1);
-        let count_error = |_: &TierError| tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
-        tiering
-            .check_store(StoreRequest::Copy)
-            .await
-            .inspect_err(count_error)?;
-        // A second attempt gets another id. An announcement that arrived twice would make Apache Kafka forget
-        // that the copy has finished.
+        if let Err(error) = tiering.check_store(StoreRequest::Copy).await {
+            tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
+            return Err(error);
+        }
+        // This write is not repeated: an announcement that arrived twice would make Apache Kafka forget that
+        // the copy has finished. A second attempt gets another id instead.
         tiering
             .write(key, [Event::Announced(segment.clone())].into_iter())
             .await?;
@@ -120,6 +129,12 @@ impl Copier {
                 return Ok(CopyOutcome::Failed(Arc::new(segment)));
             }
         }
+        self.finish(segment).await
+    }
+
+    /// Writes that the uploaded segment is finished, and checks that the catalog agrees.
+    async fn finish(&self, segment: RemoteSegment) -> Result<CopyOutcome, TierError> {
+        let (tiering, key, name) = (&self.tiering, self.partition.id().key(), &segment.partition);
         // A write that seems to fail may have arrived, and a replica may then delete its local segment. So
         // this write is repeated until it succeeds, and the copy is not discarded.
         let finished = Event::update_of(
@@ -159,12 +174,17 @@ impl Copier {
     async fn open_next(&mut self) -> Result<Option<RemoteSegment>, TierError> {
         let (tiering, id, log) = (&self.tiering, self.partition.id(), self.partition.log());
         let outline = outline_of(&self.manager, &self.partition, &log).await?;
-        let policy = log.tier_policy().filter(|_| self.leads());
+        let Some(policy) = log.tier_policy() else {
+            return Ok(None);
+        };
+        if !self.leads() {
+            return Ok(None);
+        }
         // Only a catalog that was read to its end after the log became tiered counts.
         let remote = outline
             .tiered_since
             .and_then(|since| tiering.catalogs.log_as_of(id.key(), since));
-        let Some((policy, remote)) = policy.zip(remote) else {
+        let Some(remote) = remote else {
             return Ok(None);
         };
         let situation = Situation {
@@ -179,12 +199,14 @@ impl Copier {
         let (tiered_end, next) = (situation.tiered_end(), situation.next_copy(&policy));
         let open = move || {
             log.set_tiered_end(tiered_end, &outline)?;
-            next.map_or(Ok(None), |offset| log.open_copy(offset))
+            match next {
+                Some(offset) => log.open_copy(offset),
+                None => Ok(None),
+            }
         };
-        // A follower's records below its high watermark are committed too, but they are not its to copy.
-        self.copy = on_disk(&self.manager, &self.partition, open)
-            .await?
-            .filter(|_| self.leads());
+        let opened = on_disk(&self.manager, &self.partition, open).await?;
+        // This broker may have become a follower meanwhile, and only a leader copies.
+        self.copy = if self.leads() { opened } else { None };
         Ok(self.copy.as_ref().map(|copy| RemoteSegment {
             id: new_segment_id(),
             topic_id: id.topic_id,
@@ -201,8 +223,9 @@ impl Copier {
         }))
     }
 
-    /// Tries once to delete the copy, and leaves the rest to the leader's deletion job. Returns false if that
-    /// is not enough: another broker has begun the deletion, perhaps before all objects were there.
+    /// Marks the failed copy for deletion, and tries once to delete it. Returns true if the copy is gone, or
+    /// can be left to the leader's deletion job. That job is not enough if another broker may have begun the
+    /// deletion, perhaps before all objects were there: objects could then be left that no job knows of.
     async fn discard(&self, segment: &Arc<RemoteSegment>) -> bool {
         let (tiering, key, segments) = (&self.tiering, self.partition.id().key(), [segment.clone()]);
         let remote = tiering.read_to_end(key).await;
@@ -213,24 +236,27 @@ impl Copier {
                 tiering.mark(key, &segments, SegmentState::DeleteStarted)
             })
             .await;
-        let deleted = tiering.delete_marked(key, &segments).await;
-        deleted
-            .inspect_err(|error| warn("delete a failed copy", error))
-            .is_ok()
-            || is_untouched
+        match tiering.delete_marked(key, &segments).await {
+            Ok(()) => true,
+            Err(error) => {
+                warn("delete a failed copy", &error);
+                is_untouched
+            }
+        }
     }
 
     /// Waits before the next attempt. The pause ends early when the deletion job has removed what `failed`
     /// left, which shows that the store is back.
     async fn pause_after(&self, failed: &RemoteSegment, pause: Duration) {
         let (catalogs, key) = (&self.tiering.catalogs, self.partition.id().key());
-        let is_left = || {
+        let is_in_catalog = || {
             catalogs
                 .log(key)
                 .is_some_and(|remote| remote.segment(failed.id).is_some())
         };
-        let (was_left, end) = (is_left(), Instant::now() + pause);
-        while Instant::now() < end && self.leads() && was_left == is_left() {
+        let (was_in_catalog, end) = (is_in_catalog(), Instant::now() + pause);
+        // If `discard` has removed the copy already, nothing changes, and the pause has its full length.
+        while Instant::now() < end && self.leads() && was_in_catalog == is_in_catalog() {
             tokio::time::sleep(self.tiering.interval().min(Duration::from_secs(1))).await;
         }
     }
@@ -244,8 +270,14 @@ impl SegmentSource for Copier {
                 tokio::time::sleep(QUOTA_PAUSE).await;
             }
             let leads = self.leads();
-            let deposed = || StoreError::Source("this broker no longer leads the partition".to_owned());
-            let mut copy = self.copy.take().filter(|_| leads).ok_or_else(deposed)?;
+            let mut copy = match self.copy.take() {
+                Some(copy) if leads => copy,
+                _ => {
+                    return Err(StoreError::Source(
+                        "this broker no longer leads the partition".to_owned(),
+                    ));
+                }
+            };
             let read = on_disk(&self.manager, &self.partition, move || {
                 Ok((copy.next_piece()?, copy))
             });

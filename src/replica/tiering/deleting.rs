@@ -24,7 +24,7 @@ pub(super) async fn of_garbage(
     garbage: Vec<Arc<RemoteSegment>>,
     is_still_wanted: impl Fn() -> bool,
 ) {
-    let (tiering, key) = (&job.tiering, job.key.0);
+    let (tiering, key) = (&job.tiering, job.key);
     for segments in garbage.chunks(SEGMENTS_PER_STEP) {
         // Only a few jobs of each kind work at a time.
         let _slot = job.take_slot().await;
@@ -49,13 +49,9 @@ pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
         return warn("delete the segments of a deleted topic", &error);
     }
     for job in jobs {
-        let (key, image) = (job.key.0, tiering.parts.metadata.image());
-        // The key is the topic id and the partition. The topic must still be unknown.
-        if let Some(remote) = tiering
-            .catalogs
-            .log(key)
-            .filter(|_| image.topics.name_of(key.0).is_none())
-        {
+        let ((topic_id, _), image) = (job.key, tiering.parts.metadata.image());
+        let is_still_unknown = image.topics.name_of(topic_id).is_none();
+        if is_still_unknown && let Some(remote) = tiering.catalogs.log(job.key) {
             of_garbage(job, remote.segments().cloned().collect(), || true).await;
         }
     }
@@ -69,8 +65,11 @@ impl Tiering {
         if !self.catalogs.has_finished_segment() {
             return Ok(());
         }
-        let (store, checked) = (&self.parts.store, self.parts.store.check_not_replaced().await);
-        Ok(checked.inspect_err(|error| store.failures().note(request, Some(error)))?)
+        let checked = self.parts.store.check_not_replaced().await;
+        if let Err(error) = &checked {
+            self.parts.store.failures().note(request, Some(error));
+        }
+        Ok(checked?)
     }
 
     /// Writes the new state of the segments to `__remote_log_metadata`.

@@ -39,15 +39,19 @@ pub(super) async fn run(
         let mut found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
         // If the segment for the later beginning is lost, the leader's local start is tried.
         if skips_tiered && found.as_ref().is_err_and(TierError::is_lost_object) {
-            found = beginning(tiering, &partition, &mut leader, false).await;
+            let skips_tiered = false;
+            found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
         }
         let Some(beginning) = found? else {
             return Ok(());
         };
         let (follower, leader_epoch) = (partition.clone(), leader.leader_epoch);
         let begin = move || follower.begin_after_remote_storage(leader_epoch, &beginning);
-        // With `true` the gate knows that this work waits for the disk.
-        let begun = manager.gate.run(&partition.log().parent_dir(), true, begin).await;
+        let waits_for_disk = true;
+        let begun = manager
+            .gate
+            .run(&partition.log().parent_dir(), waits_for_disk, begin)
+            .await;
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
     };
     tiering.meters.add(&name.topic, TierMeter::JoinRequests, 1);
@@ -69,35 +73,75 @@ async fn beginning(
     leader: &mut OtherReplica<'_>,
     skips_tiered: bool,
 ) -> Result<Option<LocalBeginning>, TierError> {
-    // An older leader, or one that does not know its uploads yet, gives no such offset. Its local start then
-    // counts.
+    // The leader names each offset together with its leader epoch. An older leader, or one that does not know
+    // its uploads yet, cannot name the first offset that is not uploaded. Its local start then counts.
     let pending = match skips_tiered {
         true => leader.offset(EARLIEST_PENDING_UPLOAD).await.ok(),
         false => None,
     };
-    let (offset, epoch) = leader
-        .offset(EARLIEST_LOCAL)
-        .await?
-        .max(pending.unwrap_or_default());
+    let local_start = leader.offset(EARLIEST_LOCAL).await?;
+    let (offset, epoch) = match pending {
+        Some(pending) => pending.max(local_start),
+        None => local_start,
+    };
     let (log_start_offset, _) = leader.offset(EARLIEST).await?;
     if offset <= log_start_offset {
         return Ok(None);
     }
-    // From here on, `epoch` is that of the record before `offset`. It differs only if the leader's previous
-    // epoch ends right at `offset`.
-    let epoch = match epoch {
-        ..=0 => epoch,
-        _ => Some(leader.end_of(epoch - 1).await?)
-            .filter(|(_, end)| *end == offset)
-            .map_or(epoch, |it| it.0),
-    };
+    // The candidates are the segments that hold the last record which the follower skips.
+    let (last_offset, last_epoch) = (offset - 1, epoch_before(leader, offset, epoch).await?);
     let remote = tiering.catalogs.log(partition.id().key()).ok_or(NO_CATALOG)?;
-    let holding = remote.holding(offset - 1);
+    let holding = remote.holding(last_offset);
     let candidates = best_first(
         &remote,
-        holding.filter(|it| it.epoch_at(offset - 1) == Some(epoch)),
+        holding.filter(|segment| segment.epoch_at(last_offset) == Some(last_epoch)),
     );
-    let (store, mut matching) = (&tiering.parts.store, first_matching(leader, &candidates).await?);
+    if let Some(found) = after_matching(tiering, leader, &remote, &candidates, log_start_offset).await? {
+        return Ok(Some(found));
+    }
+    // No segment ends with a record of the leader, so only the epochs can be taken over.
+    let segment = candidates
+        .first()
+        .ok_or(TierError::NotYet("its catalog lacks the last remote segment"))?;
+    tracing::warn!(
+        "{}: the remote segment with offset {} ends with records that the leader has lost, so this follower \
+         begins without knowing the producers",
+        partition.topic_partition(),
+        last_offset
+    );
+    let (epochs, _) = tiering.parts.store.state_at_end(segment).await?;
+    Ok(Some(LocalBeginning {
+        log_start_offset,
+        offset,
+        epochs,
+        producer_snapshot: encode_snapshot(std::iter::empty()),
+    }))
+}
+
+/// The leader epoch of the record before `offset`. `epoch` is that of the record at `offset`.
+async fn epoch_before(leader: &mut OtherReplica<'_>, offset: i64, epoch: i32) -> Result<i32, TierError> {
+    // There is no earlier epoch to ask the leader about.
+    if epoch <= 0 {
+        return Ok(epoch);
+    }
+    let (previous_epoch, previous_end) = leader.end_of(epoch - 1).await?;
+    // The two records differ in their epochs only if the previous epoch ends exactly between them.
+    Ok(if previous_end == offset {
+        previous_epoch
+    } else {
+        epoch
+    })
+}
+
+/// The beginning after the first of `candidates` whose last record the leader has too, if there is one.
+async fn after_matching(
+    tiering: &Tiering,
+    leader: &mut OtherReplica<'_>,
+    remote: &RemoteLog,
+    candidates: &[Arc<RemoteSegment>],
+    log_start_offset: i64,
+) -> Result<Option<LocalBeginning>, TierError> {
+    let (store, mut matching) = (&tiering.parts.store, first_matching(leader, candidates).await?);
     while let Some(segment) = matching {
         let offset = segment.offsets.end;
         match store.state_at_end(&segment).await {
@@ -113,29 +157,13 @@ async fn beginning(
             // too.
             Err(error) if error.is_loss() => {
                 let later = remote.holding(offset).filter(|later| !remote.is_retired(later));
-                let later = best_first(&remote, later);
+                let later = best_first(remote, later);
                 matching = Some(first_matching(leader, &later).await?.ok_or(error)?);
             }
             Err(error) => return Err(error.into()),
         }
     }
-    // No segment ends with a record of the leader, so only the epochs can be taken over.
-    let segment = candidates
-        .first()
-        .ok_or(TierError::NotYet("its catalog lacks the last remote segment"))?;
-    tracing::warn!(
-        "{}: the remote segment with offset {} ends with records that the leader has lost, so this follower \
-         begins without knowing the producers",
-        partition.topic_partition(),
-        offset - 1
-    );
-    let (epochs, _) = store.state_at_end(segment).await?;
-    Ok(Some(LocalBeginning {
-        log_start_offset,
-        offset,
-        epochs,
-        producer_snapshot: encode_snapshot(std::iter::empty()),
-    }))
+    Ok(None)
 }
 
 /// The follower should skip few records, and none that only a retired segment has if it can be helped.

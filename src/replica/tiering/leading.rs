@@ -1,8 +1,8 @@
 //! Compares a log that may have lost records with remote storage, before its replica leads as the whole ISR.
 //!
-//! If the store has records beyond the end of the log, the log begins anew after them. Without that, new
-//! records would take their offsets, and hide them. The *catalog* is the list of remote segments, which is
-//! read from `__remote_log_metadata`.
+//! If the store has records beyond the end of the log, the log begins anew after them. Otherwise new
+//! records would take the offsets of the stored records, and hide them. The *catalog* is the list of remote
+//! segments, which is read from `__remote_log_metadata`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,8 @@ pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<P
     let (tiering, mut losses) = (job.tiering.clone(), 0);
     while partition.waits_for_store() {
         let lead = async {
-            let beginning = beginning(&tiering, &manager, &partition, losses >= ATTEMPTS).await?;
+            let is_object_lost = losses >= ATTEMPTS;
+            let beginning = beginning(&tiering, &manager, &partition, is_object_lost).await?;
             let leader = partition.clone();
             on_disk(&manager, &partition, move || {
                 leader.lead_after_remote_storage(beginning.as_ref())
@@ -40,13 +41,14 @@ pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<P
             tokio::time::sleep(PAUSE).await;
         }
     }
-    // The periodic round over the tiered partitions is woken, because this one has a new role, or has begun
-    // to wait again.
+    // The periodic round over the tiered partitions is woken, because this partition has a new role. `job` is
+    // dropped first, so that the round can start a new task if the partition waits for the store again.
     drop(job);
     tiering.has_news.notify_one();
 }
 
-/// Returns where the log has to begin anew, or `None` if it goes on at its own end.
+/// Returns where the log has to begin anew, or `None` if it goes on at its own end. A missing or damaged
+/// object is an error until the caller sets `is_object_lost`. The log then does without that object.
 async fn beginning(
     tiering: &Tiering,
     manager: &ReplicaManager,

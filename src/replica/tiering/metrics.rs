@@ -22,7 +22,7 @@ pub(super) enum TierMeter {
     FetchErrors,
     DeleteRequests,
     DeleteErrors,
-    /// A follower joins when it begins its log at the end of a remote segment.
+    /// A *join* is a follower's attempt to begin its log at the end of a remote segment.
     JoinRequests,
     JoinErrors,
 }
@@ -50,33 +50,51 @@ const GAUGES: [&str; 6] = [
 
 /// The [`GAUGES`] of a partition that this broker leads.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Lags([u64; GAUGES.len()]);
+pub(super) struct Lags {
+    copy_bytes: u64,
+    copy_segments: u64,
+    delete_bytes: u64,
+    delete_segments: u64,
+    remote_bytes: u64,
+    remote_segments: u64,
+}
 
 impl Lags {
     /// `situation` is the local log with its remote segments, and `garbage` are those that are to be deleted.
     pub(super) fn of(situation: &Situation<'_>, garbage: &[Arc<RemoteSegment>]) -> Self {
-        let total = |sizes: &mut dyn Iterator<Item = u64>| {
-            sizes.fold([0, 0], |[bytes, count], size| [bytes + size, count + 1])
-        };
-        let [copy_bytes, copy_segments] = total(&mut situation.uncopied().map(|segment| segment.size_bytes));
-        let [delete_bytes, delete_segments] = total(&mut garbage.iter().map(|segment| segment.size_bytes));
         let pieces = situation
             .remote
             .pieces(situation.log.log_start_offset..i64::MAX, &situation.log.epochs);
-        Self([
-            copy_bytes,
-            copy_segments,
-            delete_bytes,
-            delete_segments,
-            pieces.map(|piece| piece.size_bytes()).sum(),
-            situation.remote.segments().count() as u64,
-        ])
+        Self {
+            copy_bytes: situation.uncopied().map(|segment| segment.size_bytes).sum(),
+            copy_segments: situation.uncopied().count() as u64,
+            delete_bytes: garbage.iter().map(|segment| segment.size_bytes).sum(),
+            delete_segments: garbage.len() as u64,
+            remote_bytes: pieces.map(|piece| piece.size_bytes()).sum(),
+            remote_segments: situation.remote.segments().count() as u64,
+        }
     }
+
+    /// In the order of [`GAUGES`].
+    fn values(&self) -> [u64; GAUGES.len()] {
+        [
+            self.copy_bytes,
+            self.copy_segments,
+            self.delete_bytes,
+            self.delete_segments,
+            self.remote_bytes,
+            self.remote_segments,
+        ]
+    }
+}
+
+/// The key of the sum over all topics. No topic has an empty name.
+fn all_topics() -> Arc<str> {
+    Arc::default()
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TierMeters {
-    /// The empty name stands for all topics.
     counts: Mutex<BTreeMap<Arc<str>, [u64; METERS.len()]>>,
     lags: Mutex<BTreeMap<PartitionKey, (Arc<str>, Lags)>>,
 }
@@ -84,7 +102,7 @@ pub(super) struct TierMeters {
 impl TierMeters {
     pub(super) fn add(&self, topic: &Arc<str>, meter: TierMeter, amount: u64) {
         let mut counts = self.counts.lock();
-        for name in [Arc::default(), topic.clone()] {
+        for name in [all_topics(), topic.clone()] {
             counts.entry(name).or_default()[meter as usize] += amount;
         }
     }
@@ -101,16 +119,18 @@ impl TierMeters {
 
     /// Takes over all gauges but the two of the delete lag. A copy job calls this before each segment, and
     /// does not know what is to be deleted.
-    pub(super) fn update_copy_lag(
-        &self,
-        key: PartitionKey,
-        Lags([copy_bytes, copy_segments, _, _, size, count]): &Lags,
-    ) {
-        if let Some((_, Lags(lags))) = self.lags.lock().get_mut(&key) {
-            *lags = [*copy_bytes, *copy_segments, lags[2], lags[3], *size, *count];
+    pub(super) fn update_copy_lag(&self, key: PartitionKey, new: &Lags) {
+        if let Some((_, lags)) = self.lags.lock().get_mut(&key) {
+            *lags = Lags {
+                delete_bytes: lags.delete_bytes,
+                delete_segments: lags.delete_segments,
+                ..*new
+            };
         }
     }
 
+    /// Drops the lags of the partitions that `has_partition` denies, and the counts of the topics that
+    /// `has_topic` denies. The counts of [`all_topics`] always stay.
     pub(super) fn keep(
         &self,
         has_partition: impl Fn(&PartitionKey) -> bool,
@@ -126,16 +146,14 @@ impl TierMeters {
 impl Tiering {
     pub(in crate::replica) fn collect_metrics(&self, page: &mut Page) {
         let mut counts = self.meters.counts.lock().clone();
-        counts.entry(Arc::default()).or_default();
-        let mut gauges = BTreeMap::from([(Arc::<str>::default(), [0; GAUGES.len()])]);
-        for (topic, Lags(lags)) in self.meters.lags.lock().values() {
-            for name in [Arc::default(), topic.clone()] {
-                gauges
-                    .entry(name)
-                    .or_default()
-                    .iter_mut()
-                    .zip(lags)
-                    .for_each(|(sum, lag)| *sum += lag);
+        counts.entry(all_topics()).or_default();
+        let mut gauges = BTreeMap::from([(all_topics(), [0_u64; GAUGES.len()])]);
+        for (topic, lags) in self.meters.lags.lock().values() {
+            for name in [all_topics(), topic.clone()] {
+                let sums = gauges.entry(name).or_default();
+                for (sum, value) in sums.iter_mut().zip(lags.values()) {
+                    *sum += value;
+                }
             }
         }
         let mbean = |name| ("kafka.server", "BrokerTopicMetrics", name);
@@ -145,7 +163,7 @@ impl Tiering {
                 mbean(name),
                 counts
                     .iter()
-                    .map(|(keys, values)| (&keys[..], values[index] as f64)),
+                    .map(|(labels, values)| (&labels[..], values[index] as f64)),
             );
         }
         for (index, name) in GAUGES.into_iter().enumerate() {
@@ -153,7 +171,7 @@ impl Tiering {
                 mbean(name),
                 gauges
                     .iter()
-                    .map(|(keys, values)| (&keys[..], values[index] as f64)),
+                    .map(|(labels, values)| (&labels[..], values[index] as f64)),
             );
         }
         page.value(
@@ -165,10 +183,11 @@ impl Tiering {
 
 /// Gives each topic its label, and the sum of all topics none.
 fn labelled<T>(by_topic: &BTreeMap<Arc<str>, T>) -> Vec<(Vec<(&str, &str)>, &T)> {
-    let keys =
-        |topic| Vec::from_iter(Some(("topic", topic)).filter(|(_, topic): &(_, &str)| !topic.is_empty()));
     by_topic
         .iter()
-        .map(|(topic, values)| (keys(&**topic), values))
+        .map(|(topic, values)| match topic.is_empty() {
+            true => (Vec::new(), values),
+            false => (vec![("topic", &**topic)], values),
+        })
         .collect()
 }

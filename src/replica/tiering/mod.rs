@@ -23,7 +23,8 @@
 //! - A copy is written as finished only when its objects are durable. A replica deletes a local segment only
 //!   when it has read that record back from the topic.
 //! - Until the catalog has been read to its end, nothing is copied, expired or deleted.
-//! - A replica counts on copies only by a catalog that was read to its end after its log became tiered.
+//! - After its log has become tiered, a replica reads the catalog to its end again before it lets a copy
+//!   take the place of a local segment. `switching_off` relies on that.
 //! - No fault of the store or the catalog is reported as OFFSET_OUT_OF_RANGE, which makes consumers skip.
 
 mod asking;
@@ -142,35 +143,38 @@ pub(in crate::replica) struct Tiering {
     troubles: troubles::TierTroubles,
 }
 
-/// Its key stays in `Tiering::jobs` until this is dropped.
+/// The right to do one kind of work for a partition. It is listed in `Tiering::jobs` until it is dropped.
 struct Job {
     tiering: Arc<Tiering>,
-    key: (PartitionKey, JobKind),
+    key: PartitionKey,
+    kind: JobKind,
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
-        self.tiering.jobs.lock().remove(&self.key);
+        self.tiering.jobs.lock().remove(&(self.key, self.kind));
     }
 }
 
 impl Job {
     /// Only a few jobs of each kind work at a time. This waits for one of their slots.
     async fn take_slot(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
-        self.tiering.slots[self.key.1 as usize].acquire().await.ok()
+        self.tiering.slots[self.kind as usize].acquire().await.ok()
     }
 }
 
 impl ReplicaManager {
-    /// Must come before the first metadata is published.
+    /// Must come before the first metadata is published, because the logs need their tier policies when they
+    /// are loaded.
     pub(crate) fn enable_tiering(&self, parts: TieringParts) {
         let (config, metadata) = (parts.config.clone(), parts.metadata.clone());
         self.log_manager().set_tier_policies(Box::new(move |topic| {
-            // The readers of internal topics begin at the first offset, and the catalog's topic is needed to
-            // read anything remote.
-            let is_never_tiered = is_internal(topic) || topic == REMOTE_LOG_METADATA_TOPIC;
+            // An internal topic is never tiered, because its readers begin at the first offset. Nor is the
+            // catalog's topic, which is needed to read anything remote.
+            if is_internal(topic) || topic == REMOTE_LOG_METADATA_TOPIC {
+                return None;
+            }
             TierPolicy::of(&config.load(), &metadata.load().configs.topic_overrides(topic))
-                .filter(|_| !is_never_tiered)
         }));
         self.context.tiering.get_or_init(|| Arc::new(Tiering::new(parts)));
     }
@@ -207,15 +211,15 @@ impl Tiering {
         let slots =
             |name| Semaphore::new(number(format!("remote.log.manager.{name}.thread.pool.size")) as usize);
         let quota = |name| {
-            let of = |part| i64::from(number(format!("remote.log.manager.{name}.quota.window.{part}")));
-            Mutex::new(ReplicationThrottle::new(
-                (of("num") * of("size.seconds")).saturating_mul(1000),
-            ))
+            let window = |part| i64::from(number(format!("remote.log.manager.{name}.quota.window.{part}")));
+            let window_ms = (window("num") * window("size.seconds")).saturating_mul(1000);
+            Mutex::new(ReplicationThrottle::new(window_ms))
         };
         Self {
             began_ms: parts.clock.monotonic_ms(),
             catalogs: catalogs::Catalogs::default(),
             jobs: Mutex::default(),
+            // Joins and restores each get as many slots as Kafka's pool for followers has threads.
             slots: ["copier", "expiration", "follower", "follower"].map(slots),
             copy_quota: quota("copy"),
             fetch_quota: quota("fetch"),
@@ -238,11 +242,13 @@ impl Tiering {
         self.has_news.notify_one();
     }
 
+    /// Returns `None` if the partition has a job of this kind already.
     fn begin_job(self: &Arc<Self>, key: PartitionKey, kind: JobKind) -> Option<Job> {
         let is_new = self.jobs.lock().insert((key, kind));
         is_new.then(|| Job {
             tiering: self.clone(),
-            key: (key, kind),
+            key,
+            kind,
         })
     }
 
@@ -251,9 +257,13 @@ impl Tiering {
         self.parts.config.load().get(key).unwrap_or(i64::MAX)
     }
 
+    /// A setting in milliseconds. The upper bound keeps sums with the present time from overflowing.
+    fn duration_setting(&self, key: &str) -> Duration {
+        Duration::from_millis(self.setting(key).clamp(1, 1 << 40).unsigned_abs())
+    }
+
     fn interval(&self) -> Duration {
-        // The bound keeps sums with the present time from overflowing.
-        Duration::from_millis(self.setting(TASK_INTERVAL).clamp(1, 1 << 40).unsigned_abs())
+        self.duration_setting(TASK_INTERVAL)
     }
 
     fn request_timeout(&self) -> Duration {

@@ -27,6 +27,7 @@ use crate::stable_sort::StableSort;
 
 /// For this long after the start, a missing catalog is no reason for a warning.
 const START_PATIENCE_MS: i64 = 30_000;
+/// With more waiting searches than this, the oldest one loses its progress.
 const ABORT_SEARCHES_MAX: usize = 1024;
 
 pub(in crate::replica) enum RemoteFetch {
@@ -40,9 +41,10 @@ pub(in crate::replica) enum RemoteFetch {
     Lost,
 }
 
-/// The searches for aborted transactions that wait for a download: what each has found, and the offset at
-/// which it goes on. The cache may be too small for all the indexes of one search. The key is the partition,
-/// its last epoch and the fetched offsets.
+/// The searches for aborted transactions that wait for a download: the key is the partition, its last epoch
+/// and the fetched offsets, and the value is what the search has found and the offset at which it goes on.
+/// A search that began anew at each poll might never end, because the cache may be too small for all the
+/// indexes that it needs.
 pub(super) type AbortSearches =
     IndexMap<(PartitionKey, Option<i32>, Range<i64>), (Vec<AbortedTransaction>, i64)>;
 
@@ -87,17 +89,19 @@ impl Tiering {
         waker: &Waker,
     ) -> RemoteFetch {
         let (name, now_ms) = (log.topic_partition(), self.parts.clock.monotonic_ms());
-        if (limits.max_bytes == 0 && !limits.min_one_batch) || self.fetch_quota.lock().is_exceeded(now_ms) {
+        let has_no_room = limits.max_bytes == 0 && !limits.min_one_batch;
+        if has_no_room || self.fetch_quota.lock().is_exceeded(now_ms) {
             return RemoteFetch::Nothing;
         }
         // Each start is without the catalog for a moment, which is no reason for a warning.
         if now_ms < self.began_ms + START_PATIENCE_MS && self.catalogs.log(key).is_none() {
             return RemoteFetch::Failed;
         }
-        let fetched = self
-            .part_of(key, log)
-            .map(|part| part.fetch(offset, isolation, limits, waker));
-        match fetched.unwrap_or_else(|error| Poll::Ready(Err(error))) {
+        let polled = match self.part_of(key, log) {
+            Ok(part) => part.fetch(offset, isolation, limits, waker),
+            Err(error) => Poll::Ready(Err(error)),
+        };
+        match polled {
             Poll::Pending => RemoteFetch::Downloading,
             Poll::Ready(Ok(fetched)) => {
                 if let RemoteFetch::Records(slice, _) = &fetched {
@@ -119,7 +123,8 @@ impl Tiering {
         }
     }
 
-    /// The offset after the last record in remote storage. The outer `None` means that this is not known yet.
+    /// The offset after the last record in remote storage. Returns `Some(None)` if there is no remote record,
+    /// and `None` until the catalog is known.
     pub(in crate::replica) fn remote_end(&self, key: PartitionKey, log: &UnifiedLog) -> Option<Option<i64>> {
         let part = self.part_of(key, log).ok()?;
         let last = part
@@ -130,27 +135,27 @@ impl Tiering {
     }
 
     /// Looks for a remote record that comes before the one that a search of the disk has just found, whose
-    /// timestamp is `local`. The outer `None` means that the search has failed.
+    /// timestamp is `local`. Returns `Some(None)` if there is no such record, and `None` if the search fails.
     pub(in crate::replica) async fn search(
         &self,
         (key, log): (PartitionKey, &UnifiedLog),
         spec: OffsetSpec,
         local: Option<i64>,
     ) -> Option<Option<TimestampAndOffset>> {
-        // Segments that were deleted during the search of the disk lie below this.
+        // The local log start is read after the search of the disk, so `offsets` includes the segments that
+        // were deleted from the disk during that search.
         let offsets = log.log_start_offset()..log.local_log_start_offset();
         if offsets.is_empty() {
             return Some(None);
         }
         let search = async { self.part_of(key, log)?.search(offsets, spec, local).await };
-        let patience_ms = self
-            .setting("remote.list.offsets.request.timeout.ms")
-            .clamp(1, 1 << 40);
-        let found = tokio::time::timeout(Duration::from_millis(patience_ms.unsigned_abs()), search).await;
+        let patience = self.duration_setting("remote.list.offsets.request.timeout.ms");
+        let found = tokio::time::timeout(patience, search).await;
         let found = found.unwrap_or(Err(TierError::NotYet("the store is too slow")));
-        found
-            .inspect_err(|error| warn(&format!("search {}", log.topic_partition()), error))
-            .ok()
+        if let Err(error) = &found {
+            warn(&format!("search {}", log.topic_partition()), error);
+        }
+        found.ok()
     }
 }
 
@@ -172,6 +177,7 @@ impl RemotePart<'_> {
             let Some(piece) = self.remote.piece_at(offset, &self.epochs) else {
                 return Poll::Ready(self.after_gap(offset, isolation, limits));
             };
+            // The store reads ahead into the segment that follows, unless the disk has those records.
             let next = self.remote.piece_at(piece.offsets.end, &self.epochs);
             let next = next.filter(|next| next.offsets.start < self.log.local_log_start_offset());
             let request = ReadRequest {
@@ -182,7 +188,7 @@ impl RemotePart<'_> {
                 next: next.as_ref().map(|next| &next.segment),
             };
             let read = ready!(self.tiering.parts.store.poll_read(&request, waker));
-            match read.map_err(|error| self.failed(&piece, error))? {
+            match read.map_err(|error| self.note_failure(&piece, error))? {
                 RemoteRead::Records {
                     slice,
                     next_offset,
@@ -208,11 +214,12 @@ impl RemotePart<'_> {
     }
 
     /// Notes for the broker's report why the beginning of `piece` could not be read.
-    fn failed(&self, piece: &Piece, error: StoreError) -> TierError {
+    fn note_failure(&self, piece: &Piece, error: StoreError) -> TierError {
         let tiering = self.tiering;
         if error.is_loss() {
             let offsets = piece.segment.offsets.start..piece.offsets.end;
-            // An object is missing as a whole, so any read of its segment shows that it is back.
+            // The loss is forgotten when a read gets beyond `failed_offset`. An object is missing as a whole,
+            // so for a missing one that is the segment's start: any read shows that the object is back.
             let failed_offset = match error {
                 StoreError::Missing(_) => offsets.start,
                 _ => piece.offsets.start,
@@ -229,7 +236,8 @@ impl RemotePart<'_> {
         error.into()
     }
 
-    /// The gap that compaction has left may reach into the local segments.
+    /// Answers for an offset that no piece holds. Below the local log start that is a loss. Otherwise a gap
+    /// that compaction has left has led the fetch into the local segments, and those are read.
     fn after_gap(
         &self,
         offset: i64,
@@ -247,10 +255,12 @@ impl RemotePart<'_> {
         let mut found = self
             .log
             .read(offset, limits.max_bytes, isolation, limits.min_one_batch)?;
-        let slice = found.slices.pop().filter(|_| !found.first_entry_incomplete);
-        Ok(slice.map_or(RemoteFetch::Nothing, |slice| {
-            RemoteFetch::Records(slice, found.aborted_transactions)
-        }))
+        match found.slices.pop() {
+            Some(slice) if !found.first_entry_incomplete => {
+                Ok(RemoteFetch::Records(slice, found.aborted_transactions))
+            }
+            _ => Ok(RemoteFetch::Nothing),
+        }
     }
 
     /// Returns the aborted transactions that overlap `offsets`. An abort is recorded in the segment of its
@@ -269,22 +279,13 @@ impl RemotePart<'_> {
         );
         let begun = searches.lock().shift_remove(&key);
         let (mut found, mut position) = begun.unwrap_or((Vec::new(), offsets.start));
-        // Adds to `found` the transactions whose markers lie in `markers`. Returns true if no later marker
-        // can end a transaction that began within the offsets.
-        let mut collect_until_done = |all: &[AbortedTxn], markers: Range<i64>| {
-            let mut within = all.iter().filter(|txn| markers.contains(&txn.last_offset));
-            within.any(|txn| {
-                found.extend((txn.first_offset < offsets.end).then(|| txn.as_aborted_transaction()));
-                txn.last_stable_offset >= offsets.end
-            })
-        };
         loop {
             if position >= self.log.local_log_start_offset() {
                 let (first_local, local) = self.log.locally_aborted(offsets.clone())?;
                 // The disk has the markers from `first_local` on. That lies above `position` if retention has
                 // just deleted a local segment, and then the store is asked.
                 if first_local <= position {
-                    collect_until_done(&local, position..i64::MAX);
+                    add_aborted(&mut found, &local, position..i64::MAX, offsets.end);
                     break;
                 }
             }
@@ -293,7 +294,8 @@ impl RemotePart<'_> {
                 .piece_at(position, &self.epochs)
                 .ok_or(TierError::NoSegment)?;
             let polled = self.tiering.parts.store.poll_aborted(&piece.segment, waker);
-            let Poll::Ready(all) = polled.map_err(|error| self.failed(&piece, error))? else {
+            let Poll::Ready(all) = polled.map_err(|error| self.note_failure(&piece, error))? else {
+                // The index is being downloaded, so the search is put aside until the next poll.
                 let mut searches = searches.lock();
                 if searches.len() >= ABORT_SEARCHES_MAX {
                     searches.shift_remove_index(0);
@@ -302,7 +304,8 @@ impl RemotePart<'_> {
                 return Poll::Pending;
             };
             position = piece.offsets.end;
-            if collect_until_done(&all, piece.offsets) {
+            let is_complete = add_aborted(&mut found, &all, piece.offsets, offsets.end);
+            if is_complete {
                 break;
             }
         }
@@ -331,7 +334,9 @@ impl RemotePart<'_> {
             _ => None,
         };
         // A piece counts only if it reaches the wanted time, or else the largest timestamp on disk.
-        pieces.retain(|piece| Some(piece.segment.max_timestamp_ms) >= wanted.or(local));
+        if let Some(least) = wanted.or(local) {
+            pieces.retain(|piece| piece.segment.max_timestamp_ms >= least);
+        }
         if wanted.is_none() {
             pieces.stable_sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));
         }
@@ -341,10 +346,29 @@ impl RemotePart<'_> {
             let searched = store
                 .search(&piece.segment, piece.offsets.clone(), timestamp)
                 .await;
-            if let Some(found) = searched.map_err(|error| self.failed(&piece, error))? {
+            if let Some(found) = searched.map_err(|error| self.note_failure(&piece, error))? {
                 return Ok(Some(found));
             }
         }
         Ok(None)
     }
+}
+
+/// Adds to `found` the transactions that began below `end_offset` and whose markers lie in `markers`. Returns
+/// true if no later marker can end such a transaction.
+fn add_aborted(
+    found: &mut Vec<AbortedTransaction>,
+    all: &[AbortedTxn],
+    markers: Range<i64>,
+    end_offset: i64,
+) -> bool {
+    for txn in all.iter().filter(|txn| markers.contains(&txn.last_offset)) {
+        if txn.first_offset < end_offset {
+            found.push(txn.as_aborted_transaction());
+        }
+        if txn.last_stable_offset >= end_offset {
+            return true;
+        }
+    }
+    false
 }

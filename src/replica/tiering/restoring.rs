@@ -1,7 +1,8 @@
-//! Gets records back to a replica's disk that must not stay in the store alone.
+//! Brings records that a replica no longer has on its disk back there. There are two cases.
 //!
-//! After tiering was switched off they come from the store, while the replica stays in sync. If the store
-//! lacks them, the replica counts as damaged, and the repair fetches them from the leader.
+//! - Tiering was switched off. The records then come from the store, while the replica stays in sync.
+//! - The store lacks records that the leader still has. The replica then counts as damaged, and the repair
+//!   fetches them from the leader.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -58,12 +59,16 @@ pub(super) async fn compare_with_leader(
         return;
     };
     // A hole that reaches into the leader's disk can be filled from there, so this replica then counts as
-    // damaged. `None` is below any offset.
-    partition.set_lacks_records(log, hole_end > Some(local_start));
+    // damaged.
+    partition.set_lacks_records(log, hole_end.is_some_and(|end| end > local_start));
     let log = log.clone();
     let note = move || log.set_leader_local_start(local_start, &outline);
-    // The note takes a lock that disk work holds, so it runs on the blocking pool (`true`).
-    manager.gate.run(&partition.log().parent_dir(), true, note).await;
+    // `set_leader_local_start` takes a lock that disk work holds, so it runs on the blocking pool.
+    let waits_for_disk = true;
+    manager
+        .gate
+        .run(&partition.log().parent_dir(), waits_for_disk, note)
+        .await;
 }
 
 /// Fills a new log, the `Refill`, with the remote records and then the local ones, and swaps it in.
@@ -74,6 +79,7 @@ pub(super) async fn from_store(
     remote_bytes: u64,
 ) {
     let (name, is_wanted) = (partition.topic_partition(), || Refill::is_wanted(partition, log));
+    // This returns whether the logs were swapped.
     let restore = async {
         if !is_wanted() {
             return Ok(false);
@@ -83,6 +89,7 @@ pub(super) async fn from_store(
             Refill::begin(owner, old, remote_bytes)
         })
         .await?;
+        // Each step moves the refill to a thread that may wait for the disk, and gets it back.
         while is_wanted() && refill.next_offset() < log.local_log_start_offset() {
             let offset = refill.next_offset();
             if let Some(slice) = read(job, log, offset, &is_wanted).await? {
@@ -90,6 +97,7 @@ pub(super) async fn from_store(
                 refill = on_disk(manager, partition, append).await?;
             }
         }
+        // The local records follow. A pass ends where the log ended at its start, or when nothing is copied.
         for _ in 0..LOCAL_PASSES {
             let (end_offset, mut has_copied) = (log.log_end_offset(), true);
             while is_wanted() && has_copied && refill.next_offset() < end_offset {
@@ -106,23 +114,20 @@ pub(super) async fn from_store(
     }
 }
 
-/// Returns `None` if the records are not wanted any more.
+/// Reads the remote records from `offset` on, with retries. If the store keeps saying that it lacks them,
+/// this notes the offset in the log as unreadable. Returns `None` if the restore is not wanted any more, or
+/// if retention has deleted the offset.
 async fn read(
     job: &Job,
     log: &UnifiedLog,
     offset: i64,
     is_wanted: &(impl Fn() -> bool + Sync),
 ) -> Result<Option<FileSlice>, TierError> {
-    let (mut failures, part) = (0, (job.key.0, log));
+    let (mut failures, part) = (0, (job.key, log));
     while is_wanted() && offset >= log.log_start_offset() {
         let fetched = std::future::poll_fn(|context| {
-            match job.tiering.fetch(
-                part,
-                offset,
-                FetchIsolation::HighWatermark,
-                LIMITS,
-                context.waker(),
-            ) {
+            let (isolation, waker) = (FetchIsolation::HighWatermark, context.waker());
+            match job.tiering.fetch(part, offset, isolation, LIMITS, waker) {
                 RemoteFetch::Downloading => Poll::Pending,
                 fetched => Poll::Ready(fetched),
             }

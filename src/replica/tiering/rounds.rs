@@ -39,17 +39,21 @@ const DISK_PATIENCE: Duration = Duration::from_secs(5);
 /// Another broker's copy counts as given up after this many intervals, which are ten minutes by default.
 const INTERVALS_OF_PATIENCE: u32 = 20;
 
-/// What calls for a look before the interval is over: the leader epoch, the policy, and a loaded catalog.
-type Standing = (i32, Option<TierPolicy>, bool);
+/// A change of any of these calls for a visit before the interval is over.
+#[derive(Clone, Copy, PartialEq)]
+struct VisitedState {
+    leader_epoch: i32,
+    policy: Option<TierPolicy>,
+    is_catalog_read: bool,
+}
 
 struct Rounds<'a> {
     tiering: &'a Arc<Tiering>,
     manager: &'a Arc<ReplicaManager>,
     links: &'a Arc<ClusterLinks>,
     jobs: JoinSet<()>,
-    /// The standing of each partition at its last look in this interval. It is skipped while that is the
-    /// same.
-    seen: BTreeMap<PartitionKey, Standing>,
+    /// Each partition's state at its last visit in this interval. It is skipped while that is the same.
+    seen: BTreeMap<PartitionKey, VisitedState>,
     /// When each unfinished copy was first seen. The clock of the broker that began it may be far off.
     unfinished: BTreeMap<PartitionKey, BTreeMap<Uuid, Instant>>,
 }
@@ -65,20 +69,8 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
     };
     let mut due = Instant::now();
     loop {
-        while let Some(ended) = rounds.jobs.try_join_next() {
-            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
-                std::panic::resume_unwind(panic);
-            }
-        }
-        // These followers were told by their leaders that their next records are only in remote storage.
-        let behind = std::mem::take(&mut *tiering.behind.lock());
-        for partition in behind.into_iter().filter_map(|key| manager.partition_by_key(key)) {
-            if let Some(job) = tiering.begin_job(partition.id().key(), JobKind::Join) {
-                rounds
-                    .jobs
-                    .spawn(joining::run(job, manager.clone(), links.clone(), partition));
-            }
-        }
+        rounds.collect_ended_jobs();
+        rounds.start_joins();
         if Instant::now() >= due {
             due = Instant::now() + tiering.interval();
             rounds.seen.clear();
@@ -103,18 +95,55 @@ pub(super) async fn outline_of(
     on_disk(manager, partition, move || log.outline()).await
 }
 
-/// Runs `work` through the gate of the log's directory. With `true` the gate knows that it waits for the
-/// disk.
+/// Runs `work` on a thread that may wait for the disk of the partition's log.
 pub(super) async fn on_disk<T: Send + 'static>(
     manager: &ReplicaManager,
     partition: &Partition,
     work: impl FnOnce() -> Result<T, LogError> + Send + 'static,
 ) -> Result<T, TierError> {
-    let done = manager.gate.run(&partition.log().parent_dir(), true, work).await;
+    let waits_for_disk = true;
+    let done = manager
+        .gate
+        .run(&partition.log().parent_dir(), waits_for_disk, work)
+        .await;
     Ok(done.ok_or(ReplicaError::RequestTimedOut)??)
 }
 
+/// A log stays of interest after tiering was switched off, until no trace of it is left. The tier mark is a
+/// file which says that the log may begin below its first local segment.
+fn has_trace_of_tiering(log: &UnifiedLog, remote: Option<&RemoteLog>) -> bool {
+    let has_local_trace = log.tiered_since().is_some() || log.has_tier_mark() || log.has_remote_part();
+    has_local_trace || remote.is_some_and(|remote| !remote.is_empty())
+}
+
 impl Rounds<'_> {
+    /// A job's panic goes on here.
+    fn collect_ended_jobs(&mut self) {
+        while let Some(ended) = self.jobs.try_join_next() {
+            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+    }
+
+    /// Starts a job for each follower whose leader has said that its next records are only in remote storage.
+    fn start_joins(&mut self) {
+        let (tiering, manager, links) = (self.tiering, self.manager, self.links);
+        let behind = std::mem::take(&mut *tiering.behind.lock());
+        for partition in behind.into_iter().filter_map(|key| manager.partition_by_key(key)) {
+            if let Some(job) = tiering.begin_job(partition.id().key(), JobKind::Join) {
+                self.jobs
+                    .spawn(joining::run(job, manager.clone(), links.clone(), partition));
+            }
+        }
+    }
+
+    /// Goes through the online partitions, and takes these steps for each:
+    ///
+    /// 1. It starts the job of a new leader that waits for the store.
+    /// 2. It makes a log that has a policy count as tiered, unless the log does already.
+    /// 3. It visits the partition if that has a trace of tiering, and was not visited in the same state in
+    /// this interval. Once a visit has timed out, the other visits in that directory wait for the next call.
     async fn visit_partitions(&mut self) {
         let mut partitions = self.manager.online_partitions();
         partitions.stable_sort_by_key(|partition| partition.id().key());
@@ -133,34 +162,43 @@ impl Rounds<'_> {
             if policy.is_some() {
                 log.begin_tiering(|| catalogs.refresh(key));
             }
-            // A tiered log needs a catalog that was read to its end after the log became tiered. `None` means
-            // that this has not happened yet. Without `__remote_log_metadata` there are no segments.
-            let remote = match log.tiered_since().filter(|_| policy.is_some()) {
-                Some(since) => catalogs.log_as_of(key, since),
-                None if has_catalog => catalogs.log(key),
-                None => Some(no_segments.clone()),
+            // `None` means that the catalog has not been read far enough. For a tiered log, the catalog must
+            // have been read to its end after the log became tiered.
+            let remote = if policy.is_some()
+                && let Some(since) = log.tiered_since()
+            {
+                catalogs.log_as_of(key, since)
+            } else if has_catalog {
+                catalogs.log(key)
+            } else {
+                // Without `__remote_log_metadata` there are no segments.
+                Some(no_segments.clone())
             };
-            // A log stays of interest after tiering was switched off, until no trace of it is left. The tier
-            // mark is a file which says that the log may begin below its first local segment.
-            let was_tiered = log.tiered_since().is_some()
-                || log.has_tier_mark()
-                || log.has_remote_part()
-                || remote.as_ref().is_some_and(|it| !it.is_empty());
-            if !was_tiered || stalled_dirs.contains(&log.parent_dir()) {
+            if !has_trace_of_tiering(&log, remote.as_deref()) || stalled_dirs.contains(&log.parent_dir()) {
                 continue;
             }
-            let standing = (partition.leader_epoch(), policy, remote.is_some());
-            self.seen.insert(key, standing);
-            if before.get(&key) == Some(&standing) {
+            let state = VisitedState {
+                leader_epoch: partition.leader_epoch(),
+                policy,
+                is_catalog_read: remote.is_some(),
+            };
+            self.seen.insert(key, state);
+            if before.get(&key) == Some(&state) {
                 continue;
             }
             match timeout(DISK_PATIENCE, self.visit(&partition, &log, policy, remote)).await {
                 Ok(Ok(())) => {}
+                // The log was closed or deleted during the visit.
                 Ok(Err(TierError::Replica(ReplicaError::Log(LogError::Closed { .. })))) => {}
                 Ok(Err(error)) => warn(&format!("look after {}", partition.topic_partition()), &error),
                 Err(_) => stalled_dirs.push(log.parent_dir()),
             }
         }
+        self.forget_unseen();
+    }
+
+    /// Drops the notes and metrics of partitions and topics that are no longer of interest.
+    fn forget_unseen(&mut self) {
         self.unfinished.retain(|key, _| self.seen.contains_key(key));
         let image = self.tiering.parts.metadata.image();
         self.tiering.meters.keep(
@@ -186,8 +224,7 @@ impl Rounds<'_> {
     }
 
     /// Tells the log how far it is copied, starts to switch tiering off if that is due, restores what the log
-    /// lacks, and then does the leader's work. If the log has lost leader epochs that remote segments know,
-    /// it only restores them, and asks for another look at once.
+    /// lacks, and then does the leader's work. `remote` is `None` until the catalog has been read far enough.
     async fn visit(
         &mut self,
         partition: &Arc<Partition>,
@@ -196,31 +233,32 @@ impl Rounds<'_> {
         remote: Option<Arc<RemoteLog>>,
     ) -> Result<(), TierError> {
         let (tiering, key) = (self.tiering, partition.id().key());
-        let led_epoch = Some(partition.leader_epoch()).filter(|_| partition.is_leader());
+        let (leader_epoch, is_leader) = (partition.leader_epoch(), partition.is_leader());
+        let is_tiered = policy.is_some();
         let outline = Arc::new(outline_of(self.manager, partition, log).await?);
         let situation = remote.as_ref().map(|remote| Situation {
             log: &outline,
             remote,
             now_ms: tiering.parts.clock.now_ms(),
         });
-        let tiered_end = policy.map(|_| situation.map_or(0, |it| it.tiered_end()));
         let (own_outline, own_log) = (outline.clone(), log.clone());
-        on_disk(self.manager, partition, move || match tiered_end {
-            Some(offset) => own_log.set_tiered_end(offset, &own_outline),
-            None => own_log.end_tiering(),
-        })
-        .await?;
-        // Only the leader of a tiered log with a catalog reports lags.
-        if situation.and(policy).and(led_epoch).is_none() {
+        if is_tiered {
+            // Until the catalog has been read, no record counts as copied.
+            let tiered_end = situation.map_or(0, |situation| situation.tiered_end());
+            let update = move || own_log.set_tiered_end(tiered_end, &own_outline);
+            on_disk(self.manager, partition, update).await?;
+        } else {
+            on_disk(self.manager, partition, move || own_log.end_tiering()).await?;
+        }
+        let reports_lags = is_leader && is_tiered && situation.is_some();
+        if !reports_lags {
             tiering.meters.set_lags(partition.id(), None);
             tiering.forget_backlog(key);
         }
         let has_remote_part = log.has_remote_part();
-        if let Some(leader_epoch) = led_epoch
-            && policy.is_none()
-            && (has_remote_part || remote.as_ref().is_some_and(|remote| !remote.is_empty()))
-            && let Some(job) = tiering.begin_job(key, JobKind::Delete)
-        {
+        let has_remote_records = has_remote_part || remote.as_ref().is_some_and(|remote| !remote.is_empty());
+        let must_switch_off = is_leader && !is_tiered && has_remote_records;
+        if must_switch_off && let Some(job) = tiering.begin_job(key, JobKind::Delete) {
             let cluster = (self.manager.clone(), self.links.clone());
             self.jobs
                 .spawn(switching_off::run(job, cluster, partition.clone(), leader_epoch));
@@ -229,7 +267,12 @@ impl Rounds<'_> {
             return Ok(());
         };
         let lost = situation.lost_epochs();
-        if !lost.is_empty() && (led_epoch.is_some() || policy.is_none()) {
+        // The epochs tell which remote segments belong to this log. A leader needs them to move the log
+        // start, and any replica of a log that is no longer tiered needs them to copy the records back to its
+        // disk. A follower of a tiered log does neither.
+        if !lost.is_empty() && (is_leader || !is_tiered) {
+            // The steps below go by the outline's epochs, which are incomplete. So this visit only restores
+            // the epochs, and asks for another visit at once.
             tracing::warn!(
                 "{}: leader epochs are restored from remote storage",
                 partition.topic_partition()
@@ -242,22 +285,23 @@ impl Rounds<'_> {
             })
             .await;
         }
-        self.look_for_missing_records((partition, log), &outline, situation, policy.is_some());
-        match led_epoch.filter(|_| policy.is_some() || has_remote_part) {
-            Some(leader_epoch) => {
-                self.lead((partition, log.clone()), situation, policy, leader_epoch)
-                    .await
-            }
-            None => Ok(()),
+        self.look_for_missing_records((partition, log), &outline, situation, is_tiered);
+        if is_leader && (is_tiered || has_remote_part) {
+            self.lead((partition, log.clone()), situation, policy, leader_epoch)
+                .await?;
         }
+        Ok(())
     }
 
-    /// Starts a job with one or both of two steps. A *hole* is a stretch below the local log start that the
-    /// store lacks.
+    /// Starts a job for the records that are not on this replica's disk, if one of these steps is due:
     ///
-    /// The job asks the leader where its disk begins if there is a hole, or if only retired segments hold the
-    /// next records. It copies the remote records back if the log is no longer tiered and the store has all
-    /// of them.
+    /// 1. The job asks the leader where the leader's disk begins. That is due if there is a *hole*, a stretch
+    ///    below the local log start that the store lacks, or if only retired segments hold the next records.
+    /// 2. The job copies the remote records back to the disk. That is due if the log is no longer tiered, and
+    ///    the store has all of them.
+    ///
+    /// If there is no hole, this method also clears the log's flag `lacks_records`. That flag makes the
+    /// replica count as damaged while another replica has records of a hole on its disk.
     fn look_for_missing_records(
         &mut self,
         (partition, log): (&Arc<Partition>, &Arc<UnifiedLog>),
@@ -265,32 +309,33 @@ impl Rounds<'_> {
         situation: Situation<'_>,
         is_tiered: bool,
     ) {
-        let (remote, offsets) = (
-            situation.remote,
-            outline.log_start_offset..outline.local_log_start_offset(),
-        );
+        let remote = situation.remote;
+        let off_disk = outline.log_start_offset..outline.local_log_start_offset();
         let hole_end = restoring::end_of_last_hole(remote, log);
         if hole_end.is_none() {
             partition.set_lacks_records(log, false);
         }
-        let asks_leader = hole_end.is_some() || is_tiered && situation.is_held_back_by_retired();
-        // The barrier must be written, because it says which records are given up, and the log must have
-        // dropped those. `hole_end` cannot stand in for the last term: it also counts a segment that could
-        // not be read.
-        let restores = !is_tiered
-            && !offsets.is_empty()
-            && remote.is_all_retired()
-            && offsets.start >= remote.given_up_until
-            && remote.end_of_last_hole(offsets.clone()).is_none();
+        // Records that only retired segments hold may leave this disk only if they lie below the leader's
+        // first local offset, where nobody deletes those segments. So a log that they hold back asks for that
+        // offset.
+        let asks_leader = hole_end.is_some() || (is_tiered && situation.is_held_back_by_retired());
+        // The barrier must be written, and the log start must have reached `given_up_until`. The barrier
+        // gives up the records below that offset, because no replica had them on its disk.
+        let is_past_barrier = || remote.is_all_retired() && off_disk.start >= remote.given_up_until;
+        // Unlike `hole_end`, this goes by the catalog alone, and ignores a segment that could not be read.
+        let is_all_stored = || remote.end_of_last_hole(off_disk.clone()).is_none();
+        let needs_remote_records = !is_tiered && !off_disk.is_empty();
+        let restores = needs_remote_records && is_past_barrier() && is_all_stored();
         if (asks_leader || restores)
             && let Some(job) = self.tiering.begin_job(partition.id().key(), JobKind::Restore)
         {
             let (manager, links) = (self.manager.clone(), self.links.clone());
             let (partition, log, outline) = (partition.clone(), log.clone(), outline.clone());
-            let pieces = remote.pieces(offsets, &outline.epochs);
+            let pieces = remote.pieces(off_disk, &outline.epochs);
             let remote_bytes = pieces.map(|piece| piece.size_bytes()).sum();
             self.jobs.spawn(async move {
-                let (replica, _slot) = ((&partition, &log), job.take_slot().await);
+                let replica = (&partition, &log);
+                let _slot = job.take_slot().await;
                 if asks_leader {
                     restoring::compare_with_leader(&job, (&manager, &links), replica, outline, hole_end)
                         .await;
@@ -320,12 +365,15 @@ impl Rounds<'_> {
             // -1 means no limit.
             false => Retention { ms: -1, bytes: -1 },
         };
-        // The first arm also passes the records that the store has deleted. That is wrong if another replica
-        // still has them on its disk, as it may after tiering was switched off. Then only the retention
-        // counts.
-        let start = match policy {
-            Some(_) if !log.lacks_records() => situation.log_start_offset(retention),
-            _ => situation.retained_from(outline.log_start_offset, retention),
+        // The log start follows the retention, and normally also passes the records that the store has
+        // deleted. It must not pass them while another replica may have them on its disk, because that
+        // replica would drop them too. That is possible if tiering was switched off, so that there is no
+        // policy. It is also possible if `lacks_records` is set, which says that another replica has records
+        // that this one and the store both lack.
+        let passes_deleted = policy.is_some() && !log.lacks_records();
+        let start = match passes_deleted {
+            true => situation.log_start_offset(retention),
+            false => situation.retained_from(outline.log_start_offset, retention),
         };
         if start > outline.log_start_offset {
             let leader = partition.clone();
@@ -337,6 +385,7 @@ impl Rounds<'_> {
         let Some(policy) = policy else {
             return Ok(());
         };
+        // The jobs go by the log start that has really been reached.
         let outline = LogOutline {
             log_start_offset: log.log_start_offset().min(start),
             ..outline.clone()
@@ -348,7 +397,7 @@ impl Rounds<'_> {
         let deleter = Deleter {
             broker_id: tiering.parts.node_id,
             leader_epoch,
-            overdue: &self.overdue_copies(key, situation.remote),
+            overdue: &self.track_overdue_copies(key, situation.remote),
         };
         self.start_jobs(partition, situation, &policy, deleter);
         if situation.needs_roll(deleter, &policy) {
@@ -358,16 +407,20 @@ impl Rounds<'_> {
     }
 
     /// Notes the unfinished copies, and returns those that have been so for `INTERVALS_OF_PATIENCE`.
-    fn overdue_copies(&mut self, key: PartitionKey, remote: &RemoteLog) -> Vec<Uuid> {
+    fn track_overdue_copies(&mut self, key: PartitionKey, remote: &RemoteLog) -> Vec<Uuid> {
         let (before, now) = (self.unfinished.remove(&key).unwrap_or_default(), Instant::now());
-        let copies = remote
+        let mut first_seen = BTreeMap::<Uuid, Instant>::new();
+        for segment in remote
             .segments()
-            .filter(|it| it.state == SegmentState::CopyStarted);
-        let copies = copies.map(|it| (it.id, before.get(&it.id).copied().unwrap_or(now)));
+            .filter(|segment| segment.state == SegmentState::CopyStarted)
+        {
+            first_seen.insert(segment.id, before.get(&segment.id).copied().unwrap_or(now));
+        }
         let patience = self.tiering.interval() * INTERVALS_OF_PATIENCE;
-        let copies = self.unfinished.entry(key).or_insert(copies.collect()).iter();
-        let overdue = copies.filter(|(_, seen)| now - **seen >= patience);
-        overdue.map(|(id, _)| *id).collect()
+        let overdue = first_seen.iter().filter(|(_, seen)| now - **seen >= patience);
+        let overdue = overdue.map(|(id, _)| *id).collect();
+        self.unfinished.insert(key, first_seen);
+        overdue
     }
 
     fn start_jobs(
@@ -380,10 +433,13 @@ impl Rounds<'_> {
         let (tiering, key) = (self.tiering, partition.id().key());
         // These are the remote segments that nobody needs.
         let mut garbage = situation.garbage(deleter);
-        // The copy that runs cleans up after itself.
+        // A running copy job cleans up after itself, so this broker's unfinished copies are left to it.
         if tiering.jobs.lock().contains(&(key, JobKind::Copy)) {
-            garbage
-                .retain(|it| it.state != SegmentState::CopyStarted || it.broker_id != tiering.parts.node_id);
+            garbage.retain(|segment| {
+                let is_own_copy =
+                    segment.state == SegmentState::CopyStarted && segment.broker_id == tiering.parts.node_id;
+                !is_own_copy
+            });
         }
         tiering
             .meters
@@ -411,15 +467,13 @@ impl Rounds<'_> {
     fn visit_deleted_topics(&mut self) {
         let (tiering, image) = (self.tiering, self.tiering.parts.metadata.image());
         let mut jobs = Vec::new();
-        for (index, key) in tiering
-            .catalogs
-            .orphans(|topic_id| image.topics.name_of(topic_id).is_none())
-        {
-            let owner = tiering
-                .catalogs
-                .cursor_of(key)
-                .and_then(|it| image.topics.partition(it.topic_id, index));
-            if owner.is_some_and(|it| it.leader == tiering.parts.node_id) {
+        let is_gone = |topic_id| image.topics.name_of(topic_id).is_none();
+        for (index, key) in tiering.catalogs.prune_and_list_orphans(is_gone) {
+            // A *cursor* says how far this broker has read one partition of `__remote_log_metadata`. Only its
+            // `topic_id` is needed here, which is the id of that topic and not of the deleted one.
+            let cursor = tiering.catalogs.cursor_of(key);
+            let catalog_partition = cursor.and_then(|cursor| image.topics.partition(cursor.topic_id, index));
+            if catalog_partition.is_some_and(|partition| partition.leader == tiering.parts.node_id) {
                 jobs.extend(tiering.begin_job(key, JobKind::Delete));
             }
         }

@@ -19,6 +19,7 @@ use super::asking::OtherReplica;
 use super::rounds::on_disk;
 use super::{Job, TierError, Tiering, deleting, new_segment_id, restoring, warn};
 use crate::io::switches::{Rule, is_off};
+use crate::log::UnifiedLog;
 use crate::protocol::ErrorCode;
 use crate::protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST};
 use crate::remote::catalog::RemoteLog;
@@ -37,13 +38,21 @@ const IN_TRANSITION: [ErrorCode; 4] = [
 /// The records that one replica has on its disk.
 struct Disk {
     offsets: Range<i64>,
-    /// It still has to get records back from the store. Its own retention may have taken its log start beyond
-    /// the leader's, and then it wants nothing back.
+    /// True if the replica still has to get records back from the store. That is the case if its disk begins
+    /// after both the leader's log start and its own, which its retention may have raised further.
     wants_earlier: bool,
 }
 
 /// The leader comes first.
 type Disks = Vec<Disk>;
+
+/// The lowest offset at which a disk begins. A replica whose log ends before the leader's disk begins does
+/// not count, because it has to begin anew in any case.
+fn lowest_start(disks: &[Disk]) -> i64 {
+    let leader_start = disks[0].offsets.start;
+    let useful = disks.iter().filter(|disk| disk.offsets.end >= leader_start);
+    useful.map(|disk| disk.offsets.start).min().unwrap_or(0)
+}
 
 struct Leader<'a> {
     tiering: &'a Tiering,
@@ -62,7 +71,7 @@ pub(super) async fn run(
     partition: Arc<Partition>,
     leader_epoch: i32,
 ) {
-    let (tiering, key) = (job.tiering.clone(), job.key.0);
+    let (tiering, key) = (job.tiering.clone(), job.key);
     let leader = Leader {
         tiering: &tiering,
         manager: &manager,
@@ -105,7 +114,8 @@ impl Leader<'_> {
     fn may_go_on(&self) -> bool {
         let (partition, log) = (self.partition, self.partition.log());
         let leads = partition.leader_epoch() == self.leader_epoch && partition.is_leader();
-        leads && !partition.is_deleted() && log.tier_policy().is_none() && log.tiered_since().is_none()
+        let is_tiered = || log.tier_policy().is_some() || log.tiered_since().is_some();
+        leads && !partition.is_deleted() && !is_tiered()
     }
 
     /// Takes the steps that are possible now, and returns the segments that may be deleted.
@@ -123,14 +133,13 @@ impl Leader<'_> {
             let Some(disks) = self.ask_all().await? else {
                 return Ok(Vec::new());
             };
-            // A replica that ends below the leader's disk has to begin anew in any case.
-            let useful = disks
-                .iter()
-                .filter(|disk| disk.offsets.end >= disks[0].offsets.start);
-            let lowest = useful.map(|disk| disk.offsets.start).min().unwrap_or(0);
-            // If a replica's disk has records of the hole, this one counts as damaged, and gets them from it.
-            self.partition.set_lacks_records(&log, hole_end > Some(lowest));
+            let lowest = lowest_start(&disks);
+            // If another replica has records of the hole on its disk, this leader counts as damaged. It then
+            // gives up the leadership, and fetches its log anew.
+            self.partition
+                .set_lacks_records(&log, hole_end.is_some_and(|end| end > lowest));
             if remote.is_all_retired() {
+                // The log gives up its records up to the end of the hole, but none that a disk has.
                 self.raise_start(lowest.min(hole_end.unwrap_or(0))).await?;
             } else {
                 self.raise_start(lowest).await?;
@@ -138,7 +147,15 @@ impl Leader<'_> {
                 remote = self.tiering.catalogs.log(key).unwrap_or_default();
             }
         }
-        // Step 4.
+        self.deletable(&remote, &log).await
+    }
+
+    /// Step 4: returns the retired segments if each replica has the whole log on its disk, and else none.
+    async fn deletable(
+        &self,
+        remote: &RemoteLog,
+        log: &UnifiedLog,
+    ) -> Result<Vec<Arc<RemoteSegment>>, TierError> {
         let retired = Vec::from_iter(
             remote
                 .segments()
@@ -172,6 +189,8 @@ impl Leader<'_> {
         .await
     }
 
+    /// Apache Kafka must be able to read the catalog, so the barrier is written as an empty segment that is
+    /// announced and deleted in one batch. The records below `offset` are given up.
     async fn write_barrier(&self, offset: i64) -> Result<(), TierError> {
         let (id, now_ms) = (self.partition.id(), self.tiering.parts.clock.now_ms());
         let barrier = RemoteSegment::barrier(
@@ -199,7 +218,7 @@ impl Leader<'_> {
         });
         for id in asked
             .iter()
-            // Only tests switch a rule off.
+            // `is_off` is false except in tests, which may switch the asking of other replicas off.
             .filter(|id| **id != node_id && !is_off(Rule::AskAllReplicas))
         {
             match self.ask(*id).await {
@@ -210,15 +229,18 @@ impl Leader<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Ok((could_go_on && self.may_go_on() && replicas() == asked).then_some(disks))
+        let is_unchanged = could_go_on && self.may_go_on() && replicas() == asked;
+        Ok(is_unchanged.then_some(disks))
     }
 
+    /// Returns `None` if the replica may count on copies, now or because it could miss the barrier.
     async fn ask(&self, id: i32) -> Result<Option<Disk>, TierError> {
         let (tiering, image) = (self.tiering, self.tiering.parts.metadata.image());
         let replica = OtherReplica::follower(tiering, self.links, self.partition, id, self.leader_epoch);
-        let mut replica = replica
-            .filter(|_| image.cluster.is_active(id))
-            .ok_or(TierError::Absent(id))?;
+        let mut replica = match replica {
+            Some(replica) if image.cluster.is_active(id) => replica,
+            _ => return Err(TierError::Absent(id)),
+        };
         // With older metadata, the replica could read the catalog from a deposed leader, and miss the
         // barrier.
         if let Some(cursor) = tiering.catalogs.cursor_of(self.partition.id().key())
@@ -231,10 +253,15 @@ impl Leader<'_> {
             return Ok(None);
         }
         let log_start = self.partition.log().log_start_offset();
-        let offsets = replica.offset(EARLIEST_LOCAL).await?.0..replica.offset(LATEST).await?.0;
-        let wants_earlier = offsets.start > log_start && offsets.start > replica.offset(EARLIEST).await?.0;
+        let (local_start, _) = replica.offset(EARLIEST_LOCAL).await?;
+        let (end, _) = replica.offset(LATEST).await?;
+        let mut wants_earlier = false;
+        if local_start > log_start {
+            let (own_log_start, _) = replica.offset(EARLIEST).await?;
+            wants_earlier = local_start > own_log_start;
+        }
         let disk = Disk {
-            offsets,
+            offsets: local_start..end,
             wants_earlier,
         };
         // The offsets are worthless if the replica has become tiered while it was asked for them.

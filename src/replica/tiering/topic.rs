@@ -1,11 +1,14 @@
 //! Creates, reads and writes `__remote_log_metadata`, as a client of the inter-broker listener.
 //!
-//! Each broker reads all of it. So a new replica needs no second reading, and deleted topics are noticed.
+//! Each broker reads all partitions of the topic. So it knows the remote segments of a replica that it gets
+//! later, and also those of deleted topics.
 //!
-//! The events of one of its partitions make up a *catalog* of remote segments. A `Cursor` is a copy of how
-//! far that partition has been read. To know that a catalog is up to date, this broker asks the leader for
-//! the partition's end, and reads that far. A `Moment` is a counter from 1 on that orders these questions,
-//! and `position.end` holds the moment of the last one with its answer.
+//! The events in one partition of the topic make up a *catalog* of remote segments. A `Position` says how far
+//! that partition has been read, and a `Cursor` holds a copy of the position from which a request is made.
+//!
+//! To know that a catalog is up to date, this broker asks the leader for the partition's end offset, and
+//! reads that far. Each such question has a `Moment`, a number that counts up from 1. `Position::end` holds
+//! the moment of the last question, and the end offset that the leader has told.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use crate::client::{Address, Peer, warn_if_denied};
 use crate::common::failed_creation::FailedCreation;
 use crate::config::KafkaConfig;
 use crate::config::tiering::is_tiered;
-use crate::metadata::{ConfigResourceType, MetadataImage};
+use crate::metadata::{ConfigResourceType, MetadataImage, TopicImage};
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -28,7 +31,7 @@ use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use crate::protocol::messages::{BrokerId, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, TopicName};
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
-use crate::record::{BatchBuilder, BatchOptions};
+use crate::record::{BatchBuilder, BatchOptions, NO_PARTITION_LEADER_EPOCH};
 use crate::remote::catalog::{Catalog, RemoteLog};
 use crate::remote::events::Event;
 use crate::replica::{ClusterLinks, PartitionKey, TopicIdPartition};
@@ -39,6 +42,9 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 const READ_PATIENCE: Duration = Duration::from_secs(10);
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const RESPONSE_BYTES_MAX: i32 = 8 << 20;
+
+/// A partition's cursor, and its current leader epoch.
+type LedCursor = (Cursor, i32);
 
 pub(super) fn topic_name() -> TopicName {
     TopicName(StrBytes::from_static_str(REMOTE_LOG_METADATA_TOPIC))
@@ -54,41 +60,26 @@ pub(super) fn peer_of(image: &MetadataImage, links: &ClusterLinks, broker_id: i3
     Some(connector.peer(Address::new(endpoint.host.to_string(), endpoint.port)))
 }
 
-/// Keeps one reader for each broker that leads a partition of the topic.
+/// Keeps one reader for each broker that leads a partition of the topic, and creates the topic once it is
+/// needed.
 pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
-    let (mut readers, mut leaders) = (JoinSet::new(), BTreeSet::new());
-    let (mut looked_at, mut needs_topic) = (None, false);
+    let mut readers = LeaderReaders::default();
+    let (mut searched_offset, mut needs_topic) = (None, false);
     loop {
-        while let Some(ended) = readers.try_join_next() {
-            match ended {
-                Ok(leader) => drop(leaders.remove(&leader)),
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // A reader is cancelled only when the node ends.
-                Err(_) => {}
-            }
-        }
+        readers.forget_ended();
         let image = tiering.parts.metadata.image();
         let topic = image.topics.by_name(REMOTE_LOG_METADATA_TOPIC);
+        // The catalogs begin anew if the topic has another id or another number of partitions than before.
         tiering.catalogs.follow(
-            topic.map(|it| it.id).unwrap_or_default(),
-            topic.map_or(0, |it| it.partitions.len()),
+            topic.map(|topic| topic.id).unwrap_or_default(),
+            topic.map_or(0, |topic| topic.partitions.len()),
         );
-        for leader in topic
-            .iter()
-            .flat_map(|it| it.partitions.values())
-            .map(|it| it.leader)
-        {
-            if leader >= 0 && leaders.insert(leader) {
-                readers.spawn(read_from(tiering.clone(), links.clone(), leader));
-            }
-        }
-        // The configs of all topics are searched only once for each metadata offset.
-        if topic.is_none() && looked_at.replace(image.offset()) != Some(image.offset()) {
-            let mut topics = image
-                .configs
-                .iter()
-                .filter(|(it, _)| it.resource_type == ConfigResourceType::Topic);
-            needs_topic = topics.any(|(_, overrides)| is_tiered(overrides));
+        if let Some(topic) = topic {
+            readers.start_missing(tiering, links, topic);
+        } else if searched_offset != Some(image.offset()) {
+            // The configs of all topics are searched only once for each metadata offset.
+            searched_offset = Some(image.offset());
+            needs_topic = has_tiered_topic(&image);
         }
         let created = match topic.is_none() && needs_topic {
             true => create(tiering, links, &image).await,
@@ -101,6 +92,42 @@ pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
+}
+
+#[derive(Default)]
+struct LeaderReaders {
+    /// Each task returns the id of the broker that it has read from.
+    tasks: JoinSet<i32>,
+    /// The brokers that have a task.
+    leaders: BTreeSet<i32>,
+}
+
+impl LeaderReaders {
+    fn start_missing(&mut self, tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>, topic: &TopicImage) {
+        for leader in topic.partitions.values().map(|partition| partition.leader) {
+            if leader >= 0 && self.leaders.insert(leader) {
+                let reader = read_from(tiering.clone(), links.clone(), leader);
+                self.tasks.spawn(reader);
+            }
+        }
+    }
+
+    fn forget_ended(&mut self) {
+        while let Some(ended) = self.tasks.try_join_next() {
+            match ended {
+                Ok(leader) => drop(self.leaders.remove(&leader)),
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // A reader is cancelled only when the node ends.
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+fn has_tiered_topic(image: &MetadataImage) -> bool {
+    image.configs.iter().any(|(resource, overrides)| {
+        resource.resource_type == ConfigResourceType::Topic && is_tiered(overrides)
+    })
 }
 
 /// Keeps the failure for the broker's report, or forgets the last one.
@@ -141,7 +168,8 @@ fn replication_factor(config: &KafkaConfig, image: &MetadataImage) -> (String, O
     }
 }
 
-/// Unlike Kafka, this waits for the first tiered topic, so that a cluster without one has no more partitions.
+/// Unlike Kafka, kavka creates the topic only when the first tiered topic exists, so that a cluster without
+/// one has no extra partitions.
 async fn create(tiering: &Tiering, links: &ClusterLinks, image: &MetadataImage) -> Result<(), TierError> {
     let config = tiering.parts.config.load();
     let prefix = key_prefix(&config);
@@ -156,7 +184,8 @@ async fn create(tiering: &Tiering, links: &ClusterLinks, image: &MetadataImage) 
             format!("a number of {prefix}* is malformed"),
         )
     };
-    let replicas = replication_factor(&config, image).1.ok_or_else(invalid)?;
+    let (_, replicas) = replication_factor(&config, image);
+    let replicas = replicas.ok_or_else(invalid)?;
     let partitions = given("num.partitions")
         .map_or(Ok(50), str::parse)
         .map_err(|_| invalid())?;
@@ -188,19 +217,17 @@ async fn create(tiering: &Tiering, links: &ClusterLinks, image: &MetadataImage) 
         .with_own_connection()
         .send(tiering.request_timeout(), |_| request)
         .await?;
-    match response
-        .topics
-        .first()
-        .map(|topic| (ErrorCode::from_code(topic.error_code), &topic.error_message))
-    {
-        Some((ErrorCode::None | ErrorCode::TopicAlreadyExists, _)) | None => Ok(()),
-        Some((code, message)) => {
-            Err(ApiError::new(code, message.as_deref().unwrap_or(code.message())).into())
-        }
+    let Some(answer) = response.topics.first() else {
+        return Ok(());
+    };
+    match ErrorCode::from_code(answer.error_code) {
+        ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
+        code => Err(ApiError::new(code, answer.error_message.as_deref().unwrap_or(code.message())).into()),
     }
 }
 
-/// Returns `leader` when that broker leads no partition of the topic any more.
+/// Reads the partitions of the topic that `leader` leads. Returns that id when the broker leads none any
+/// more, or has no address.
 async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32) -> i32 {
     let (mut peer, mut failures) = (None::<Peer>, 0_u32);
     loop {
@@ -210,12 +237,20 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
             (registration.leader == leader).then_some((cursor, registration.leader_epoch))
         });
         let led = Vec::from_iter(led);
-        let Some(fresh) = peer_of(&image, &links, leader).filter(|_| !led.is_empty()) else {
+        let Some(fresh) = peer_of(&image, &links, leader) else {
             return leader;
         };
+        if led.is_empty() {
+            return leader;
+        }
         drop(image);
+        // The connection is kept until the broker's address changes.
         peer.take_if(|peer| peer.address() != fresh.address());
-        match Reader(&tiering, peer.get_or_insert(fresh)).read(led).await {
+        let mut reader = CatalogReader {
+            tiering: &tiering,
+            peer: peer.get_or_insert(fresh),
+        };
+        match reader.step(led).await {
             Ok(()) => failures = 0,
             Err(error) => {
                 failures = failures.saturating_add(1);
@@ -229,56 +264,63 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
     }
 }
 
-/// The tiering of this broker, and its connection to one leader.
-struct Reader<'a>(&'a Tiering, &'a mut Peer);
+fn fetch_request(partitions: &[LedCursor]) -> FetchRequest {
+    let wanted = partitions.iter().map(|(cursor, leader_epoch)| {
+        FetchPartition::default()
+            .with_partition(cursor.partition)
+            .with_current_leader_epoch(*leader_epoch)
+            .with_fetch_offset(cursor.position.offset)
+            .with_last_fetched_epoch(cursor.position.last_epoch.unwrap_or(NO_PARTITION_LEADER_EPOCH))
+            .with_partition_max_bytes(PARTITION_BYTES_MAX)
+    });
+    // The request needs no topic name, because each broker of a KRaft cluster takes topic ids.
+    let topic_id = partitions.first().map(|(cursor, _)| cursor.topic_id);
+    let topic = FetchTopic::default()
+        .with_topic_id(topic_id.unwrap_or_default())
+        .with_partitions(wanted.collect());
+    FetchRequest::default()
+        .with_max_wait_ms(FETCH_WAIT.as_millis() as i32)
+        .with_min_bytes(1)
+        .with_max_bytes(RESPONSE_BYTES_MAX)
+        .with_topics(vec![topic])
+}
 
-impl Reader<'_> {
-    /// One step for the partitions in `led`, which come with their leader epochs: it asks for the ends that
-    /// are wanted, or else fetches. The error is that of one of the partitions.
-    async fn read(&mut self, led: Vec<(Cursor, i32)>) -> Result<(), TierError> {
+/// A partition is fetched only after a leader has told its end at least once.
+fn is_fetchable(cursor: &Cursor) -> bool {
+    let (asked_at, _) = cursor.position.end;
+    asked_at > 0
+}
+
+/// Reads from one leader into the catalogs.
+struct CatalogReader<'a> {
+    tiering: &'a Tiering,
+    peer: &'a mut Peer,
+}
+
+impl CatalogReader<'_> {
+    /// Asks for the end offsets that somebody waits for. If there are none to ask for, or the question fails,
+    /// this fetches records. If several partitions fail, only one of their errors is returned.
+    async fn step(&mut self, led: Vec<LedCursor>) -> Result<(), TierError> {
         let needing_end = Vec::from_iter(led.iter().copied().filter(|(cursor, _)| cursor.needs_end));
-        // A partition is fetched only after its end has been asked for at least once.
-        let known = Vec::from_iter(led.into_iter().filter(|(cursor, _)| cursor.position.end.0 > 0));
+        let fetchable = Vec::from_iter(led.into_iter().filter(|(cursor, _)| is_fetchable(cursor)));
         // A new leader's high watermark may be too low. It then refuses ListOffsets (KIP-207), so the end
         // that it does tell can be trusted.
-        let ends = self
-            .offsets(&needing_end, LATEST, |position, moment, end| {
+        let mut outcome = self
+            .list_offsets(&needing_end, LATEST, |position, moment, end| {
                 position.end = (moment, end)
             })
             .await;
-        // A new end has outdated the cursors, so the fetch waits for the next step.
-        if known.is_empty() || (!needing_end.is_empty() && ends.is_ok()) {
-            return ends;
+        // A new end changes the position that a cursor has copied, so the fetch waits for the next step.
+        let has_new_ends = !needing_end.is_empty() && outcome.is_ok();
+        if fetchable.is_empty() || has_new_ends {
+            return outcome;
         }
-        let wanted = known.iter().map(|(cursor, leader_epoch)| {
-            FetchPartition::default()
-                .with_partition(cursor.partition)
-                .with_current_leader_epoch(*leader_epoch)
-                .with_fetch_offset(cursor.position.offset)
-                .with_last_fetched_epoch(cursor.position.last_epoch.unwrap_or(-1))
-                .with_partition_max_bytes(PARTITION_BYTES_MAX)
-        });
-        // Each broker of a KRaft cluster takes topic ids.
-        let topic_id = known
-            .first()
-            .map(|(cursor, _)| cursor.topic_id)
-            .unwrap_or_default();
-        let request = FetchRequest::default()
-            .with_max_wait_ms(FETCH_WAIT.as_millis() as i32)
-            .with_min_bytes(1)
-            .with_max_bytes(RESPONSE_BYTES_MAX)
-            .with_topics(vec![
-                FetchTopic::default()
-                    .with_topic_id(topic_id)
-                    .with_partitions(wanted.collect()),
-            ]);
-        let timeout = self.0.request_timeout() + FETCH_WAIT;
-        let response = self.1.send(timeout, |_| request).await?;
-        // If an offset above 0 is out of range, records that were read may be gone, and the partition is read
-        // again from 0. If 0 is out of range, the reading goes on at the log start.
-        let (mut outcome, mut out_of_range) = (ends, Vec::new());
+        let request = fetch_request(&fetchable);
+        let timeout = self.tiering.request_timeout() + FETCH_WAIT;
+        let response = self.peer.send(timeout, |_| request).await?;
+        let mut out_of_range = Vec::new();
         for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            let Some(asked) = known
+            let Some((cursor, leader_epoch)) = fetchable
                 .iter()
                 .find(|(cursor, _)| cursor.partition == data.partition_index)
             else {
@@ -286,23 +328,32 @@ impl Reader<'_> {
             };
             warn_if_denied(ApiKey::Fetch, data.error_code);
             match ErrorCode::from_code(data.error_code) {
-                ErrorCode::None => outcome = outcome.and(self.apply(&asked.0, data)),
-                ErrorCode::OffsetOutOfRange => out_of_range.push(*asked),
+                ErrorCode::None => {
+                    let applied = self.apply(cursor, data);
+                    outcome = outcome.and(applied);
+                }
+                ErrorCode::OffsetOutOfRange => out_of_range.push((*cursor, *leader_epoch)),
                 code => outcome = Err(ApiError::from(code).into()),
             }
         }
-        for (cursor, _) in out_of_range
-            .iter()
-            .filter(|(cursor, _)| cursor.position.offset > 0)
-        {
-            self.start_again(cursor);
+        let reset = self.reset_offsets(out_of_range).await;
+        outcome.and(reset)
+    }
+
+    /// If an offset above 0 is out of range, records that were read may be gone, and the partition is read
+    /// again from 0. If 0 is out of range, the reading goes on at the log start.
+    async fn reset_offsets(&mut self, mut out_of_range: Vec<LedCursor>) -> Result<(), TierError> {
+        for (cursor, _) in &out_of_range {
+            if cursor.position.offset > 0 {
+                self.start_again(cursor);
+            }
         }
         out_of_range.retain(|(cursor, _)| cursor.position.offset == 0);
         // It is normal that the log starts above 0: retention removes the events of deleted segments.
-        let starts = self.offsets(&out_of_range, EARLIEST, |position, _, start| {
+        self.list_offsets(&out_of_range, EARLIEST, |position, _, start| {
             position.offset = start
-        });
-        outcome.and(starts.await)
+        })
+        .await
     }
 
     fn apply(&self, cursor: &Cursor, data: PartitionData) -> Result<(), TierError> {
@@ -314,16 +365,17 @@ impl Reader<'_> {
                 return Err(TierError::NotYet("a batch of __remote_log_metadata is damaged"));
             }
             self.change(cursor, |position, catalog| {
-                events
-                    .into_iter()
-                    .for_each(|(at, event)| catalog.apply(at, event));
+                for (offset, event) in events {
+                    catalog.apply(offset, event);
+                }
                 *position = next;
             });
         }
         Ok(())
     }
 
-    /// Records that were read are gone, so no local segment may be deleted on their word.
+    /// Empties the catalog after its partition has lost records. Otherwise a local segment could be deleted
+    /// because of an event that no longer exists.
     fn start_again(&self, cursor: &Cursor) {
         tracing::warn!(
             "{REMOTE_LOG_METADATA_TOPIC}-{} has lost records, and is read again",
@@ -332,21 +384,21 @@ impl Reader<'_> {
         self.change(cursor, |position, catalog| {
             (*position, *catalog) = Default::default()
         });
-        self.0.has_news.notify_one();
+        self.tiering.has_news.notify_one();
     }
 
     /// Does nothing if the partition has moved on since `cursor`. It signals a catalog that has become up to
     /// date.
     fn change(&self, cursor: &Cursor, change: impl FnOnce(&mut Position, &mut Catalog)) {
-        if self.0.catalogs.change(cursor, change) {
-            self.0.has_news.notify_one();
+        if self.tiering.catalogs.change(cursor, change) {
+            self.tiering.has_news.notify_one();
         }
     }
 
     /// Sends ListOffsets. `note` enters each answer in its position, with the moment of the question.
-    async fn offsets(
+    async fn list_offsets(
         &mut self,
-        asked: &[(Cursor, i32)],
+        asked: &[LedCursor],
         timestamp: i64,
         note: fn(&mut Position, Moment, i64),
     ) -> Result<(), TierError> {
@@ -365,16 +417,20 @@ impl Reader<'_> {
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
-        let response = self.1.send(self.0.request_timeout(), |_| request).await?;
+        let response = self
+            .peer
+            .send(self.tiering.request_timeout(), |_| request)
+            .await?;
         let mut outcome = Ok(());
         for (cursor, _) in asked {
             let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
             match answers.find(|answer| answer.partition_index == cursor.partition) {
-                Some(it) if it.error_code == 0 && it.offset >= 0 => {
-                    self.change(cursor, |position, _| note(position, cursor.moment, it.offset))
+                Some(answer) if answer.error_code == 0 && answer.offset >= 0 => {
+                    self.change(cursor, |position, _| note(position, cursor.moment, answer.offset))
                 }
                 answer => {
-                    let code = answer.map_or(-1, |it| it.error_code);
+                    let code =
+                        answer.map_or(ErrorCode::UnknownServerError as i16, |answer| answer.error_code);
                     warn_if_denied(ApiKey::ListOffsets, code);
                     outcome = Err(ApiError::from(ErrorCode::from_code(code)).into());
                 }
@@ -396,7 +452,7 @@ impl Tiering {
     }
 
     /// Writes the events of one partition, and returns when the catalog has them. After a failure they may
-    /// still be written, and even after later ones.
+    /// still be written, even behind the events of a later call.
     pub(super) async fn write(
         &self,
         key: PartitionKey,
@@ -419,7 +475,8 @@ impl Tiering {
             .cursor_of(key)
             .ok_or(ApiError::from(ErrorCode::UnknownTopicOrPartition))?;
         let target = TopicIdPartition::new(cursor.topic_id, REMOTE_LOG_METADATA_TOPIC, cursor.partition);
-        let end = self.parts.producer.produce(&target, batch).await? + count;
+        let base_offset = self.parts.producer.produce(&target, batch).await?;
+        let end = base_offset + count;
         let cursor_past_batch = || {
             self.catalogs
                 .cursor_of(key)
@@ -428,7 +485,10 @@ impl Tiering {
         let read = self
             .await_catalog(self.request_timeout(), cursor_past_batch)
             .await;
-        Ok(read.map(drop).ok_or(ApiError::from(ErrorCode::RequestTimedOut))?)
+        match read {
+            Some(_) => Ok(()),
+            None => Err(ApiError::from(ErrorCode::RequestTimedOut).into()),
+        }
     }
 
     /// Returns the partition's segments with all that was committed before the call.

@@ -25,7 +25,8 @@ const MARKS_MAX: usize = 64;
 #[derive(Debug, Default)]
 struct Backlog {
     bytes: u64,
-    /// The records below each of these offsets have waited since that time. The oldest come first.
+    /// A mark is an offset and a time: the records from the previous mark up to that offset have waited since
+    /// then. The oldest come first.
     marks: VecDeque<(i64, i64)>,
 }
 
@@ -33,14 +34,19 @@ impl Backlog {
     fn update(&mut self, waiting: Range<i64>, now_ms: i64) {
         self.marks.retain(|(end, _)| *end > waiting.start);
         if self.marks.back().is_none_or(|(end, _)| *end < waiting.end) {
-            // With too many marks, the newest records count as old as those before them.
-            let merged = (self.marks.len() >= MARKS_MAX).then(|| self.marks.pop_back());
-            let since_ms = merged.flatten().map_or(now_ms, |(_, since_ms)| since_ms);
+            let mut since_ms = now_ms;
+            // With too many marks, the new one replaces the last and keeps its time.
+            if self.marks.len() >= MARKS_MAX
+                && let Some((_, last_since_ms)) = self.marks.pop_back()
+            {
+                since_ms = last_since_ms;
+            }
             self.marks.push_back((waiting.end, since_ms));
         }
     }
 }
 
+/// Records that a read has found to be missing or damaged in the store.
 #[derive(Debug)]
 struct Loss {
     first_offset: i64,
@@ -61,14 +67,17 @@ pub(super) struct TierTroubles {
 }
 
 impl Tiering {
-    /// Segments that the policy holds back, or that have open transactions, do not wait for the store.
+    /// Notes the partition's uncopied segments as its backlog. There is none while no copy is due, as when
+    /// the policy or an open transaction holds the next segment back, because the store is then not to blame.
     pub(super) fn note_backlog(&self, key: PartitionKey, situation: &Situation<'_>, policy: &TierPolicy) {
         let Some(offset) = situation.next_copy(policy) else {
             return self.forget_backlog(key);
         };
-        let (bytes, end) = situation.uncopied().fold((0, offset), |(bytes, _), segment| {
-            (bytes + segment.size_bytes, segment.offsets.end)
-        });
+        let (mut bytes, mut end) = (0, offset);
+        for segment in situation.uncopied() {
+            bytes += segment.size_bytes;
+            end = segment.offsets.end;
+        }
         let mut backlogs = self.troubles.backlogs.lock();
         let backlog = backlogs.entry(key).or_default();
         backlog.bytes = bytes;
@@ -101,15 +110,18 @@ impl Tiering {
     /// The records at `offsets` have been read, which may disprove a loss.
     pub(super) fn note_read(&self, key: PartitionKey, offsets: Range<i64>) {
         let mut losses = self.troubles.losses.lock();
-        if let Some((&found, loss)) = losses.range((key, offsets.start.saturating_add(1))..).next()
-            && found.0 == key
+        // Only the first loss that ends above the read's start counts. End offsets are exclusive.
+        let lowest_end = offsets.start.saturating_add(1);
+        if let Some((&(lost_key, end), loss)) = losses.range((key, lowest_end)..).next()
+            && lost_key == key
             && loss.failed_offset < offsets.end
         {
-            losses.remove(&found);
+            losses.remove(&(key, end));
         }
     }
 
-    /// Forgets what concerns partitions that this broker no longer leads, and records that need no store.
+    /// Forgets the troubles of partitions that this broker no longer leads. It also forgets a loss if all its
+    /// records are below the log start offset or in the local log, because nobody reads those from the store.
     pub(super) fn forget_past_troubles(&self, manager: &ReplicaManager) {
         let led_log = |key| {
             let partition = manager.partition_by_key(key)?;
@@ -158,13 +170,16 @@ impl Tiering {
         }
     }
 
-    /// A failed copy or deletion matters only while there is such work.
+    /// Reports the last failure of each kind of request, unless the failure is older than that kind's
+    /// *memory*. The memory for copies has no limit while a copy waits, and that for deletions has none while
+    /// a deletion runs.
     fn add_store_failures(&self, list: &mut TroubleList) {
         let copy_memory = match self.troubles.backlogs.lock().is_empty() {
             true => Duration::ZERO,
             false => Duration::MAX,
         };
-        // A deletion that is still due is under way, or is tried again in the next round.
+        // A deletion that is still due is under way, or is tried again after one interval. So without a job,
+        // a failure that is older than two intervals no longer matters.
         let is_deleting = self.jobs.lock().iter().any(|(_, kind)| *kind == JobKind::Delete);
         let delete_memory = match is_deleting {
             true => Duration::MAX,

@@ -28,9 +28,25 @@ impl DeleteRecordsResult {
 }
 
 struct PendingDeletion {
+    /// The position of its result in `DeletedRecords::results`.
     index: usize,
     partition: Arc<Partition>,
     required_offset: i64,
+}
+
+impl PendingDeletion {
+    fn is_waiting(&self) -> bool {
+        let low_watermark = self.partition.low_watermark();
+        low_watermark.is_ok_and(|offset| offset < self.required_offset)
+    }
+}
+
+/// One partition whose leader has raised its log start offset.
+struct LeaderDeletion {
+    partition: Arc<Partition>,
+    /// The log start offset that the followers have to reach.
+    required_offset: i64,
+    low_watermark: i64,
 }
 
 /// A deletion that is done on the leader, but not necessarily on the followers.
@@ -44,21 +60,13 @@ impl DeletedRecords {
     pub async fn completed(mut self, timeout_ms: u64) -> Vec<(TopicPartition, DeleteRecordsResult)> {
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         while !self.pending.is_empty() {
-            // The first closure says what to wait for, and the second whether that is still outstanding.
             let is_before_deadline = wait_for_all(
                 &self.pending,
                 |pending| {
-                    (
-                        &pending.partition.waiters,
-                        Watermark::Low(pending.required_offset),
-                    )
+                    let awaited = Watermark::Low(pending.required_offset);
+                    (&pending.partition.waiters, awaited)
                 },
-                |pending| {
-                    pending
-                        .partition
-                        .low_watermark()
-                        .is_ok_and(|offset| offset < pending.required_offset)
-                },
+                PendingDeletion::is_waiting,
                 deadline,
             )
             .await;
@@ -68,7 +76,8 @@ impl DeletedRecords {
             }
         }
         for pending in &self.pending {
-            self.results[pending.index].1.error = Some(ReplicaError::RequestTimedOut);
+            let (_, result) = &mut self.results[pending.index];
+            result.error = Some(ReplicaError::RequestTimedOut);
         }
         self.results
     }
@@ -76,18 +85,15 @@ impl DeletedRecords {
     /// Records the result of each pending partition whose followers have caught up or that has failed.
     fn remove_finished(&mut self) {
         let results = &mut self.results;
-        self.pending
-            .retain(|pending| match pending.partition.low_watermark() {
-                Ok(low_watermark) if low_watermark < pending.required_offset => true,
-                Ok(low_watermark) => {
-                    results[pending.index].1.low_watermark = low_watermark;
-                    false
-                }
-                Err(error) => {
-                    results[pending.index].1 = DeleteRecordsResult::failed(error);
-                    false
-                }
-            });
+        self.pending.retain(|pending| {
+            let (_, result) = &mut results[pending.index];
+            match pending.partition.low_watermark() {
+                Ok(low_watermark) if low_watermark < pending.required_offset => return true,
+                Ok(low_watermark) => result.low_watermark = low_watermark,
+                Err(error) => *result = DeleteRecordsResult::failed(error),
+            }
+            false
+        });
     }
 }
 
@@ -98,7 +104,11 @@ impl ReplicaManager {
         let mut pending = Vec::new();
         for (topic_partition, offset) in entries {
             let result = match self.delete_records_of(&topic_partition, offset) {
-                Ok((partition, required_offset, low_watermark)) => {
+                Ok(LeaderDeletion {
+                    partition,
+                    required_offset,
+                    low_watermark,
+                }) => {
                     if low_watermark < required_offset {
                         let index = results.len();
                         pending.push(PendingDeletion {
@@ -122,12 +132,11 @@ impl ReplicaManager {
         DeletedRecords { results, pending }
     }
 
-    /// Returns the partition, the offset that the followers have to reach, and the low watermark.
     fn delete_records_of(
         &self,
         topic_partition: &TopicPartition,
         offset: i64,
-    ) -> Result<(Arc<Partition>, i64, i64), ReplicaError> {
+    ) -> Result<LeaderDeletion, ReplicaError> {
         let topic: &str = &topic_partition.topic;
         if internal_topics::is_internal(topic) {
             return Err(ReplicaError::InvalidTopic {
@@ -136,7 +145,11 @@ impl ReplicaManager {
         }
         let partition = self.get_partition(topic_partition)?;
         let (required_offset, low_watermark) = partition.delete_records_on_leader(offset)?;
-        Ok((partition, required_offset, low_watermark))
+        Ok(LeaderDeletion {
+            partition,
+            required_offset,
+            low_watermark,
+        })
     }
 }
 

@@ -21,7 +21,7 @@ use crate::replica::{Partition, ReplicaError, ReplicaManager, SessionFetch, Topi
 /// A session keeps room for at most this many partitions from one fetch to the next.
 const SPARE_PARTITIONS_MAX: usize = 16;
 
-/// What a fetch works on.
+/// What a fetch works on. A session keeps it for its next fetch, to save the allocations.
 #[derive(Default)]
 pub(in crate::replica) struct FetchWork {
     pub partitions: Vec<FetchedPartition>,
@@ -55,7 +55,7 @@ impl fmt::Debug for FetchWork {
 pub(in crate::replica) struct FetchedPartition {
     /// Its data is that of the latest read.
     pub answer: SessionResponse,
-    /// Only the partitions of an incremental fetch have one.
+    /// Its place in the session's order. Only the partitions of an incremental fetch have one.
     pub place: Option<SessionPlace>,
     /// `None` unless the latest read has succeeded.
     read: Option<LatestRead>,
@@ -65,17 +65,19 @@ struct LatestRead {
     partition: Arc<Partition>,
     /// The number of the partition's events before the read.
     events: u64,
-    /// These three are those of `PartitionRead`.
+    /// The fetch must not wait for more bytes.
     is_urgent: bool,
+    /// The log has no records for this fetcher.
     is_at_end: bool,
     is_downloading: bool,
     /// The size of the records that the read had found before the fetch went to sleep.
     released_bytes: usize,
-    /// It wakes the sleeping fetch.
+    /// The registration by which the partition wakes the sleeping fetch.
     watch: Option<WatchGuard>,
 }
 
 impl FetchedPartition {
+    /// The error is the answer only if no read ever replaces it.
     pub fn unread(partition: SessionPartition, request: FetchPartition, place: Option<SessionPlace>) -> Self {
         let data = FetchPartitionData::failed(ReplicaError::RequestTimedOut);
         Self {
@@ -93,8 +95,8 @@ impl FetchedPartition {
     /// or its size is all that this pass needs.
     fn is_enough_for(&self, kind: PassKind) -> bool {
         self.read.as_ref().is_some_and(|read| {
-            (read.is_at_end || kind == PassKind::Estimate && read.released_bytes > 0)
-                && read.partition.waiters.events() == read.events
+            let is_size_enough = kind == PassKind::Estimate && read.released_bytes > 0;
+            (read.is_at_end || is_size_enough) && read.partition.waiters.events() == read.events
         })
     }
 
@@ -137,7 +139,7 @@ impl FetchedPartition {
 
     /// Drops the records but keeps their size, and registers the waiter. Returns false if the partition has
     /// had an event since the read.
-    fn watch(&mut self, waiter: &Arc<Waiter>, params: &FetchParams) -> bool {
+    fn release_and_watch(&mut self, waiter: &Arc<Waiter>, params: &FetchParams) -> bool {
         let Some(read) = &mut self.read else { return true };
         // A sleeping fetch must not keep files open.
         read.released_bytes += self.answer.data.records_size();
@@ -152,6 +154,7 @@ impl FetchedPartition {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PassKind {
+    /// Only this pass notes a follower's position.
     First,
     /// Only finds out whether to go on waiting, so it does not read records again that it has counted.
     Estimate,
@@ -184,11 +187,51 @@ impl FetchPass {
     }
 
     fn ends_wait(&self, params: &FetchParams) -> bool {
-        self.is_urgent || self.bytes >= params.min_bytes && !self.has_only_downloads()
+        let has_enough = self.bytes >= params.min_bytes && !self.has_only_downloads();
+        self.is_urgent || has_enough
     }
 
     fn has_only_downloads(&self) -> bool {
         self.is_downloading && self.bytes == 0
+    }
+}
+
+/// Sleeps until the partitions wake `waiter`. Returns false if the deadline came first.
+async fn sleep_until_woken(
+    partitions: &mut [FetchedPartition],
+    params: &FetchParams,
+    session: Option<&SessionFetch>,
+    waiter: &Arc<Waiter>,
+    deadline: Instant,
+) -> bool {
+    let watches_all = partitions
+        .iter_mut()
+        .all(|fetched| fetched.release_and_watch(waiter, params));
+    let session_watch = session.map(|session| session.watch(waiter));
+    // A watch is refused after an event that the fetch has not seen. It then reads again without sleeping.
+    let has_missed_event = !watches_all || session_watch.as_ref().is_some_and(Option::is_none);
+    let is_before_deadline = match has_missed_event {
+        true => Instant::now() < deadline,
+        false => waiter.wait_until(deadline).await,
+    };
+    drop(session_watch);
+    for read in partitions.iter_mut().filter_map(|fetched| fetched.read.as_mut()) {
+        read.watch = None;
+    }
+    is_before_deadline
+}
+
+/// Drops the state of each read, and counts its records as sent. If a quota may still withhold the response,
+/// the counting is left to `ReplicaManager::record_sent`.
+fn finish_reads(partitions: &mut [FetchedPartition], params: &FetchParams) {
+    for FetchedPartition { answer, read, .. } in partitions {
+        if let Some(read) = read.take()
+            && !answer.data.records.is_empty()
+            && !params.may_be_withheld
+        {
+            read.partition
+                .record_sent_bytes(params, answer.data.records_size());
+        }
     }
 }
 
@@ -219,43 +262,31 @@ impl ReplicaManager {
         let FetchWork { partitions, waiter } = work;
         let mut pass = self.read_all(params, partitions, PassKind::First).await;
         let mut wait = Duration::from_millis(params.max_wait_ms);
-        if let Some(tiering) = self.context.tiering.get().filter(|_| pass.has_only_downloads()) {
+        if let Some(tiering) = self.context.tiering.get()
+            && pass.has_only_downloads()
+        {
             wait = wait.max(tiering.download_wait());
         }
         let has_partitions = !partitions.is_empty() || session.is_some_and(SessionFetch::has_parked);
-        let (mut may_wait, mut deadline) = (!wait.is_zero() && has_partitions, None);
+        let mut may_wait = !wait.is_zero() && has_partitions;
+        let mut deadline = None;
         while may_wait && !pass.ends_wait(params) {
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
-            let waiter = Waiter::renew(waiter, params.min_bytes.max(1) - pass.bytes);
-            let watches_all = partitions.iter_mut().all(|fetched| fetched.watch(waiter, params));
-            // A missing watch means an event since the read, so the fetch reads again without sleeping.
-            // Otherwise `_forwarding` keeps the session's watch registered during the sleep.
-            may_wait = match (watches_all, session.map(|session| session.watch(waiter))) {
-                (false, _) | (_, Some(None)) => Instant::now() < deadline,
-                _forwarding => waiter.wait_until(deadline).await,
-            };
-            for read in partitions.iter_mut().filter_map(|fetched| fetched.read.as_mut()) {
-                read.watch = None;
-            }
+            let missing_bytes = params.min_bytes.max(1) - pass.bytes;
+            let waiter = Waiter::renew(waiter, missing_bytes);
+            may_wait = sleep_until_woken(partitions, params, session, waiter, deadline).await;
             if let Some(session) = session {
-                may_wait &= session.add_changed(self, partitions);
+                let is_session_current = session.add_changed(self, partitions);
+                may_wait &= is_session_current;
             }
             pass = self.read_all(params, partitions, PassKind::Estimate).await;
-            // A second read would not report the same urgent news again, so the end of the wait is noted now.
+            // Urgent news ends the wait. That is noted now, because an `Again` pass would not repeat it.
             may_wait &= !pass.is_urgent;
             if pass.lacks_records && (!may_wait || pass.ends_wait(params)) {
                 pass = self.read_all(params, partitions, PassKind::Again).await;
             }
         }
-        for FetchedPartition { answer, read, .. } in partitions {
-            if let Some(read) = read.take()
-                && !answer.data.records.is_empty()
-                && !params.may_be_withheld
-            {
-                read.partition
-                    .record_sent_bytes(params, answer.data.records_size());
-            }
-        }
+        finish_reads(partitions, params);
     }
 
     async fn read_all(
@@ -276,18 +307,20 @@ impl ReplicaManager {
                 // The first batch may exceed the limits, or a fetcher could never get past it (KIP-74).
                 min_one_batch: pass.bytes == 0,
             };
-            if !fetched.is_enough_for(kind)
-                && let Some(partition) = self.read_at_once(fetched, params, limits, kind)
-            {
-                Box::pin(self.read_in_turn(fetched, partition, params.clone(), limits, kind)).await;
+            if !fetched.is_enough_for(kind) {
+                let refused_by_gate = self.read_at_once(fetched, params, limits, kind);
+                if let Some(partition) = refused_by_gate {
+                    Box::pin(self.read_through_gate(fetched, partition, params.clone(), limits, kind)).await;
+                }
             }
             pass.add(fetched);
         }
         pass
     }
 
-    /// Reads on this thread. The disk gate forbids that if the disk may block the worker, and then this
-    /// returns the partition for `read_in_turn`.
+    /// Reads on this thread. Returns `None` if `fetched` then has its data or its error. If the disk may
+    /// block the worker, the disk gate forbids the read, and this returns the partition for
+    /// `read_through_gate`.
     fn read_at_once(
         &self,
         fetched: &mut FetchedPartition,
@@ -298,7 +331,13 @@ impl ReplicaManager {
         let id = fetched.answer.partition.resolved();
         let id = id.ok_or(ReplicaError::UnknownTopicId);
         let partition = id.and_then(|id| self.partition_of_topic(&id, ReplicaError::InconsistentTopicId));
-        let partition = partition.map_err(|error| fetched.fail(error)).ok()?;
+        let partition = match partition {
+            Ok(partition) => partition,
+            Err(error) => {
+                fetched.fail(error);
+                return None;
+            }
+        };
         #[cfg(test)]
         self.context.counters.fetch_reads.add(1);
         let Some(_slot) = partition.free_slot(&self.gate) else {
@@ -308,7 +347,8 @@ impl ReplicaManager {
         None
     }
 
-    async fn read_in_turn(
+    /// Waits until the disk gate lets the read run, here or on the blocking pool.
+    async fn read_through_gate(
         &self,
         fetched: &mut FetchedPartition,
         partition: Arc<Partition>,
@@ -317,15 +357,16 @@ impl ReplicaManager {
         kind: PassKind,
     ) {
         let (answer, log) = (&fetched.answer, partition.log());
-        // The error of an unread partition stays if the runtime shuts down.
+        // The job must own the partition. An unread one stands in, and stays if the runtime shuts down.
         let unread = FetchedPartition::unread(answer.partition.clone(), answer.request, fetched.place);
         let mut taken = std::mem::replace(fetched, unread);
         let work = move || {
             taken.read(partition, &params, limits, kind);
             taken
         };
-        // `false` says that a read rarely waits for the disk.
-        if let Some(read) = self.gate.run(log.parent_path(), false, work).await {
+        // Unlike a sync, a read need not always go to the pool.
+        let waits_for_disk = false;
+        if let Some(read) = self.gate.run(log.parent_path(), waits_for_disk, work).await {
             *fetched = read;
         }
     }

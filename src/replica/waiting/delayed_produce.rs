@@ -80,8 +80,9 @@ impl AppendResult {
 
     /// Kafka adds the log start offset to most errors, and a message only to errors of single records.
     fn refused(error: ReplicaError, partition: Option<&Partition>) -> Self {
+        let has_log_start_offset = !omits_log_start_offset(&error);
         let mut result = Self::failed(error);
-        if !result.error.as_ref().is_some_and(omits_log_start_offset) {
+        if has_log_start_offset {
             result.log_start_offset = partition
                 .and_then(|partition| partition.leader_offsets().ok())
                 .map_or(-1, |offsets| offsets.log_start_offset);
@@ -171,7 +172,7 @@ pub struct Appended {
     pending: SmallVec<[PendingAppend; 1]>,
     /// Each has the index of its result.
     syncing: Vec<(usize, Syncing)>,
-    /// It is set if anything has to be waited for.
+    /// `None` if nothing has to be waited for.
     deadline: Option<Instant>,
 }
 
@@ -182,6 +183,23 @@ impl Appended {
             pending: SmallVec::new(),
             syncing: Vec::new(),
             deadline: None,
+        }
+    }
+
+    /// Notes what the append whose result is pushed next has to wait for: its sync, and the replicas.
+    fn add_waits(&mut self, written: Written, last_offset: i64, required_acks: i16) {
+        let index = self.results.len();
+        if let Some(job) = written.syncing {
+            self.syncing.push((index, job));
+        }
+        if required_acks == ACKS_ALL {
+            self.pending.push(PendingAppend {
+                index,
+                partition: written.partition,
+                leader_epoch: written.leader_epoch,
+                // The high watermark is the offset after the last committed record.
+                required_offset: last_offset + 1,
+            });
         }
     }
 
@@ -213,22 +231,28 @@ impl Appended {
             self.on_synced(index, job.await);
         }
         self.settle();
-        // A new leader epoch also ends the wait, although it may decide nothing.
+        // This is a loop because a new leader epoch also wakes the request, and may leave an append pending.
         while !self.pending.is_empty() && self.changed().await {
             self.settle();
         }
+        // The wait is for all partitions together, so some may have been replicated although it timed out.
         self.settle();
         for pending in self.pending.drain(..) {
-            self.results[pending.index].1.error = Some(ReplicaError::RequestTimedOut);
+            let (_, result) = &mut self.results[pending.index];
+            result.error = Some(ReplicaError::RequestTimedOut);
         }
     }
 
     /// Fails the append if its sync has failed. `outcome` is `None` if the runtime has shut down.
     fn on_synced(&mut self, index: usize, outcome: Option<Result<(), LogError>>) {
-        if let Err(error) = outcome.map_or(Err(ReplicaError::RequestTimedOut), |synced| Ok(synced?)) {
-            self.results[index].1 = AppendResult::failed(error);
-            self.pending.retain(|pending| pending.index != index);
-        }
+        let error = match outcome {
+            Some(Ok(())) => return,
+            Some(Err(error)) => ReplicaError::from(error),
+            None => ReplicaError::RequestTimedOut,
+        };
+        let (_, result) = &mut self.results[index];
+        *result = AppendResult::failed(error);
+        self.pending.retain(|pending| pending.index != index);
     }
 
     /// Waits until every pending partition has had an event. Returns false if the deadline came first.
@@ -261,7 +285,8 @@ impl Appended {
             Ok(is_replicated) => !is_replicated,
             Err(error) => {
                 // The offsets stay in the response, as in Kafka.
-                results[pending.index].1.error = Some(error);
+                let (_, result) = &mut results[pending.index];
+                result.error = Some(error);
                 false
             }
         });
@@ -363,21 +388,13 @@ impl ReplicaManager {
                         .append_to_local_log(&id, records, required_acks, admission, &mut work)
                         .await;
                     if let Some(written) = written {
-                        let index = appended.results.len();
-                        appended.syncing.extend(written.syncing.map(|job| (index, job)));
-                        appended
-                            .pending
-                            .extend((required_acks == ACKS_ALL).then_some(PendingAppend {
-                                index,
-                                partition: written.partition,
-                                leader_epoch: written.leader_epoch,
-                                required_offset: result.last_offset + 1,
-                            }));
+                        appended.add_waits(written, result.last_offset, required_acks);
                     }
                     result
                 }
             };
             // A few compressed bytes can hold many bad records, so the limit is for the whole request.
+            // Each refused batch still names one of its records.
             result.record_errors.truncate(record_errors_left.max(1));
             result.record_errors.shrink_to_fit();
             record_errors_left = record_errors_left.saturating_sub(result.record_errors.len());
@@ -400,6 +417,7 @@ impl ReplicaManager {
         else {
             return;
         };
+        // The lock comes before the lookup, so that the partition cannot become hosted in between.
         let (mut early_batches, now_ms) = (self.early_batches.lock(), self.clock.now_ms());
         let hosted = match id.topic_id.is_nil() {
             true => self.get_partition(&id.topic_partition).ok(),
@@ -414,8 +432,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Validates and appends one batch, and adds what it has done on this thread to `work`. If a brief effort
-    /// is not enough for the validation, both run on the blocking pool.
+    /// Validates and appends one batch, and adds what it has done on this thread to `work`. An `Effort`
+    /// limits the work of a validation. If a brief one is not enough, both steps run on the blocking pool.
     async fn append_to_local_log(
         &self,
         id: &TopicIdPartition,
@@ -447,18 +465,23 @@ impl ReplicaManager {
                     partition.write_validated(batch, required_acks, None, now_ms, &check)
                 };
                 let written = Box::pin(self.write_and_start_sync(appending, log.parent_path(), write)).await;
-                written.map(|written| {
-                    let (info, job) = written?;
-                    syncing = job;
-                    Ok(info)
-                })
+                match written {
+                    Some(Ok((info, job))) => {
+                        syncing = job;
+                        Some(Ok(info))
+                    }
+                    Some(Err(error)) => Some(Err(error)),
+                    None => None,
+                }
             }
-            // Any sync is a part of this append. With `acks=0` there is no response, so only this wait slows
-            // the producer down and reports a failure.
+            // The log does not sync, or `acks=0` has no response that could wait for the sync. The sync is
+            // then a part of this append, so that it slows the producer down and its failure is reported.
             Some(batch) => {
                 let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
                 let (log_dir, syncs) = (log.parent_path(), log.syncs_appends());
-                match (!syncs).then(|| self.gate.free_slot(log_dir)).flatten() {
+                // An append that syncs waits for the disk, so it never runs on this thread in an inline slot.
+                let slot = if syncs { None } else { self.gate.free_slot(log_dir) };
+                match slot {
                     Some(_slot) => Some(append()),
                     None => Box::pin(self.gate.run(log_dir, syncs, append)).await,
                 }
@@ -476,24 +499,9 @@ impl ReplicaManager {
                 Box::pin(self.gate.run_long(&log_dir, append)).await
             }
         };
+        // The gate returns `None` if the runtime has shut down.
         let appended = appended.unwrap_or(Err(ReplicaError::RequestTimedOut));
-        for traffic in partition.traffic() {
-            traffic.produces.count(appended.as_ref().err());
-        }
-        match appended {
-            Ok(info) => (
-                AppendResult::appended(&info),
-                Some(Written {
-                    partition,
-                    leader_epoch: info.last_leader_epoch,
-                    syncing,
-                }),
-            ),
-            Err(error) => {
-                tracing::debug!(partition = %id.topic_partition, %error, "append refused");
-                (AppendResult::refused(error, Some(&partition)), None)
-            }
-        }
+        finish_append(id, partition, appended, syncing)
     }
 
     /// Returns when the batch has its offsets, or `None` if the runtime shuts down first.
@@ -517,18 +525,49 @@ impl ReplicaManager {
         }
         // Otherwise one job on the pool writes and syncs, and reports the offsets in between.
         let (sender, has_offsets) = oneshot::channel();
-        let job = turn.start(move || {
-            let mut due = None;
-            let _ = sender.send(write(&partition).map(|written| {
-                due = written.1;
-                written.0
-            }));
-            due.map_or(Ok(()), |due| partition.sync(due))
+        let job = turn.start(move || match write(&partition) {
+            Ok((info, due)) => {
+                let _ = sender.send(Ok(info));
+                due.map_or(Ok(()), |due| partition.sync(due))
+            }
+            Err(error) => {
+                let _ = sender.send(Err(error));
+                Ok(())
+            }
         });
         match has_offsets.await {
             Ok(written) => Some(written.map(|info| (info, Some(job)))),
-            // This passes a panic on.
-            Err(_) => job.await.and(None),
+            // The job has panicked or has never run. Awaiting it passes a panic on.
+            Err(_) => {
+                let _ = job.await;
+                None
+            }
+        }
+    }
+}
+
+/// Counts the append in the metrics, and builds its result.
+fn finish_append(
+    id: &TopicIdPartition,
+    partition: Arc<Partition>,
+    appended: Result<LogAppendInfo, ReplicaError>,
+    syncing: Option<Syncing>,
+) -> (AppendResult, Option<Written>) {
+    for traffic in partition.traffic() {
+        traffic.produces.count(appended.as_ref().err());
+    }
+    match appended {
+        Ok(info) => (
+            AppendResult::appended(&info),
+            Some(Written {
+                partition,
+                leader_epoch: info.last_leader_epoch,
+                syncing,
+            }),
+        ),
+        Err(error) => {
+            tracing::debug!(partition = %id.topic_partition, %error, "append refused");
+            (AppendResult::refused(error, Some(&partition)), None)
         }
     }
 }

@@ -90,12 +90,16 @@ impl ChangedPartitions {
         std::mem::take(&mut self.0.lock().numbers)
     }
 
-    /// Returns `None` if there are changes to take first.
+    /// Passes further events on to `waiter`. Returns `None` if there are changes to take first.
     pub fn forward_to(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
         let mut changes = self.0.lock();
-        changes.numbers.is_empty().then(|| {
-            changes.waiter = Some(waiter.clone());
-            ForwardingGuard(self, waiter.clone())
+        if !changes.numbers.is_empty() {
+            return None;
+        }
+        changes.waiter = Some(waiter.clone());
+        Some(ForwardingGuard {
+            changed: self,
+            waiter: waiter.clone(),
         })
     }
 
@@ -108,12 +112,16 @@ impl ChangedPartitions {
 }
 
 /// The events of a session's parked partitions reach a waiter until this is dropped.
-pub(in crate::replica) struct ForwardingGuard<'a>(&'a ChangedPartitions, Arc<Waiter>);
+pub(in crate::replica) struct ForwardingGuard<'a> {
+    changed: &'a ChangedPartitions,
+    waiter: Arc<Waiter>,
+}
 
 impl Drop for ForwardingGuard<'_> {
     fn drop(&mut self) {
-        let mut changes = self.0.0.lock();
-        changes.waiter.take_if(|waiter| Arc::ptr_eq(waiter, &self.1));
+        let mut changes = self.changed.0.lock();
+        // A newer request of the session may have put its own waiter there, which must stay.
+        changes.waiter.take_if(|waiter| Arc::ptr_eq(waiter, &self.waiter));
     }
 }
 
@@ -126,10 +134,12 @@ struct IdleWatch {
 }
 
 impl IdleWatch {
-    /// Returns false if no fetch waits. The next one finds the partition among the changed ones.
+    /// Enters the partition among the session's changed ones, and passes the event to the fetch that waits.
+    /// Returns false if no fetch waits.
     fn report(&mut self, notify_fetch: impl Fn(&Waiter, FetchIsolation)) -> bool {
         let mut changes = self.changed.0.lock();
-        if !std::mem::replace(&mut self.is_reported, true) {
+        if !self.is_reported {
+            self.is_reported = true;
             changes.numbers.push(self.number);
         }
         if let Some(waiter) = &changes.waiter {
@@ -177,8 +187,8 @@ pub struct WaitList {
     watches: Mutex<WatchSlots>,
 }
 
-/// A download from remote storage has ended. Reporting the high watermark `i64::MIN` wakes the consumers, and
-/// is too low to complete any produce.
+/// The list is woken when a download from remote storage has ended, for which only consumers wait. Reporting
+/// the high watermark `i64::MIN` wakes them, and is too low to complete any produce.
 impl Wake for WaitList {
     fn wake(self: Arc<Self>) {
         self.on_high_watermark(i64::MIN);
@@ -200,7 +210,8 @@ impl WaitList {
     ) {
         let mut watches = self.watches.lock();
         watches.events += 1;
-        if watches.free.len() == watches.slots.len() {
+        let are_all_slots_free = watches.free.len() == watches.slots.len();
+        if are_all_slots_free {
             return;
         }
         for slot in &mut watches.slots {
@@ -212,22 +223,33 @@ impl WaitList {
                 }
                 Some(Watch::Idle(watch)) => {
                     let is_awaited = watch.report(&notify_fetch);
-                    slot.take_if(|_| !is_awaited);
+                    if !is_awaited {
+                        *slot = None;
+                    }
                 }
                 Some(Watch::Offset(..)) | None => {}
             }
         }
     }
 
-    /// Followers see an append at once. Consumers see it only if it has raised the high watermark, too.
+    /// Followers see an append at once. Consumers see it only if it has raised the high watermark, too, and
+    /// only then is `high_watermark` given.
     pub fn on_append(&self, appended: NewBytes, high_watermark: Option<i64>) {
         self.dispatch(
-            |waiter, isolation| match appended {
-                _ if isolation != FetchIsolation::LogEnd && high_watermark.is_none() => {}
-                NewBytes::Marker(_) if isolation == FetchIsolation::TxnCommitted => waiter.wake(),
-                NewBytes::Records(bytes) | NewBytes::Marker(bytes) => waiter.count_down(bytes),
+            |waiter, isolation| {
+                let is_visible = isolation == FetchIsolation::LogEnd || high_watermark.is_some();
+                if !is_visible {
+                    return;
+                }
+                match appended {
+                    NewBytes::Marker(_) if isolation == FetchIsolation::TxnCommitted => waiter.wake(),
+                    NewBytes::Records(bytes) | NewBytes::Marker(bytes) => waiter.count_down(bytes),
+                }
             },
-            |watermark| matches!(watermark, Watermark::High(required) if Some(required) <= high_watermark),
+            |watermark| match watermark {
+                Watermark::High(required) => high_watermark.is_some_and(|reached| required <= reached),
+                Watermark::Low(_) => false,
+            },
         );
     }
 
@@ -261,7 +283,8 @@ impl WaitList {
         );
     }
 
-    /// A read may give another answer now, but no request has to stop waiting for it.
+    /// A read may give another answer now. This wakes nobody, but the event is counted and reaches the idle
+    /// watches, so that the next fetch of each session reads the partition again.
     pub(in crate::replica) fn on_minor_change(&self) {
         self.dispatch(|_, _| {}, |_| false);
     }

@@ -7,8 +7,9 @@
 //! - The path style is tried first, and is chosen when it succeeds.
 //! - `BUCKET.HOST` may belong to someone else. So it is contacted only after the endpoint has refused the
 //!   path style, and not when the endpoint is down or has only refused the login.
-//! - The host style is chosen only if the store names our bucket and key when an upload begins in it. Both
-//!   styles then lead to the same objects, so a client keeps its choice and never asks in the other style.
+//! - To try the host style, the client begins an upload. It chooses that style only if the store's answer
+//!   names our bucket and key, which shows that the host style leads to the same objects as the path style.
+//! - A client keeps its choice, and never asks in the other style.
 //! - Before the choice, a 404 may be that of a gateway which does not know the host. It means that an object
 //!   is missing only if it has S3's code for that.
 
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 
 use super::routes::AnswerCopy;
 
-/// A request of the trial must not use up the time of the whole call.
+/// The requests that try out a style must not use up the time of the whole call.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 const NO_SUCH_KEY: &str = "NoSuchKey";
 /// With these codes, the store has understood the path style, or would refuse any style.
@@ -38,6 +39,7 @@ type Store = Arc<dyn ObjectStore>;
 
 pub(super) enum Address {
     Fixed(Store),
+    /// The settings leave the style open, so the first requests choose it.
     Open(OpenAddress),
 }
 
@@ -91,10 +93,12 @@ impl Address {
             Err(error) if has_code(&error, NO_SUCH_KEY) => return Err(error),
             Err(error) => error,
         };
-        let Ok(beside) = Path::parse(format!("{path}.trial")) else {
+        let Ok(trial_path) = Path::parse(format!("{path}.trial")) else {
             return Err(in_doubt(error));
         };
-        if !open.refuses_path_style(&beside).await || !open.understands_host_style(&beside).await {
+        let needs_host_style =
+            open.refuses_path_style(&trial_path).await && open.understands_host_style(&trial_path).await;
+        if !needs_host_style {
             return Err(in_doubt(error));
         }
         if open.chosen.set(open.by_host.clone()).is_ok() {
@@ -107,8 +111,8 @@ impl Address {
 }
 
 impl OpenAddress {
-    /// Asks for an object that does not exist. The request that failed cannot tell, because an error of
-    /// `object_store` hides the status of the answer.
+    /// Asks in the path style for an object that does not exist, and judges the raw answer. The request that
+    /// has failed before is of no use for this, because an error of `object_store` hides the answer's status.
     async fn refuses_path_style(&self, path: &Path) -> bool {
         let (answer, mut options) = (AnswerCopy::default(), GetOptions::default());
         options.extensions.insert(answer.clone());
@@ -138,7 +142,8 @@ impl OpenAddress {
     }
 }
 
-/// True if the store has answered with this error code. The name of a topic in the URL does not count.
+/// True if the store has answered with this error code, as an XML element or as the last word of the error.
+/// A plain search would not do: the error also shows the URL, in which a topic may be named like the code.
 pub(super) fn has_code(error: &Error, code: &str) -> bool {
     let text = error.to_string();
     text.contains(&format!("<Code>{code}</Code>")) || text.trim_end().ends_with(&format!(" {code}"))

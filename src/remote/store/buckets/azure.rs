@@ -17,8 +17,8 @@ const UNUSABLE_VARIABLES: [&str; 3] = ["AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_P
 const SERVICE_FABRIC: &str = "IDENTITY_SERVER_THUMBPRINT";
 
 /// Each setting comes from the connection string, or else from the `storage.azure.` keys of Aiven's plug-in
-/// (`own`), or else from the environment. The environment's connection string counts only if those keys name
-/// no account.
+/// (`own`), or else from the environment. The environment's connection string counts only if Aiven's keys
+/// give no account name, account key or SAS token.
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let keys = &recipe.settings.keys;
     let mut builder = of_environment(recipe);
@@ -27,10 +27,11 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         .or(own("account.key"))
         .or(own("sas.token"))
         .is_some();
-    let in_environment = recipe
-        .variable("AZURE_STORAGE_CONNECTION_STRING")
-        .filter(|_| !has_own_account);
-    let connection = own("connection.string").or(in_environment).unwrap_or_default();
+    let connection = match own("connection.string") {
+        Some(text) => text,
+        None if has_own_account => "",
+        None => recipe.variable("AZURE_STORAGE_CONNECTION_STRING").unwrap_or(""),
+    };
     let field = |name: &str| field_of(connection, name);
     if field("UseDevelopmentStorage").is_some_and(|text| text.eq_ignore_ascii_case("true")) {
         builder = builder.with_use_emulator(true);
@@ -43,7 +44,10 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let endpoint = endpoint
         .or(endpoint_of_account(connection))
         .or(builder.get_config_value(&Key::Endpoint));
-    let (endpoint, query) = endpoint.as_deref().map(split_query).unzip();
+    let (endpoint, token_of_endpoint) = match endpoint.as_deref().map(split_query) {
+        Some((url, query)) => (Some(url), query),
+        None => (None, None),
+    };
     for (key, text) in recipe.http_options(endpoint)? {
         builder = builder.with_config(Key::Client(key), text);
     }
@@ -52,22 +56,20 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     }
     let token = field("SharedAccessSignature")
         .or(own("sas.token"))
-        .or(query.flatten());
-    let unclaimed_account = account.as_deref().filter(|_| named_account.or(token).is_none());
+        .or(token_of_endpoint);
+    let is_in_settings = named_account.is_some() || token.is_some();
     let account_key = field("AccountKey").or(own("account.key"));
-    let account_key = account_key.or_else(|| key_of_command_line(recipe, unclaimed_account));
-    // With a known endpoint and no account key, nothing uses the account's name, so any name will do.
-    if let Some(account) = account
-        .as_deref()
-        .or(endpoint.filter(|_| account_key.is_none()).map(|_| "unnamed"))
-    {
+    let account_key = account_key.or_else(|| key_of_command_line(recipe, account.as_deref(), is_in_settings));
+    if let Some(account) = &account {
         builder = builder.with_account(header_text(account)?);
+    } else if endpoint.is_some() && account_key.is_none() {
+        // With a known endpoint and no account key, nothing uses the account's name, so any name will do.
+        builder = builder.with_account("unnamed");
     }
     let mut secrets = recipe.secrets();
-    account_key
-        .into_iter()
-        .chain(token)
-        .for_each(|secret| secrets.add(secret));
+    for secret in [account_key, token].into_iter().flatten() {
+        secrets.add(secret);
+    }
     if let Some(credential) = credential(account_key, token)? {
         builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
     }
@@ -109,17 +111,20 @@ fn account_of_environment(recipe: &Recipe, builder: &MicrosoftAzureBuilder) -> O
     let is_emulator = builder
         .get_config_value(&Key::UseEmulator)
         .and_then(|text| flag_of(&text));
-    let of_command_line = recipe
-        .variable("AZURE_STORAGE_ACCOUNT")
-        .filter(|_| is_emulator != Some(true));
-    builder
-        .get_config_value(&Key::AccountName)
-        .or(of_command_line.map(str::to_owned))
+    let account = builder.get_config_value(&Key::AccountName);
+    if account.is_some() || is_emulator == Some(true) {
+        return account;
+    }
+    recipe.variable("AZURE_STORAGE_ACCOUNT").map(str::to_owned)
 }
 
 /// `AZURE_STORAGE_KEY` may be meant for Azure's command line alone, so it comes after all other credentials.
-/// `account` is `None` if the settings name the account or have a token.
-fn key_of_command_line<'a>(recipe: &'a Recipe, account: Option<&str>) -> Option<&'a str> {
+/// `is_in_settings` is true if the settings name the account or have a token.
+fn key_of_command_line<'a>(
+    recipe: &'a Recipe,
+    account: Option<&str>,
+    is_in_settings: bool,
+) -> Option<&'a str> {
     let key = recipe.variable("AZURE_STORAGE_KEY")?;
     let has_others = recipe.variables::<Key>("AZURE_").iter().any(|(_, key, _)| {
         matches!(
@@ -136,8 +141,10 @@ fn key_of_command_line<'a>(recipe: &'a Recipe, account: Option<&str>) -> Option<
                 | Key::UseAzureCli
         )
     });
+    // The key belongs to the command line's account, if the environment names one.
     let owner = recipe.variable("AZURE_STORAGE_ACCOUNT").or(account);
-    if has_others || account.is_none() || owner != account {
+    let is_for_this_account = account.is_some() && owner == account;
+    if has_others || is_in_settings || !is_for_this_account {
         tracing::warn!(
             "AZURE_STORAGE_KEY is not used, because the remote store's account or credentials are set elsewhere."
         );

@@ -26,7 +26,7 @@ pub(super) struct Recipe {
 
 pub(super) struct Client {
     pub(super) address: Address,
-    /// Those of each new object.
+    /// The attributes that each new object gets.
     pub(super) attributes: Attributes,
     pub(super) secrets: Secrets,
     pub(super) credentials_file: Option<CredentialsFile>,
@@ -60,7 +60,8 @@ impl Recipe {
         (self.properties)(name).filter(|text| !text.is_empty())
     }
 
-    /// The variables with this prefix that `object_store` knows, each with its name.
+    /// The variables with this prefix that `object_store` knows. Each comes as its name, the key of
+    /// `object_store` for which that name stands, and its value.
     pub(super) fn variables<K: FromStr>(&self, prefix: &str) -> Vec<(&str, K, &str)> {
         let own = self
             .environment
@@ -104,7 +105,7 @@ impl Recipe {
     }
 }
 
-/// `object_store` panics on a request whose URL is invalid.
+/// True if `url` can serve as an endpoint. `object_store` panics on a request whose URL is invalid.
 pub(super) fn is_endpoint(url: &str) -> bool {
     // The authority is either the host alone, or has a port that is a number.
     let port_is_valid = |uri: &hyper::Uri| {
@@ -126,7 +127,7 @@ pub(super) fn flag_of(text: &str) -> Option<bool> {
     }
 }
 
-/// `object_store` also panics on a credential that cannot stand in a header.
+/// Trims a credential, and refuses one that cannot stand in an HTTP header, where `object_store` would panic.
 pub(super) fn header_text(text: &str) -> Result<String, ConfigError> {
     match text.trim() {
         text if text.chars().all(|letter| letter.is_ascii_graphic()) => Ok(text.to_owned()),
@@ -136,7 +137,7 @@ pub(super) fn header_text(text: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// Whoever reads or copies tries again later, so a failure is reported soon.
+/// A client retries only briefly, because whoever reads or copies a segment tries again later anyway.
 pub(super) fn retries() -> RetryConfig {
     RetryConfig {
         backoff: BackoffConfig {

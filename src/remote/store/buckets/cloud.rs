@@ -46,6 +46,13 @@ fn path_of(key: &str) -> StoreResult<Path> {
     Path::parse(key).map_err(|_| damaged("the store cannot have an object with this key"))
 }
 
+fn rebuild_if_changed(recipe: &Recipe, file: &CredentialsFile) -> Result<Option<Client>, ConfigError> {
+    if CredentialsFile::read(&file.path)? == *file {
+        return Ok(None);
+    }
+    (recipe.build)(recipe).map(Some)
+}
+
 impl Cloud {
     pub(super) fn new(recipe: Recipe, runtime: Handle) -> Result<Self, ConfigError> {
         let current = Mutex::new((Arc::new((recipe.build)(&recipe)?), Instant::now()));
@@ -71,18 +78,17 @@ impl Cloud {
         };
         let recipe = self.recipe.clone();
         let rebuilt = blocking(move || {
-            let has_changed = CredentialsFile::read(&file.path).map(|now| now != file);
-            let rebuilt =
-                has_changed.and_then(|has_changed| has_changed.then(|| (recipe.build)(&recipe)).transpose());
-            rebuilt.map_err(|error| StoreError::Unavailable(error.to_string()))
+            rebuild_if_changed(&recipe, &file).map_err(|error| StoreError::Unavailable(error.to_string()))
         });
         match rebuilt.await {
             Ok(Some(rebuilt)) if rebuilt.credentials_file.is_some() => {
                 tracing::info!("The remote store is used with new credentials from their file.");
                 let rebuilt = Arc::new(rebuilt);
-                self.current.lock().0 = rebuilt.clone();
+                let (current_client, _) = &mut *self.current.lock();
+                *current_client = rebuilt.clone();
                 return rebuilt;
             }
+            // The file is unchanged, or the new client has fallen back on credentials from elsewhere.
             Ok(_) => {}
             Err(error) => tracing::warn!("The former credentials of the remote store stay in use: {error}"),
         }
@@ -136,8 +142,8 @@ impl Cloud {
 impl Bucket for Cloud {
     fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>> {
         Box::pin(async move {
-            // S3 takes at most 10,000 parts, and Azure 50,000. The size is an estimate, so this leaves a
-            // margin.
+            // S3 takes at most 10,000 parts, and Azure 50,000. `size` is only an estimate, so it is divided
+            // into at most 9,000 parts, which leaves a margin.
             let part_bytes = self.recipe.settings.part_bytes.max((size / 9000) as usize);
             let upload = Multipart::new(
                 self.client().await,

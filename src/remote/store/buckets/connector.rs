@@ -1,7 +1,7 @@
-//! Builds the HTTP clients of `object_store`, with kavka's trust and with the choice of proxies in `routes`.
+//! Builds the HTTP clients of `object_store`, with kavka's root certificates and its choice of proxies.
 //!
-//! `object_store` cannot be given either of them alone. So each of its options for HTTP, which users set with
-//! variables such as `AWS_CONNECT_TIMEOUT`, is applied here.
+//! `object_store` takes these only as part of a whole client. So each of its options for HTTP, which users
+//! set with variables such as `AWS_CONNECT_TIMEOUT`, is applied here.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -44,6 +44,7 @@ impl Connector {
         }
     }
 
+    /// Builds a client for each way that a request may take. `Routes` chooses among them by `rules`.
     fn routes(&self, options: &HttpOptions<'_>) -> BuildResult<Routes> {
         let tls = self.tls(options)?;
         let client = |builder: ClientBuilder| -> BuildResult<HttpClient> {
@@ -77,13 +78,12 @@ impl Connector {
         if options.flag(Key::AllowInvalidCertificates)? {
             return Ok(None);
         }
-        let of_proxy = options
-            .text(Key::ProxyUrl)
-            .and(options.text(Key::ProxyCaCertificate));
+        let proxy_certificate = match options.text(Key::ProxyUrl) {
+            Some(_) => options.text(Key::ProxyCaCertificate).unwrap_or_default(),
+            None => String::new(),
+        };
         let trusts_system = !options.flag(Key::NoSystemCertificates)?;
-        let mut config = self
-            .trust
-            .client_config(trusts_system, &of_proxy.unwrap_or_default())?;
+        let mut config = self.trust.client_config(trusts_system, &proxy_certificate)?;
         let protocols: &[&str] = match (options.flag(Key::Http2Only)?, options.flag(Key::Http1Only)?) {
             (true, _) => &["h2"],
             (false, true) => &["http/1.1"],

@@ -42,7 +42,7 @@ struct NewFile {
     is_finished: bool,
 }
 
-/// It is empty while a thread writes, and after a failure.
+/// The file moves to the thread that writes, so this holds `None` meanwhile, and also after a failure.
 struct FileUpload(Option<NewFile>);
 
 async fn on_thread<T: Send + 'static>(
@@ -93,7 +93,8 @@ impl Directory {
 
     fn check_has_entries(&self) -> StoreResult<()> {
         self.check_root()?;
-        match fs::read_dir(&self.root).is_ok_and(|mut entries| entries.next().is_none()) {
+        let is_empty = fs::read_dir(&self.root).is_ok_and(|mut entries| entries.next().is_none());
+        match is_empty {
             false => Ok(()),
             true => Err(StoreError::Unavailable(format!(
                 "the store's directory {} is empty, although segments were copied to it; mount it, or put any \
@@ -169,6 +170,7 @@ impl Directory {
                 Err(error) => return Err(failed(error.into())),
             }
         }
+        // `pread` fills all spare capacity, and the vector may have got more than was asked for.
         bytes.truncate(length);
         Ok(bytes.into())
     }
@@ -180,22 +182,30 @@ impl Directory {
                 Err(error) => return Err(error),
             }
         }
-        // Each key's empty folders are removed from the inside out, and the first one that stays is synced.
-        let mut synced = None;
+        // Without a sync of its folder, a loss of power could bring back a file that nobody will delete
+        // again. Neighbouring keys in the same folder share one sync.
+        let mut last_synced = None;
         for key in keys {
-            let mut folders = self.folders_of(key).into_iter();
-            let kept = folders
-                .find(|folder| fs::remove_dir(folder).is_err_and(|it| it.kind() != ErrorKind::NotFound));
-            let kept = kept.unwrap_or_else(|| self.root.to_path_buf());
-            // Otherwise a loss of power could bring back files that nobody will delete again.
-            if synced.as_ref() != Some(&kept) {
+            let kept = self.remove_empty_folders(key);
+            if last_synced.as_ref() != Some(&kept) {
                 match sync_folder(&kept).map_err(|error| self.failure(key, &error)) {
-                    Ok(()) | Err(StoreError::Missing(_)) => synced = Some(kept),
+                    Ok(()) | Err(StoreError::Missing(_)) => last_synced = Some(kept),
                     Err(error) => return Err(error),
                 }
             }
         }
         Ok(())
+    }
+
+    /// Removes the key's folders from the inside out, and returns the first one that stays.
+    fn remove_empty_folders(&self, key: &str) -> PathBuf {
+        for folder in self.folders_of(key) {
+            match fs::remove_dir(&folder) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return folder,
+                _ => {}
+            }
+        }
+        self.root.to_path_buf()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Builds the client of Google Cloud Storage from a `Recipe`: the keys of Aiven's plug-in, and the
-//! environment.
+//! Builds the client of Google Cloud Storage from a `Recipe`, which holds the environment and the settings.
+//! The settings are named as in Aiven's plug-in for tiered storage.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::address::Address;
 use super::clients::{Client, CredentialsFile, Recipe, header_text, retries};
 use super::connector::Connector;
+use super::secrets::Secrets;
 use crate::config::ConfigError;
 
 const JSON: &str = "storage.gcs.credentials.json";
@@ -21,12 +22,8 @@ const UNUSABLE: &str = "The credentials for GCS cannot be used. kavka takes the 
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let keys = &recipe.settings.keys;
     let (inline, path, by_default) = (keys.text(JSON), keys.text(PATH), keys.flag(DEFAULT)?);
-    if [inline.is_some(), path.is_some(), by_default == Some(true)]
-        .iter()
-        .filter(|is_set| **is_set)
-        .count()
-        > 1
-    {
+    let sources = [inline.is_some(), path.is_some(), by_default == Some(true)];
+    if sources.iter().filter(|is_set| **is_set).count() > 1 {
         return Err(keys.invalid(
             JSON,
             "Only one of credentials.json, .path and .default may be set",
@@ -56,31 +53,18 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     }
     // These are the texts that error messages must hide.
     let mut secrets = recipe.secrets();
-    let with_token = |builder: GoogleCloudStorageBuilder, bearer| {
-        builder.with_credentials(Arc::new(StaticCredentialProvider::new(GcpCredential { bearer })))
-    };
     if let Some(text) = given {
-        let json: Value = serde_json::from_str(text).unwrap_or_default();
-        builder = match (json["access_token"].as_str(), path) {
-            (Some(token), _) => {
-                secrets.add(token);
-                with_token(builder, header_text(token)?)
-            }
-            (None, Some(path)) if json["type"] == "authorized_user" => {
-                builder.with_application_credentials(path)
-            }
-            (None, _) => builder.with_service_account_key(text),
-        };
+        builder = with_given_credentials(builder, text, path, &mut secrets)?;
     } else if by_default == Some(false) {
         // The store is used without credentials. Some requests ask for a token even if none is sent, and
         // would ask the metadata service, so they get an empty one.
         builder = with_token(builder, String::new()).with_skip_signature(true);
     }
-    // The parser's error may quote the credentials.
     let built = builder
         .with_bucket_name(&recipe.bucket)
         .with_retry(retries())
         .build();
+    // The builder's error is dropped, because it may quote the credentials.
     let store = built.map_err(|_| ConfigError::rule(UNUSABLE))?;
     Ok(Client {
         address: Address::Fixed(Arc::new(store)),
@@ -88,4 +72,26 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         secrets,
         credentials_file,
     })
+}
+
+/// `text` is the JSON of the credentials, and `path` its file if it has one. A token is added to `secrets`.
+fn with_given_credentials(
+    builder: GoogleCloudStorageBuilder,
+    text: &str,
+    path: Option<&str>,
+    secrets: &mut Secrets,
+) -> Result<GoogleCloudStorageBuilder, ConfigError> {
+    let json: Value = serde_json::from_str(text).unwrap_or_default();
+    if let Some(token) = json["access_token"].as_str() {
+        secrets.add(token);
+        return Ok(with_token(builder, header_text(token)?));
+    }
+    Ok(match path {
+        Some(path) if json["type"] == "authorized_user" => builder.with_application_credentials(path),
+        _ => builder.with_service_account_key(text),
+    })
+}
+
+fn with_token(builder: GoogleCloudStorageBuilder, bearer: String) -> GoogleCloudStorageBuilder {
+    builder.with_credentials(Arc::new(StaticCredentialProvider::new(GcpCredential { bearer })))
 }

@@ -21,9 +21,10 @@ pub(super) struct Multipart {
     path: Path,
     part_bytes: usize,
     size: u64,
-    /// The pieces of the next part, and their length.
-    gathered: (Vec<Bytes>, usize),
-    /// It is there from the first part until the object is complete.
+    /// The pieces of the next part.
+    gathered: Vec<Bytes>,
+    gathered_bytes: usize,
+    /// `None` before the first part is sent, and again once the object is complete.
     upload: Option<Box<dyn MultipartUpload>>,
     sending: JoinSet<object_store::Result<()>>,
     runtime: Handle,
@@ -36,7 +37,8 @@ impl Multipart {
             path,
             part_bytes,
             size: 0,
-            gathered: (Vec::new(), 0),
+            gathered: Vec::new(),
+            gathered_bytes: 0,
             upload: None,
             sending: JoinSet::new(),
             runtime,
@@ -48,7 +50,8 @@ impl Multipart {
     }
 
     fn take_part(&mut self) -> PutPayload {
-        std::mem::take(&mut self.gathered).0.into_iter().collect()
+        self.gathered_bytes = 0;
+        std::mem::take(&mut self.gathered).into_iter().collect()
     }
 
     /// Waits until at most `parts_max` parts are still being sent.
@@ -66,9 +69,9 @@ impl Multipart {
     }
 
     async fn send_part(&mut self) -> StoreResult<()> {
-        // This waits until the limits have room for one more part.
-        self.wait_until_sending((SENDING_BYTES_MAX / self.part_bytes).clamp(1, SENDING_PARTS_MAX) - 1)
-            .await?;
+        let parts_max = (SENDING_BYTES_MAX / self.part_bytes).clamp(1, SENDING_PARTS_MAX);
+        // The limit must have room for this part.
+        self.wait_until_sending(parts_max - 1).await?;
         let mut upload = match self.upload.take() {
             Some(upload) => upload,
             None => {
@@ -85,26 +88,31 @@ impl Multipart {
         Ok(())
     }
 
+    /// Stores an object that is smaller than one part.
+    async fn put_whole(&mut self) -> StoreResult<()> {
+        let whole = &self.take_part();
+        let (path, attributes) = (&self.path, &self.client.attributes);
+        let stored = self.client.address.send(path, |store| async move {
+            store
+                .put_opts(path, whole.clone(), attributes.clone().into())
+                .await
+        });
+        stored.await.map(drop).map_err(|error| self.failure(&error))
+    }
+
     async fn complete(&mut self) -> StoreResult<()> {
         if self.upload.is_none() {
-            let whole = &self.take_part();
-            let (path, attributes) = (&self.path, &self.client.attributes);
-            let stored = self.client.address.send(path, |store| async move {
-                store
-                    .put_opts(path, whole.clone(), attributes.clone().into())
-                    .await
-            });
-            return stored.await.map(drop).map_err(|error| self.failure(&error));
+            return self.put_whole().await;
         }
-        if self.gathered.1 > 0 {
+        if self.gathered_bytes > 0 {
             self.send_part().await?;
         }
         self.wait_until_sending(0).await?;
         let completed = self.upload.as_mut().ok_or_else(interrupted)?.complete().await;
         // `object_store` takes a success for a failure if the object's key in the response contains one of
-        // S3's error codes, as that of the topic `SlowDownEvents` does. It then retries. The final error
-        // either quotes a response of success, which ends with this tag, or says that the upload no longer
-        // exists.
+        // S3's error codes, as that of the topic `SlowDownEvents` does. It then retries, and its final
+        // error has one of two forms. If the error quotes a response of success, which ends with this tag,
+        // the object is complete. If it says that the upload no longer exists, only the object can tell.
         if let Err(error) = completed
             && !error.to_string().contains("</CompleteMultipartUploadResult>")
         {
@@ -125,10 +133,10 @@ impl Upload for Multipart {
         Box::pin(async move {
             self.size += bytes.len() as u64;
             while !bytes.is_empty() {
-                let piece = bytes.split_to(bytes.len().min(self.part_bytes - self.gathered.1));
-                self.gathered.1 += piece.len();
-                self.gathered.0.push(piece);
-                if self.gathered.1 == self.part_bytes {
+                let piece = bytes.split_to(bytes.len().min(self.part_bytes - self.gathered_bytes));
+                self.gathered_bytes += piece.len();
+                self.gathered.push(piece);
+                if self.gathered_bytes == self.part_bytes {
                     self.send_part().await?;
                 }
             }

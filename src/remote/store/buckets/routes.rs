@@ -6,6 +6,9 @@
 //! | with a proxy in the variables | as those say |
 //! | with a proxy in the JVM's options | that proxy or the direct route, whichever connects and is admitted |
 //! | any other | direct |
+//!
+//! The *variables* are those of the environment, such as `HTTPS_PROXY`. The *JVM's options* are Java system
+//! properties such as `-Dhttps.proxyHost`, which kavka reads although it runs no JVM.
 
 use std::error::Error;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -36,7 +39,8 @@ const METADATA_VARIABLES: [&str; 9] = [
     "IDENTITY_ENDPOINT",
 ];
 
-/// As an extension of a request, it gets the answer, of which `object_store` returns only a part.
+/// A caller puts this into the extensions of a request to get the status and the body of the answer, which
+/// `object_store` would not return whole.
 #[derive(Clone, Default)]
 pub(super) struct AnswerCopy(Arc<Mutex<(u16, Bytes)>>);
 
@@ -54,6 +58,7 @@ pub(super) struct RouteRules {
     container_token: Option<HeaderValue>,
     /// The JVM's proxy for each scheme for which the variables name none.
     pub(super) jvm_proxies: Vec<(&'static str, Proxy)>,
+    /// Looks up a property in the JVM's options.
     properties: fn(&str) -> Option<String>,
 }
 
@@ -74,20 +79,18 @@ impl RouteRules {
 
     fn is_metadata(&self, uri: &Uri) -> bool {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let is_link_local = |address: Ipv4Addr| address.is_link_local();
         let is_amazons = |address: Ipv6Addr| address.segments().starts_with(&[0xfd00, 0xec2]);
-        host == "metadata.google.internal"
-            || host
-                .parse()
-                .is_ok_and(|address: Ipv4Addr| address.is_link_local())
-            || host.parse().is_ok_and(is_amazons)
-            || self
-                .metadata_addresses
-                .iter()
-                .any(|named| named.authority() == uri.authority())
+        let is_well_known = host == "metadata.google.internal"
+            || host.parse().is_ok_and(is_link_local)
+            || host.parse().is_ok_and(is_amazons);
+        let is_same = |named: &Uri| named.authority() == uri.authority();
+        is_well_known || self.metadata_addresses.iter().any(is_same)
     }
 
-    /// `object_store` takes a container's token only from a file, and gets an empty one if there is none. The
-    /// token of the variable then replaces the empty header.
+    /// Replaces an empty Authorization header by `container_token`, or removes the header if there is no
+    /// token. `object_store` reads a container's token only from a file. If the container has no such file,
+    /// `object_store` is given an empty one, and so sends an empty header.
     fn add_container_token(&self, request: &mut HttpRequest) {
         let headers = request.headers_mut();
         if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
@@ -127,11 +130,11 @@ fn jvm_proxy_of(recipe: &Recipe, scheme: &str) -> Option<Proxy> {
 #[derive(Debug)]
 pub(super) struct Routes {
     rules: Arc<RouteRules>,
-    /// It follows the variables.
+    /// Uses the proxy of the variables, if they name one.
     usual: HttpClient,
     direct: HttpClient,
     through_jvm_proxy: Vec<(&'static str, HttpClient)>,
-    /// True while only the route that comes second in `send_either_way` works.
+    /// True while `send_either_way` tries its routes in the reverse order, because the first has failed.
     is_swapped: AtomicBool,
     /// True once a route of `send_either_way` has had a successful answer.
     has_succeeded: AtomicBool,
@@ -170,9 +173,12 @@ impl Routes {
         }
     }
 
-    /// The JVM's proxy may be meant for an identity provider alone, and refuse a store that is reached
-    /// directly. With http, such a refusal would look like an answer of the store, so there the direct route
-    /// comes first.
+    /// There are two routes: through the JVM's proxy, and direct. Tries one, and then the other if the first
+    /// is to blame for a failure. If the other route succeeds, later requests try that route first.
+    ///
+    /// The proxy may be meant for an identity provider alone, and refuse requests to the store. With https
+    /// the proxy is tried first at the start. With http the direct route is, because the proxy's refusal
+    /// would look like an answer of the store.
     async fn send_either_way(
         &self,
         proxied: &HttpClient,
@@ -180,28 +186,35 @@ impl Routes {
     ) -> Result<HttpResponse, HttpError> {
         let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
         let is_swapped = self.is_swapped.load(Ordering::Relaxed);
-        let (first, second, second_name) = match (request.uri().scheme_str() == Some("https")) != is_swapped {
+        let is_https = request.uri().scheme_str() == Some("https");
+        let is_proxy_first = if is_swapped { !is_https } else { is_https };
+        let (first, second, second_name) = match is_proxy_first {
             true => (proxied, &self.direct, "without"),
             false => (&self.direct, proxied, "through"),
         };
         let result = first.execute(request.clone()).await;
-        match result.as_ref().map(HttpResponse::status) {
-            Err(error) if has_not_connected(error) => {}
-            // A bucket may admit only one route, such as that through its VPC endpoint.
-            Ok(StatusCode::FORBIDDEN | StatusCode::PROXY_AUTHENTICATION_REQUIRED) if !has_succeeded => {}
+        let is_route_to_blame = match result.as_ref().map(HttpResponse::status) {
             Ok(status) if status.is_success() => {
                 self.has_succeeded.store(true, Ordering::Relaxed);
                 return result;
             }
-            _ => return result,
+            // A bucket may admit only one route, such as that through its VPC endpoint. Once a request has
+            // succeeded, an admitted route is known, and a refusal is taken for the store's true answer.
+            Ok(StatusCode::FORBIDDEN | StatusCode::PROXY_AUTHENTICATION_REQUIRED) => !has_succeeded,
+            Ok(_) => false,
+            Err(error) => has_not_connected(error),
+        };
+        if !is_route_to_blame {
+            return result;
         }
-        // A proxy's own 404 must not be taken for a missing object. So the second route has to succeed once
-        // before its refusals count.
+        // Only a success of the second route counts, or a proxy's own 404 could pass for a missing object.
         let response = second.execute(request).await.ok();
         let Some(response) = response.filter(|response| response.status().is_success()) else {
             return result;
         };
-        if self.is_swapped.swap(!is_swapped, Ordering::Relaxed) == is_swapped {
+        let was_swapped = self.is_swapped.swap(!is_swapped, Ordering::Relaxed);
+        // Of several requests that change the order at the same time, only the first logs it.
+        if was_swapped == is_swapped {
             tracing::info!(
                 "The remote store is asked {second_name} the JVM's proxy, because the other route failed."
             );
@@ -211,7 +224,8 @@ impl Routes {
     }
 }
 
-/// The error's kind does not tell a connection that timed out from an answer that did.
+/// Asks the underlying `reqwest` error, because an `HttpError` has the same kind for a timeout while
+/// connecting and for a timeout while waiting for the answer.
 fn has_not_connected(error: &HttpError) -> bool {
     let cause = error
         .source()

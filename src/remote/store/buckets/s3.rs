@@ -1,4 +1,5 @@
-//! Builds the client of S3 from a `Recipe`: the keys of Aiven's plug-in, and the environment.
+//! Builds the client of S3 from a `Recipe`, which holds the environment and the settings. The settings are
+//! named as in Aiven's plug-in for tiered storage.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -18,8 +19,10 @@ const ASSUMED_REGION: &str = "us-east-1";
 const DOMAINS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
 
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
-    let (keys, source, region) = (&recipe.settings.keys, source_of(recipe)?, region_of(recipe)?);
-    let endpoint = first_of(
+    let keys = &recipe.settings.keys;
+    let credential_source = source_of(recipe)?;
+    let region = region_of(recipe)?;
+    let endpoint = setting_or_variable(
         recipe,
         "storage.s3.endpoint.url",
         &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"],
@@ -29,15 +32,17 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         builder = builder.with_config(Key::StsEndpoint, format!("https://sts.{region}.{domain}"));
     }
     for (name, key, text) in recipe.variables::<Key>("AWS_") {
-        // The endpoint of S3 is chosen below, so only that of the token service is passed on.
-        if source.admits(name) && !name.starts_with("AWS_ENDPOINT") || name == "AWS_ENDPOINT_URL_STS" {
+        // `Styles` sets the endpoint of S3, so of the endpoints only that of the token service is passed on.
+        let is_for_s3_endpoint = name.starts_with("AWS_ENDPOINT") && name != "AWS_ENDPOINT_URL_STS";
+        if credential_source.admits(name) && !is_for_s3_endpoint {
             builder = builder.with_config(key, text);
         }
     }
     for (key, text) in recipe.http_options(endpoint)? {
         builder = builder.with_config(Key::Client(key), text);
     }
-    // Not every store that speaks S3 can delete several objects at once, and a segment has only three.
+    // Bulk deletes are off, because not every store that speaks S3 has them. That costs little, since a
+    // segment has only three objects.
     builder = builder
         .with_region(region)
         .with_bucket_name(&recipe.bucket)
@@ -55,15 +60,16 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         attributes.insert(Attribute::StorageClass, header_text(class)?.into());
     }
     let (mut secrets, mut credentials_file) = (recipe.secrets(), None);
-    if let Source::Keys(credential, file) = &source {
-        [&credential.key_id, &credential.secret_key]
-            .into_iter()
-            .chain(&credential.token)
-            .for_each(|secret| secrets.add(secret));
+    if let Source::Keys(credential, file) = &credential_source {
+        secrets.add(&credential.key_id);
+        secrets.add(&credential.secret_key);
+        if let Some(token) = &credential.token {
+            secrets.add(token);
+        }
         credentials_file = file.clone();
     }
     let styles = Styles::of(recipe, region, endpoint)?;
-    let address = styles.address(&recipe.bucket, source.apply(recipe, builder));
+    let address = styles.address(&recipe.bucket, credential_source.apply(recipe, builder));
     Ok(Client {
         address: address.map_err(|error| unusable(&secrets, &error))?,
         attributes,
@@ -72,29 +78,25 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     })
 }
 
-fn first_of<'a>(recipe: &'a Recipe, key: &str, variables: &[&str]) -> Option<&'a str> {
+fn setting_or_variable<'a>(recipe: &'a Recipe, key: &str, variables: &[&str]) -> Option<&'a str> {
     let of_variables = || variables.iter().find_map(|name| recipe.variable(name));
     recipe.settings.keys.text(key).or_else(of_variables)
 }
 
 fn region_of(recipe: &Recipe) -> Result<&str, ConfigError> {
-    let Some(region) = first_of(recipe, REGION, &["AWS_REGION", "AWS_DEFAULT_REGION"]) else {
+    let Some(region) = setting_or_variable(recipe, REGION, &["AWS_REGION", "AWS_DEFAULT_REGION"]) else {
         tracing::warn!(
             "The remote store has no region, so {ASSUMED_REGION} is assumed. A bucket in another region needs \
              AWS_REGION."
         );
         return Ok(ASSUMED_REGION);
     };
-    match region
-        .chars()
-        .all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
-    {
-        true => Ok(region),
-        false => Err(recipe
-            .settings
-            .keys
-            .invalid(REGION, "A region has only letters, digits and hyphens")),
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    if !region.chars().all(is_allowed) {
+        let keys = &recipe.settings.keys;
+        return Err(keys.invalid(REGION, "A region has only letters, digits and hyphens"));
     }
+    Ok(region)
 }
 
 fn domain_of(region: &str) -> Option<&'static str> {
@@ -102,18 +104,19 @@ fn domain_of(region: &str) -> Option<&'static str> {
     row.map(|(_, domain)| *domain)
 }
 
-/// The styles of address that the settings allow. `address` explains them.
+/// The styles of address that the settings allow. The *path style* is `https://HOST/BUCKET/KEY`, and the
+/// *host style* is `https://BUCKET.HOST/KEY`.
 struct Styles {
     /// With `None`, `object_store` knows Amazon's endpoint.
     endpoint: Option<String>,
     has_path_style: bool,
     /// The host style is tried if the endpoint refuses the path style.
-    is_open: bool,
+    may_fall_back: bool,
 }
 
 impl Styles {
     fn of(recipe: &Recipe, region: &str, own_endpoint: Option<&str>) -> Result<Self, ConfigError> {
-        let flag = recipe
+        let wants_path_style = recipe
             .settings
             .keys
             .flag("storage.s3.path.style.access.enabled")?;
@@ -124,16 +127,19 @@ impl Styles {
         let is_ip_address = name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
         // With the bucket `kafka` in front, the host `storage` would become a name on the internet.
         let has_domain = !is_ip_address && name.trim_end_matches('.').contains('.');
-        // S3 Express has endpoints of its own.
         let is_express = recipe.variable("AWS_S3_EXPRESS").and_then(flag_of) == Some(true);
-        let of_region = domain_of(region).filter(|_| !is_express);
-        let endpoint = own_endpoint.map(|endpoint| endpoint.trim_end_matches('/').to_owned());
-        // Amazon's certificate does not cover a bucket with a dot in front of the host.
-        let by_default = own_endpoint.is_some() || recipe.bucket.contains('.');
+        let endpoint = match own_endpoint {
+            Some(endpoint) => Some(endpoint.trim_end_matches('/').to_owned()),
+            // S3 Express has endpoints of its own.
+            None if is_express => None,
+            None => domain_of(region).map(|domain| format!("https://s3.{region}.{domain}")),
+        };
+        // In the host style, Amazon's certificate does not cover a bucket whose name has a dot.
+        let is_path_style_default = own_endpoint.is_some() || recipe.bucket.contains('.');
         Ok(Self {
-            endpoint: endpoint.or(of_region.map(|domain| format!("https://s3.{region}.{domain}"))),
-            has_path_style: flag.unwrap_or(by_default) || is_ip_address,
-            is_open: flag.is_none() && has_domain,
+            endpoint,
+            has_path_style: wants_path_style.unwrap_or(is_path_style_default) || is_ip_address,
+            may_fall_back: wants_path_style.is_none() && has_domain,
         })
     }
 
@@ -149,11 +155,12 @@ impl Styles {
             &with_bucket
         };
         let store = builder.clone().with_endpoint(first).build()?;
-        // A host has no capital letters, so with them it would name another bucket.
+        // Host names ignore case, so in the host style a name with capital letters would mean another bucket.
         let fits_host = !bucket.contains(char::is_uppercase) && reqwest::Url::parse(&with_bucket).is_ok();
-        if !self.is_open || !fits_host {
+        if !self.may_fall_back || !fits_host {
             return Ok(Address::Fixed(Arc::new(store)));
         }
+        // An open address has a client for each style, and finds out which one the store understands.
         let by_host = builder
             .with_credentials(store.credentials().clone())
             .with_virtual_hosted_style_request(true)

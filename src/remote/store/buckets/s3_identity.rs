@@ -1,11 +1,14 @@
-//! Finds the credentials for S3 where the plug-in finds them.
+//! Finds the credentials for S3 where Aiven's plug-in for tiered storage finds them.
 //!
-//! They come from the plug-in's keys or its file. Otherwise they come from the first of these that is there:
+//! The plug-in's settings may hold the credentials, or name a file or a provider for them. Otherwise the
+//! first of these sources that has credentials is used:
 //!
-//! 1. The variables, their web identity, and the keys of their profile in the file of credentials. The
-//!    plug-in prefers the JVM's options to these, but an upgrade must not exchange a node's identity.
-//! 2. The keys and the web identity of the JVM's options, and then a profile. If kavka cannot use that
-//!    profile, the start is refused, because the next source would be another identity.
+//! 1. The environment's *variables*: their access key, their web identity, or the access key of their profile
+//!    in the file of credentials. The plug-in prefers the properties to the variables. kavka does not,
+//!    because a node that has its identity from the variables must keep that identity after an upgrade.
+//! 2. The *properties*, or the JVM's `-Daws...` options: their access key, their web identity, and then
+//!    a profile. If kavka cannot use that profile, the start is refused, because the next source would be
+//!    another identity.
 //! 3. The container, and the instance.
 
 use std::path::{Path, PathBuf};
@@ -40,6 +43,7 @@ const WEB_IDENTITY: [(&str, &str, Key); 3] = [
 ];
 /// A profile with `role_arn` and one of these assumes that role.
 const ROLE_SOURCES: [&str; 3] = ["source_profile", "credential_source", "web_identity_token_file"];
+/// With one of these, a profile logs in by other means than an access key.
 const OTHER_LOGINS: [&str; 4] = [
     "credential_process",
     "sso_session",
@@ -48,6 +52,7 @@ const OTHER_LOGINS: [&str; 4] = [
 ];
 
 pub(super) enum Source {
+    /// An access key, and the file that it was read from, if any.
     Keys(AwsCredential, Option<CredentialsFile>),
     WebIdentity,
     Container,
@@ -56,7 +61,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// False for a variable with which `object_store` would take another source.
+    /// True if this variable may be passed on to `object_store`, because it selects no other source.
     pub(super) fn admits(&self, variable: &str) -> bool {
         match variable {
             "AWS_WEB_IDENTITY_TOKEN_FILE" => matches!(self, Self::WebIdentity),
@@ -71,6 +76,7 @@ impl Source {
             Self::Keys(credential, _) => {
                 builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
             }
+            // If the variables have a whole web identity, the properties must not override it.
             Self::WebIdentity if of_web_variables(recipe).is_some() => builder,
             Self::WebIdentity => {
                 for (property, _, key) in WEB_IDENTITY {
@@ -80,8 +86,8 @@ impl Source {
                 }
                 builder
             }
-            // `object_store` passes a full URI over unless it has a file with a token. `routes` adds the
-            // token of the variable.
+            // `object_store` ignores `FULL_URI` unless it is given a token file, so it gets at least an empty
+            // one. `routes.rs` then adds the token of AWS_CONTAINER_AUTHORIZATION_TOKEN to the request.
             Self::Container => {
                 let file = recipe.variable(CONTAINER_TOKEN_FILE).unwrap_or("/dev/null");
                 builder.with_config(Key::ContainerAuthorizationTokenFile, file)
@@ -127,29 +133,37 @@ pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
     {
         return Ok(Source::Keys(credential, None));
     }
-    let class = keys
-        .text(PROVIDER_CLASS)
-        .map(|class| class.strip_prefix("software.amazon.awssdk.auth.credentials."));
-    // `None` means that no class is set, and `Some(None)` that it is not one of Amazon's.
-    let found = match class {
-        None | Some(Some("DefaultCredentialsProvider")) => Some(first_source(recipe)?),
-        Some(Some("SystemPropertyCredentialsProvider")) => of_properties(recipe),
-        Some(Some("EnvironmentVariableCredentialsProvider")) => of_variables(recipe)?,
-        Some(Some("WebIdentityTokenFileCredentialsProvider")) => of_web_variables(recipe)
-            .inspect(|_| warn_of_unused_properties(recipe))
-            .or_else(|| of_web_identity(recipe)),
-        Some(Some("ProfileCredentialsProvider")) => match Profile::of_variables(recipe).keys()? {
-            None => Profile::of_settings(recipe).source()?,
-            found => found.inspect(|_| warn_of_unused_properties(recipe)),
+    let Some(class) = keys.text(PROVIDER_CLASS) else {
+        return first_source(recipe);
+    };
+    let found = match class.strip_prefix("software.amazon.awssdk.auth.credentials.") {
+        Some("DefaultCredentialsProvider") => Some(first_source(recipe)?),
+        Some("SystemPropertyCredentialsProvider") => of_properties(recipe),
+        Some("EnvironmentVariableCredentialsProvider") => of_variables(recipe)?,
+        Some("WebIdentityTokenFileCredentialsProvider") => match of_web_variables(recipe) {
+            Some(source) => {
+                warn_of_unused_properties(recipe);
+                Some(source)
+            }
+            None => of_web_identity(recipe),
         },
-        Some(Some("ContainerCredentialsProvider")) => of_container(recipe)?,
-        Some(Some("InstanceProfileCredentialsProvider")) => Some(Source::Instance),
-        Some(Some("AnonymousCredentialsProvider")) => Some(Source::Anonymous),
-        Some(_) => return Err(keys.invalid(PROVIDER_CLASS, "kavka cannot load this Java class")),
+        Some("ProfileCredentialsProvider") => match Profile::of_variables(recipe).keys()? {
+            Some(source) => {
+                warn_of_unused_properties(recipe);
+                Some(source)
+            }
+            None => Profile::of_settings(recipe).source()?,
+        },
+        Some("ContainerCredentialsProvider") => of_container(recipe)?,
+        Some("InstanceProfileCredentialsProvider") => Some(Source::Instance),
+        Some("AnonymousCredentialsProvider") => Some(Source::Anonymous),
+        _ => return Err(keys.invalid(PROVIDER_CLASS, "kavka cannot load this Java class")),
     };
     found.ok_or_else(|| keys.invalid(PROVIDER_CLASS, "The environment has no credentials of this kind"))
 }
 
+/// Searches in the order of the list at the top of this file, unless `AWS_SKIP_SIGNATURE` asks for unsigned
+/// requests, which need no credentials.
 fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
     if recipe.variable("AWS_SKIP_SIGNATURE").and_then(flag_of) == Some(true) {
         return Ok(Source::Anonymous);
@@ -158,8 +172,10 @@ fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
         None => Profile::of_variables(recipe).keys()?,
         found => found,
     };
+    if without_properties.is_some() {
+        warn_of_unused_properties(recipe);
+    }
     let before_profile = without_properties
-        .inspect(|_| warn_of_unused_properties(recipe))
         .or_else(|| of_properties(recipe))
         .or_else(|| of_web_identity(recipe));
     let profile = Profile::of_settings(recipe);
@@ -207,10 +223,13 @@ fn setting(recipe: &Recipe, property: &str, variable: &str) -> Option<String> {
 
 fn of_properties(recipe: &Recipe) -> Option<Source> {
     let texts = CREDENTIAL_PROPERTIES.map(|name| recipe.property(name));
-    let credential = credential_of(texts.each_ref().map(Option::as_deref)).inspect_err(|error| {
-        tracing::warn!("-Daws.accessKeyId and -Daws.secretAccessKey are not used: {error}");
-    });
-    Some(Source::Keys(credential.ok()??, None))
+    match credential_of(texts.each_ref().map(Option::as_deref)) {
+        Ok(credential) => Some(Source::Keys(credential?, None)),
+        Err(error) => {
+            tracing::warn!("-Daws.accessKeyId and -Daws.secretAccessKey are not used: {error}");
+            None
+        }
+    }
 }
 
 fn of_variables(recipe: &Recipe) -> Result<Option<Source>, ConfigError> {
@@ -223,6 +242,7 @@ fn of_web_variables(recipe: &Recipe) -> Option<Source> {
     (has_token && has_role).then_some(Source::WebIdentity)
 }
 
+/// Unlike `of_web_variables`, this also looks at the properties.
 fn of_web_identity(recipe: &Recipe) -> Option<Source> {
     let [has_token, has_role, _] =
         WEB_IDENTITY.map(|(property, variable, _)| setting(recipe, property, variable).is_some());
@@ -237,6 +257,7 @@ fn of_web_identity(recipe: &Recipe) -> Option<Source> {
 fn of_container(recipe: &Recipe) -> Result<Option<Source>, ConfigError> {
     match (recipe.variable(RELATIVE_URI), recipe.variable(FULL_URI)) {
         (None, None) => Ok(None),
+        // `object_store` parses the URL of a request first as a `Uri` and then as a `Url`, so both must pass.
         (None, Some(url)) if url.parse::<hyper::Uri>().is_err() || reqwest::Url::parse(url).is_err() => {
             Err(ConfigError::rule(format!("{FULL_URI} is not a URL.")))
         }
@@ -313,23 +334,29 @@ impl Profile {
     /// In this file, only the default profile may lack the word `profile` before its name.
     fn in_config(&self, key: &str) -> Option<&str> {
         let text = &self.config.as_ref()?.text;
-        value_in(text, &format!("profile {}", self.name), key)
-            .or_else(|| value_in(text, "default", key).filter(|_| self.name == "default"))
+        match value_in(text, &format!("profile {}", self.name), key) {
+            None if self.name == "default" => value_in(text, "default", key),
+            found => found,
+        }
     }
 
     /// Returns the key of a way to log in that kavka lacks. Amazon's library prefers each to an access key.
     fn unusable_key(&self) -> Option<&'static str> {
-        let has = |key: &&str| self.in_credentials(key).or(self.in_config(key)).is_some();
-        let role = Some("role_arn").filter(|key| has(key) && ROLE_SOURCES.iter().any(has));
-        role.or(OTHER_LOGINS.iter().copied().find(has))
+        let has = |key: &str| self.in_credentials(key).or(self.in_config(key)).is_some();
+        if has("role_arn") && ROLE_SOURCES.into_iter().any(has) {
+            return Some("role_arn");
+        }
+        OTHER_LOGINS.into_iter().find(|key| has(key))
     }
 
-    /// Returns the keys in the file of credentials.
+    /// Returns the access key in the file of credentials, whose lines are named like the variables.
     fn keys(&self) -> Result<Option<Source>, ConfigError> {
         let credential = credential_of(CREDENTIAL_VARIABLES.map(|key| self.in_credentials(key)))?;
         Ok(credential.map(|credential| Source::Keys(credential, self.credentials.clone())))
     }
 
+    /// Returns the profile's access key from either file. A broken key is an error in the file of
+    /// credentials, but counts as missing in the file of configs. `None` lets the search go on.
     fn source(&self) -> Result<Option<Source>, ConfigError> {
         if let Some(key) = self.unusable_key() {
             return Err(ConfigError::rule(format!(
@@ -342,20 +369,19 @@ impl Profile {
         if let Some(source) = self.keys()? {
             return Ok(Some(source));
         }
-        match credential_of(CREDENTIAL_VARIABLES.map(|key| self.in_config(key))) {
-            Ok(Some(credential)) => Ok(Some(Source::Keys(credential, self.config.clone()))),
-            // The profile of the variable must have keys, so that the node never acts as someone else.
-            _ if self.is_named_by_variable => {
-                Err(ConfigError::rule("The profile of AWS_PROFILE has no access key."))
-            }
-            _ if self.name != "default" => {
-                tracing::warn!(
-                    "The remote store does not use -Daws.profile, because that profile has no access key."
-                );
-                Ok(None)
-            }
-            _ => Ok(None),
+        if let Ok(Some(credential)) = credential_of(CREDENTIAL_VARIABLES.map(|key| self.in_config(key))) {
+            return Ok(Some(Source::Keys(credential, self.config.clone())));
         }
+        // The profile of the variable must have keys, so that the node never acts as someone else.
+        if self.is_named_by_variable {
+            return Err(ConfigError::rule("The profile of AWS_PROFILE has no access key."));
+        }
+        if self.name != "default" {
+            tracing::warn!(
+                "The remote store does not use -Daws.profile, because that profile has no access key."
+            );
+        }
+        Ok(None)
     }
 }
 

@@ -32,10 +32,10 @@ impl Secrets {
     }
 
     pub(super) fn clean(&self, text: &str) -> String {
-        let text = self
-            .0
-            .iter()
-            .fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
+        let mut text = text.to_owned();
+        for secret in &self.0 {
+            text = text.replace(secret, HIDDEN);
+        }
         // The store's answer is XML or JSON. It is cut off, and only the error code of the XML is kept.
         let code = text
             .split_once("<Code>")

@@ -15,11 +15,12 @@ use crate::config::store_settings::CHUNK_BYTES_MAX;
 use crate::remote::store::{StoreError, StoreResult, damaged};
 
 pub(crate) const BLOCK_BYTES: u64 = 1 << 20;
-/// The largest segment, in the smallest chunks that kavka writes.
+/// The number of chunks of the largest segment, if it is cut into the smallest chunks that kavka writes.
 const LISTED_CHUNKS_MAX: usize = 1 << 21;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChunkIndex {
+    /// The size of each chunk but the last in the segment's file, so before compression and encryption.
     pub(crate) chunk_bytes: u64,
     pub(crate) file_bytes: u64,
     pub(crate) is_compressed: bool,
@@ -65,19 +66,19 @@ impl ChunkIndex {
     /// True if the sizes are within bounds and agree with each other. The other methods rely on that, so an
     /// index from the store must pass this first.
     pub(super) fn is_possible(&self) -> bool {
-        let largest = if self.is_plain() {
-            i32::MAX as u64
-        } else {
-            CHUNK_BYTES_MAX
-        };
-        let is_bounded = (1..=i32::MAX as u64).contains(&self.chunk_bytes)
-            && self.file_bytes <= i32::MAX as u64
-            && self.chunk_bytes.min(self.file_bytes) <= largest;
-        if !is_bounded || !self.is_compressed {
-            return is_bounded;
+        const JAVA_INT_MAX: u64 = i32::MAX as u64;
+        if !(1..=JAVA_INT_MAX).contains(&self.chunk_bytes) || self.file_bytes > JAVA_INT_MAX {
+            return false;
         }
-        let stored_max =
-            compress_bound(self.chunk_bytes.min(self.file_bytes) as usize) as u64 + self.overhead();
+        // A chunk that needs decoding is held in memory whole.
+        let largest_chunk = self.chunk_bytes.min(self.file_bytes);
+        if self.needs_decoding() && largest_chunk > CHUNK_BYTES_MAX {
+            return false;
+        }
+        if !self.is_compressed {
+            return true;
+        }
+        let stored_max = compress_bound(largest_chunk as usize) as u64 + self.overhead();
         self.ends.len() as u64 == self.count()
             && (0..self.count()).all(|chunk| (1..=stored_max).contains(&self.stored_size(chunk)))
     }
@@ -123,49 +124,76 @@ impl ChunkIndex {
         stored: Bytes,
         cipher: Option<&Cipher>,
     ) -> StoreResult<Bytes> {
-        let uneven = || damaged("a chunk has not the size that the manifest says");
-        let mut stored = Vec::from(stored);
+        let stored = Vec::from(stored);
+        match (self.is_compressed, cipher) {
+            (true, _) => self.decompress(block, stored, cipher),
+            (false, Some(cipher)) => self.decrypt_in_place(block, stored, cipher),
+            // Without compression, only an encrypted object needs decoding, and that takes a cipher.
+            (false, None) => Err(wrong_chunk_size()),
+        }
+    }
+
+    /// With a `cipher`, each chunk is decrypted first.
+    fn decompress(
+        &self,
+        block: &Range<u64>,
+        mut stored: Vec<u8>,
+        cipher: Option<&Cipher>,
+    ) -> StoreResult<Bytes> {
         let length = (block.end - block.start) as usize;
-        let mut inflated = Vec::with_capacity(if self.is_compressed { length } else { 0 });
-        let mut inflater = self
-            .is_compressed
-            .then(Decompressor::new)
-            .transpose()
-            .map_err(zstd_failed)?;
-        // Compressed chunks go to `inflated`. Those that are only encrypted are decrypted in `stored`, and
-        // moved to its front without their nonces and tags.
+        let mut inflated = Vec::with_capacity(length);
+        let mut inflater = Decompressor::new().map_err(zstd_failed)?;
         let (mut read, mut written) = (0, 0);
         for chunk in self.chunks_of(block) {
-            let (size, expected) = (
-                self.stored_size(chunk) as usize,
-                (length - written).min(self.chunk_bytes as usize),
-            );
-            let bytes = stored.get_mut(read..read + size).ok_or_else(uneven)?;
+            let size = self.stored_size(chunk) as usize;
+            let expected = (length - written).min(self.chunk_bytes as usize);
+            let bytes = stored.get_mut(read..read + size).ok_or_else(wrong_chunk_size)?;
             let bytes = match cipher {
                 Some(cipher) => cipher.open(bytes)?,
                 None => bytes,
             };
-            if let Some(inflater) = &mut inflater {
-                let mut behind = Cursor::new(&mut inflated);
-                behind.set_position(written as u64);
-                if inflater.decompress_to_buffer(bytes, &mut behind).ok() != Some(expected) {
-                    return Err(damaged("a chunk cannot be decompressed"));
-                }
-            } else if bytes.len() == expected && cipher.is_some() {
-                let start = read + aws_lc_rs::aead::NONCE_LEN;
-                stored.copy_within(start..start + expected, written);
-            } else {
-                return Err(uneven());
+            // The cursor makes zstd write behind the earlier chunks, and not at the start of the vector.
+            let mut output = Cursor::new(&mut inflated);
+            output.set_position(written as u64);
+            if inflater.decompress_to_buffer(bytes, &mut output).ok() != Some(expected) {
+                return Err(damaged("a chunk cannot be decompressed"));
             }
             (read, written) = (read + size, written + expected);
         }
+        Ok(inflated.into())
+    }
+
+    /// Decrypts each chunk where it lies, and moves it to the front without its nonce and its tag.
+    fn decrypt_in_place(
+        &self,
+        block: &Range<u64>,
+        mut stored: Vec<u8>,
+        cipher: &Cipher,
+    ) -> StoreResult<Bytes> {
+        let length = (block.end - block.start) as usize;
+        let (mut read, mut written) = (0, 0);
+        for chunk in self.chunks_of(block) {
+            let size = self.stored_size(chunk) as usize;
+            let expected = (length - written).min(self.chunk_bytes as usize);
+            let bytes = stored.get_mut(read..read + size).ok_or_else(wrong_chunk_size)?;
+            if cipher.open(bytes)?.len() != expected {
+                return Err(wrong_chunk_size());
+            }
+            let start = read + aws_lc_rs::aead::NONCE_LEN;
+            stored.copy_within(start..start + expected, written);
+            (read, written) = (read + size, written + expected);
+        }
         stored.truncate(length);
-        Ok(if self.is_compressed { inflated } else { stored }.into())
+        Ok(stored.into())
     }
 
     pub(crate) fn needs_decoding(&self) -> bool {
         !self.is_plain()
     }
+}
+
+fn wrong_chunk_size() -> StoreError {
+    damaged("a chunk has not the size that the manifest says")
 }
 
 fn zstd_failed(error: std::io::Error) -> StoreError {
@@ -207,16 +235,17 @@ impl ChunkWriter {
         let mut stored = Vec::new();
         for chunk in chunks.chunks(self.index.chunk_bytes as usize) {
             let start = stored.len();
-            let compressed = self
-                .compressor
-                .as_mut()
-                .map(|compressor| compressor.compress(chunk));
-            match (compressed.transpose().map_err(zstd_failed)?, &self.cipher) {
-                (compressed, Some(cipher)) => {
-                    cipher.seal(compressed.as_deref().unwrap_or(chunk), &mut stored)?
-                }
-                (Some(compressed), None) if stored.is_empty() => stored = compressed,
-                (compressed, None) => stored.extend_from_slice(compressed.as_deref().unwrap_or(chunk)),
+            let compressed = match &mut self.compressor {
+                Some(compressor) => Some(compressor.compress(chunk).map_err(zstd_failed)?),
+                None => None,
+            };
+            match (&self.cipher, compressed) {
+                (Some(cipher), Some(compressed)) => cipher.seal(&compressed, &mut stored)?,
+                (Some(cipher), None) => cipher.seal(chunk, &mut stored)?,
+                // Taking the first chunk's buffer saves a copy.
+                (None, Some(compressed)) if stored.is_empty() => stored = compressed,
+                (None, Some(compressed)) => stored.extend_from_slice(&compressed),
+                (None, None) => stored.extend_from_slice(chunk),
             }
             if self.index.is_compressed {
                 let before = self.index.ends.last().copied().unwrap_or(0);
@@ -241,17 +270,20 @@ pub(super) fn encode_sizes(index: &ChunkIndex) -> StoreResult<Vec<u8>> {
     bytes.put_u32(sizes.len() as u32);
     if let Some((last, others)) = sizes.split_last() {
         if let (Some(base), Some(largest)) = (others.iter().min(), others.iter().max()) {
+            // As many bytes as the largest difference needs, and at least one.
             let width = (largest - base).max(1).ilog2() as usize / 8 + 1;
             bytes.put_u32(*base as u32);
             bytes.put_u8(width as u8);
-            others.iter().for_each(|size| bytes.put_uint(size - base, width));
+            for size in others {
+                bytes.put_uint(size - base, width);
+            }
         }
         bytes.put_u32(*last as u32);
     }
     zstd::bulk::compress(&bytes, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(zstd_failed)
 }
 
-/// Returns where each of the `count` chunks ends.
+/// Reads what `encode_sizes` writes, and returns where each of the `count` chunks ends.
 pub(super) fn decode_ends(frame: &[u8], count: u64) -> Option<Vec<u32>> {
     let count = usize::try_from(count)
         .ok()
@@ -267,6 +299,7 @@ pub(super) fn decode_ends(frame: &[u8], count: u64) -> Option<Vec<u32>> {
         return None;
     }
     let (base, width) = match count {
+        // There are no differences then, so these two fields are absent and their values unused.
         0 | 1 => (0, 4),
         _ => (
             rest.try_get_u32().ok()?,

@@ -17,15 +17,21 @@ use crate::config::ConfigError;
 use crate::config::store_settings::KeyPairFiles;
 use crate::remote::store::{StoreError, StoreResult, damaged};
 
+const KEY_BYTES: usize = 32;
+const TAG_BYTES: usize = 16;
 /// What encryption adds to a chunk: the nonce and the tag.
-pub(crate) const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
+pub(crate) const OVERHEAD_BYTES: usize = NONCE_LEN + TAG_BYTES;
+/// A new segment gets this much additional authenticated data. A manifest that is read may have more.
+const AAD_BYTES: usize = 32;
 const AAD_BYTES_MAX: usize = 256;
+const SHOWN_ID_CHARS_MAX: usize = 64;
 
 /// A segment's key as its manifest has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WrappedKey {
     /// The key pair's id, a colon, and the encrypted key in base64.
     pub(crate) data_key: String,
+    /// GCM's additional authenticated data, which is the same for all chunks of the segment.
     pub(crate) aad: Vec<u8>,
 }
 
@@ -34,8 +40,10 @@ pub(crate) struct Cipher {
     aad: Vec<u8>,
 }
 
+/// The node's key pairs, by their ids.
 pub(crate) struct KeyRing(BTreeMap<String, (rsa::PublicKey, rsa::PrivateKey)>);
 
+/// Gives the `rsa` crate the random numbers of `aws_lc_rs`.
 pub(crate) struct SystemRandom;
 
 impl TryRng for SystemRandom {
@@ -102,9 +110,9 @@ impl KeyRing {
                     "The two keys of the key pair {id} do not belong together."
                 )));
             }
-            // A trial shows whether the pair can encrypt a segment's key, which has 32 bytes.
+            // A trial shows whether the pair can encrypt a segment's key.
             if public
-                .oaep_encrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &[0; 32])
+                .oaep_encrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &[0; KEY_BYTES])
                 .is_err()
             {
                 return Err(ConfigError::rule(format!(
@@ -118,7 +126,7 @@ impl KeyRing {
 
     pub(crate) fn new_cipher(&self, pair_id: &str) -> StoreResult<(Cipher, WrappedKey)> {
         let (public, _) = self.0.get(pair_id).ok_or_else(|| cannot_encrypt(()))?;
-        let (key, aad) = (random::<32>()?, random::<32>()?.to_vec());
+        let (key, aad) = (random::<KEY_BYTES>()?, random::<AAD_BYTES>()?.to_vec());
         let wrapped = public.oaep_encrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &key);
         let data_key = format!("{pair_id}:{}", STANDARD.encode(wrapped.map_err(cannot_encrypt)?));
         let cipher = Cipher::new(&key, &aad).ok_or_else(|| cannot_encrypt(()))?;
@@ -129,7 +137,7 @@ impl KeyRing {
         let undecryptable = || damaged("the segment's key cannot be decrypted");
         let (id, text) = wrapped.data_key.rsplit_once(':').ok_or_else(undecryptable)?;
         let Some((_, private)) = self.0.get(id) else {
-            let id: String = id.chars().take(64).collect();
+            let id: String = id.chars().take(SHOWN_ID_CHARS_MAX).collect();
             let lack = format!(
                 "the segment is encrypted with the key pair {id:?}, which encryption.key.pairs lacks"
             );

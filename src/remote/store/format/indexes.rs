@@ -10,27 +10,40 @@ use crate::remote::store::{StoreResult, damaged};
 
 /// A longer index is thinned out. In a segment of a GiB, that leaves an entry for each 128 KiB.
 const ENTRIES_MAX: usize = 8192;
+/// A relative offset and a position, u32 each.
+const OFFSET_ENTRY_BYTES: usize = 8;
+/// A timestamp (i64) and a relative offset (u32).
+const TIME_ENTRY_BYTES: usize = 12;
 const ABORTED_ENTRY_BYTES: usize = 34;
 
-/// The batch at `position` ends with `offset`. A follower of an older Apache Kafka made one entry for all
-/// batches of a fetch, so it may also be a later batch that does.
+/// Usually the batch at `position` ends with `offset`. But a later batch may be the one that ends with it,
+/// because a follower of an older Apache Kafka made one entry for all batches of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) offset: i64,
     pub(crate) position: u64,
 }
 
+/// `timestamp_ms` is the largest timestamp up to `offset`.
+#[derive(Debug)]
+struct TimeMark {
+    timestamp_ms: i64,
+    offset: i64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Indexes {
     offsets: Vec<OffsetEntry>,
-    /// The largest timestamp up to an offset, and that offset.
-    times: Vec<(i64, i64)>,
+    times: Vec<TimeMark>,
     pub(crate) aborted: Arc<[AbortedTxn]>,
 }
 
 /// Parses entries of `size` bytes, and keeps at most `ENTRIES_MAX`, evenly spread. It leaves out the zeros at
 /// the end of an index that was not trimmed. Returns `None` if the last entry is incomplete.
 fn entries_of<T>(bytes: &[u8], size: usize, parse: impl Fn(&[u8]) -> T) -> Option<Vec<T>> {
+    if !bytes.len().is_multiple_of(size) {
+        return None;
+    }
     let last = bytes
         .chunks_exact(size)
         .rposition(|entry| entry.iter().any(|byte| *byte != 0));
@@ -39,54 +52,57 @@ fn entries_of<T>(bytes: &[u8], size: usize, parse: impl Fn(&[u8]) -> T) -> Optio
         .chunks_exact(size)
         .take(count)
         .step_by(count.div_ceil(ENTRIES_MAX).max(1));
-    bytes
-        .len()
-        .is_multiple_of(size)
-        .then(|| kept.map(parse).collect())
+    Some(kept.map(parse).collect())
+}
+
+fn absolute_offset(segment: &RemoteSegment, relative: u32) -> i64 {
+    segment.offsets.start.saturating_add(relative.into())
+}
+
+fn parse_offsets(segment: &RemoteSegment, bytes: &[u8]) -> Option<Vec<OffsetEntry>> {
+    let entries = entries_of(bytes, OFFSET_ENTRY_BYTES, |mut entry| OffsetEntry {
+        offset: absolute_offset(segment, entry.get_u32()),
+        position: entry.get_u32().into(),
+    })?;
+    let is_sorted = entries.is_sorted_by(|a, b| a.offset < b.offset && a.position < b.position);
+    let is_within =
+        |last: &OffsetEntry| last.offset < segment.offsets.end && last.position < segment.size_bytes;
+    (is_sorted && entries.last().is_none_or(is_within)).then_some(entries)
+}
+
+fn parse_times(segment: &RemoteSegment, bytes: &[u8]) -> Option<Vec<TimeMark>> {
+    let entries = entries_of(bytes, TIME_ENTRY_BYTES, |mut entry| TimeMark {
+        timestamp_ms: entry.get_i64(),
+        offset: absolute_offset(segment, entry.get_u32()),
+    })?;
+    let is_sorted = entries.is_sorted_by(|a, b| a.timestamp_ms <= b.timestamp_ms && a.offset <= b.offset);
+    let is_within = |last: &TimeMark| last.offset < segment.offsets.end;
+    (is_sorted && entries.last().is_none_or(is_within)).then_some(entries)
+}
+
+fn parse_aborted(segment: &RemoteSegment, bytes: &[u8]) -> Option<Arc<[AbortedTxn]>> {
+    let decoded = bytes.chunks(ABORTED_ENTRY_BYTES).map(AbortedTxn::decode);
+    let all = decoded.collect::<Option<Arc<[AbortedTxn]>>>()?;
+    let is_possible = |txn: &AbortedTxn| {
+        let has_possible_range =
+            (0..=txn.last_offset).contains(&txn.first_offset) && segment.offsets.contains(&txn.last_offset);
+        has_possible_range && txn.producer_id >= 0 && txn.last_stable_offset >= 0
+    };
+    let is_sorted = all.is_sorted_by(|a, b| a.last_offset < b.last_offset);
+    (is_sorted && all.iter().all(is_possible)).then_some(all)
 }
 
 impl Indexes {
-    /// An entry of `offsets` is a relative offset and a position (u32 each). One of `times` is a timestamp
-    /// (i64) and a relative offset. Each index must be in order and lie within the segment.
+    /// Each index must be in order and lie within the segment.
     pub(crate) fn parse(
         segment: &RemoteSegment,
         offsets: &[u8],
         times: &[u8],
         aborted: &[u8],
     ) -> StoreResult<Self> {
-        let absolute = |relative: u32| segment.offsets.start.saturating_add(relative.into());
-        let offsets = entries_of(offsets, 8, |mut entry| OffsetEntry {
-            offset: absolute(entry.get_u32()),
-            position: entry.get_u32().into(),
-        });
-        let offsets = offsets.filter(|entries| {
-            entries.is_sorted_by(|a, b| a.offset < b.offset && a.position < b.position)
-                && entries
-                    .last()
-                    .is_none_or(|it| it.offset < segment.offsets.end && it.position < segment.size_bytes)
-        });
-        let times = entries_of(times, 12, |mut entry| {
-            (entry.get_i64(), absolute(entry.get_u32()))
-        });
-        let times = times.filter(|entries| {
-            entries.is_sorted_by(|a, b| a.0 <= b.0 && a.1 <= b.1)
-                && entries
-                    .last()
-                    .is_none_or(|(_, offset)| *offset < segment.offsets.end)
-        });
-        let aborted: Option<Arc<[_]>> = aborted
-            .chunks(ABORTED_ENTRY_BYTES)
-            .map(AbortedTxn::decode)
-            .collect();
-        let is_possible = |txn: &AbortedTxn| {
-            txn.producer_id >= 0
-                && (0..=txn.last_offset).contains(&txn.first_offset)
-                && segment.offsets.contains(&txn.last_offset)
-                && txn.last_stable_offset >= 0
-        };
-        let aborted = aborted.filter(|all| {
-            all.iter().all(is_possible) && all.is_sorted_by(|a, b| a.last_offset < b.last_offset)
-        });
+        let offsets = parse_offsets(segment, offsets);
+        let times = parse_times(segment, times);
+        let aborted = parse_aborted(segment, aborted);
         Ok(Self {
             offsets: offsets.ok_or_else(|| damaged("the offset index is invalid"))?,
             times: times.ok_or_else(|| damaged("the time index is invalid"))?,
@@ -112,7 +128,9 @@ impl Indexes {
 
     /// An offset before which all records are older than `timestamp_ms`.
     pub(crate) fn before_time(&self, timestamp_ms: i64) -> Option<i64> {
-        let count = self.times.partition_point(|(time, _)| *time < timestamp_ms);
-        self.times.get(count.checked_sub(1)?).map(|(_, offset)| *offset)
+        let count = self
+            .times
+            .partition_point(|mark| mark.timestamp_ms < timestamp_ms);
+        self.times.get(count.checked_sub(1)?).map(|mark| mark.offset)
     }
 }

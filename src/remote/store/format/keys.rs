@@ -39,14 +39,11 @@ pub(crate) fn is_plain_key(key: &str) -> bool {
 }
 
 impl ObjectKeys {
-    /// `prefix` is that of today's settings.
+    /// `prefix` is the configured one. The custom metadata may override it with that of the segment's copy.
     pub(crate) fn of(segment: &RemoteSegment, prefix: &str) -> StoreResult<Self> {
         let (topic, partition) = (&segment.partition.topic, segment.partition.partition);
-        let (topic_id, id, start) = (
-            directory_id_text(segment.topic_id),
-            directory_id_text(segment.id),
-            segment.offsets.start,
-        );
+        let (topic_id, id) = (directory_id_text(segment.topic_id), directory_id_text(segment.id));
+        let start = segment.offsets.start;
         let mut keys = Self {
             prefix: prefix.to_owned(),
             main: format!("{topic}-{topic_id}/{partition}/{start:020}-{id}"),
@@ -56,18 +53,21 @@ impl ObjectKeys {
             .as_deref()
             .filter(|bytes| !bytes.is_empty())
         {
-            keys.adopt(custom)
+            keys = keys
+                .overridden_by(custom)
                 .ok_or_else(|| damaged("the custom metadata is not that of Aiven's plug-in"))?;
         }
-        match !topic.contains('/') && is_plain_key(&keys.key(Object::Manifest)) {
-            true => Ok(keys),
-            false => Err(damaged("the segment's metadata gives no valid key of an object")),
+        // The manifest's key is the longest of the three.
+        if topic.contains('/') || !is_plain_key(&keys.key(Object::Manifest)) {
+            return Err(damaged("the segment's metadata gives no valid key of an object"));
         }
+        Ok(keys)
     }
 
     /// Takes the prefix and the key from custom metadata. Both are compact strings, whose length is stored
-    /// plus 1.
-    fn adopt(&mut self, mut rest: &[u8]) -> Option<()> {
+    /// plus 1. Returns `None` if the metadata is malformed.
+    fn overridden_by(mut self, custom_metadata: &[u8]) -> Option<Self> {
+        let mut rest = custom_metadata;
         for _ in 0..take_varint(&mut rest)? {
             let (tag, length) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
             let mut field = rest.split_off(..length)?;
@@ -79,7 +79,7 @@ impl ObjectKeys {
             let length = take_varint(&mut field)?.checked_sub(1)?;
             *target = str::from_utf8(field.get(..length)?).ok()?.to_owned();
         }
-        Some(())
+        Some(self)
     }
 
     pub(crate) fn key(&self, object: Object) -> String {
@@ -100,25 +100,23 @@ impl ObjectKeys {
         bytes_max: usize,
     ) -> StoreResult<Option<Bytes>> {
         let without_key = CustomFields { key: false, ..fields };
-        let choices = [
-            fields,
-            without_key,
-            CustomFields {
-                size: false,
-                ..without_key
-            },
-        ];
-        let mut encoded = choices
-            .into_iter()
-            .map(|fields| self.encode(fields, stored_bytes));
-        encoded
-            .find(|bytes| bytes.as_ref().is_none_or(|bytes| bytes.len() <= bytes_max))
-            .ok_or_else(|| {
-                let limit = "remote.log.metadata.custom.metadata.max.bytes";
-                StoreError::Unavailable(format!("the prefix of the keys does not fit into {limit}"))
-            })
+        let without_size = CustomFields {
+            size: false,
+            ..without_key
+        };
+        for choice in [fields, without_key, without_size] {
+            let encoded = self.encode(choice, stored_bytes);
+            if encoded.as_ref().is_none_or(|bytes| bytes.len() <= bytes_max) {
+                return Ok(encoded);
+            }
+        }
+        let limit = "remote.log.metadata.custom.metadata.max.bytes";
+        Err(StoreError::Unavailable(format!(
+            "the prefix of the keys does not fit into {limit}"
+        )))
     }
 
+    /// Returns `None` if no field is chosen.
     fn encode(&self, fields: CustomFields, stored_bytes: u64) -> Option<Bytes> {
         let compact = |text: &str| {
             let mut field = Vec::new();
@@ -153,6 +151,8 @@ fn put_varint(bytes: &mut Vec<u8>, mut number: usize) {
     bytes.push(number as u8);
 }
 
+/// Reads an unsigned varint of at most 4 bytes. It ends with the first byte whose high bit is clear. Each
+/// byte holds 7 bits of the number, the lowest ones first.
 fn take_varint(rest: &mut &[u8]) -> Option<usize> {
     let length = rest.iter().take(4).position(|byte| *byte < 0x80)? + 1;
     let bytes = rest.split_off(..length)?.iter().rev();

@@ -29,6 +29,7 @@ pub(crate) enum Part {
     Transactions,
 }
 
+/// The name of each [`Part`] in the JSON.
 const PART_NAMES: [&str; 5] = [
     "offset",
     "timestamp",
@@ -73,24 +74,16 @@ impl Manifest {
             is_encrypted: key.is_some(),
             ends: Vec::new(),
         };
-        // Without compression, the sizes follow from the format, and a decoded chunk shows if they do not.
+        // Only compressed chunks need their sizes listed. Those of other chunks are computed.
         if chunks.is_compressed && file_bytes > 0 {
             chunks.ends = decode_ends(&base64(&index["transformedChunks"])?, chunks.count())?;
         }
-        let mut parts = [const { 0..0 }; 5];
-        for (part, name) in parts.iter_mut().zip(PART_NAMES) {
-            let place = json["segmentIndexes"].get(name)?;
-            // Only the transaction index may be null.
-            if !place.is_null() || name != "transaction" {
-                let position = place["position"].as_u64()?;
-                *part = position..position.checked_add(place["size"].as_u64()?)?;
-            }
-        }
-        let is_valid = json["version"] == "1"
-            && (index["type"] == "variable" || index["type"] == "fixed")
-            && chunks.is_possible()
-            && parts.iter().all(|part| part.end <= INDEXES_BYTES_MAX);
-        is_valid.then_some(Self { chunks, parts, key })
+        let parts = parts_of(&json["segmentIndexes"])?;
+        let is_known_format =
+            json["version"] == "1" && (index["type"] == "variable" || index["type"] == "fixed");
+        let has_possible_sizes =
+            chunks.is_possible() && parts.iter().all(|part| part.end <= INDEXES_BYTES_MAX);
+        (is_known_format && has_possible_sizes).then_some(Self { chunks, parts, key })
     }
 
     pub(crate) fn to_json(&self, segment: &RemoteSegment) -> StoreResult<String> {
@@ -116,6 +109,20 @@ impl Manifest {
     }
 }
 
+fn parts_of(segment_indexes: &Value) -> Option<[Range<u64>; 5]> {
+    let mut parts = [const { 0..0 }; 5];
+    for (part, name) in parts.iter_mut().zip(PART_NAMES) {
+        let place = segment_indexes.get(name)?;
+        // Only the transaction index may be null.
+        if place.is_null() && name == "transaction" {
+            continue;
+        }
+        let position = place["position"].as_u64()?;
+        *part = position..position.checked_add(place["size"].as_u64()?)?;
+    }
+    Some(parts)
+}
+
 fn chunks_json(chunks: &ChunkIndex) -> StoreResult<String> {
     let original = format!(
         r#""originalChunkSize":{},"originalFileSize":{}"#,
@@ -138,10 +145,8 @@ fn chunks_json(chunks: &ChunkIndex) -> StoreResult<String> {
 }
 
 fn segment_json(segment: &RemoteSegment) -> String {
-    let (topic, partition) = (
-        Value::from(&*segment.partition.topic),
-        segment.partition.partition,
-    );
+    let topic = Value::from(&*segment.partition.topic);
+    let partition = segment.partition.partition;
     let partition = format!(
         r#"{{"topicId":"{}","topicPartition":{{"topic":{topic},"partition":{partition}}}}}"#,
         directory_id_text(segment.topic_id)

@@ -1,7 +1,8 @@
-//! Remembers how far the read of an offset has come, and where reads have ended.
+//! A *cursor* remembers the position in a remote segment at which the read of an offset goes on.
 //!
-//! A reader that comes back for the next offset therefore needs no index, and one that had to wait does not
-//! begin again, whatever was evicted meanwhile.
+//! A finished read leaves a cursor for the next offset, so a reader that comes back for that offset needs no
+//! index. A read that has to wait leaves a cursor for its own offset, so it does not begin again, whatever
+//! was evicted meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,25 +29,27 @@ pub(super) struct Cursor {
 }
 
 pub(super) struct Cursors {
-    /// Each cursor with its key in `by_turn`.
+    /// Each cursor with its key in `by_age`.
     by_key: BTreeMap<Key, (Cursor, u64)>,
-    /// Each `put` takes the next number, its turn. So the cursor that was stored longest ago comes first.
-    by_turn: BTreeMap<u64, (Key, Instant)>,
-    turns: u64,
+    /// Each `put` takes the next number as its key here, so the oldest cursor comes first.
+    by_age: BTreeMap<u64, (Key, Instant)>,
+    puts: u64,
     count_max: usize,
-    /// The partitions that were read since the last sweep, and how many were read in the interval
-    /// before it. The read-ahead divides its memory among them.
-    partitions: (BTreeSet<(Uuid, i32)>, usize),
+    /// The partitions that were read since the last sweep. The read-ahead divides its memory among them.
+    partitions: BTreeSet<(Uuid, i32)>,
+    /// How many partitions were read in the interval before the last sweep.
+    earlier_partition_count: usize,
 }
 
 impl Cursors {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             by_key: BTreeMap::new(),
-            by_turn: BTreeMap::new(),
-            turns: 0,
+            by_age: BTreeMap::new(),
+            puts: 0,
             count_max: bytes_max / CURSOR_BYTES,
-            partitions: (BTreeSet::new(), 0),
+            partitions: BTreeSet::new(),
+            earlier_partition_count: 0,
         }
     }
 
@@ -55,7 +58,7 @@ impl Cursors {
     }
 
     pub(super) fn partitions_being_read(&self) -> usize {
-        self.partitions.0.len().max(self.partitions.1).max(1)
+        self.partitions.len().max(self.earlier_partition_count).max(1)
     }
 
     pub(super) fn get(&self, key: Key) -> Option<Cursor> {
@@ -64,31 +67,36 @@ impl Cursors {
 
     pub(super) fn put(&mut self, key: Key, cursor: Cursor) {
         self.remove(key);
-        self.turns += 1;
-        self.by_key.insert(key, (cursor, self.turns));
-        self.by_turn.insert(self.turns, (key, Instant::now()));
-        self.partitions.0.insert((key.0.topic_id, key.0.partition));
-        // This drops the cursors beyond `count_max`.
-        self.drop_oldest_while(|surplus, _| surplus > 0);
+        self.puts += 1;
+        self.by_key.insert(key, (cursor, self.puts));
+        self.by_age.insert(self.puts, (key, Instant::now()));
+        let (segment, _) = key;
+        self.partitions.insert((segment.topic_id, segment.partition));
+        while self.by_key.len() > self.count_max
+            && let Some((oldest, _)) = self.oldest()
+        {
+            self.remove(oldest);
+        }
     }
 
     pub(super) fn remove(&mut self, key: Key) {
-        if let Some((_, turn)) = self.by_key.remove(&key) {
-            self.by_turn.remove(&turn);
+        if let Some((_, number)) = self.by_key.remove(&key) {
+            self.by_age.remove(&number);
         }
     }
 
+    /// Begins a new interval for the count of partitions, and drops the cursors not put for `IDLE_TIME`.
     pub(super) fn sweep(&mut self) {
-        self.partitions = (BTreeSet::new(), self.partitions.0.len());
-        self.drop_oldest_while(|_, used_at| used_at.elapsed() >= IDLE_TIME);
+        self.earlier_partition_count = self.partitions.len();
+        self.partitions.clear();
+        while let Some((oldest, used_at)) = self.oldest()
+            && used_at.elapsed() >= IDLE_TIME
+        {
+            self.remove(oldest);
+        }
     }
 
-    /// `goes` gets the number of cursors beyond `count_max`, and the last use of the oldest.
-    fn drop_oldest_while(&mut self, goes: impl Fn(usize, Instant) -> bool) {
-        while let Some((_, &(key, used_at))) = self.by_turn.first_key_value()
-            && goes(self.by_key.len().saturating_sub(self.count_max), used_at)
-        {
-            self.remove(key);
-        }
+    fn oldest(&self) -> Option<(Key, Instant)> {
+        self.by_age.values().next().copied()
     }
 }

@@ -1,6 +1,6 @@
-//! Runs one download job for each thing that readers do not find in the cache. They wait on the job's
-//! *flight*, which wakes them when it has ended. A failed job stays for a while, so that further readers get
-//! its error without a new request to the store.
+//! Runs one download job for each thing that readers do not find in the cache. The readers wait on the
+//! job's *flight*, which wakes them when the job has ended. A failed job stays for a while, so that further
+//! readers get its error without a new request to the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,11 +51,13 @@ impl Jobs {
     }
 }
 
-/// Ends a job, also one whose task has panicked.
+/// Ends a job when it is dropped, so also if the task has panicked. A failed job gets the time of its
+/// failure, and any other is removed. Then the waiting readers get the result.
 struct Ending {
     reader: Arc<Reader>,
     key: (SegmentKey, Need),
     flight: Arc<Flight<()>>,
+    /// `None` if the job has succeeded.
     error: Option<StoreError>,
 }
 
@@ -73,7 +75,8 @@ impl Drop for Ending {
 }
 
 impl Reader {
-    /// Returns the job, and whether it is new. What it loads is kept for `patience`, or until it is used.
+    /// Starts the job unless it exists. Returns its flight, and whether it was started now. The cache keeps
+    /// what the job loads for `patience`, or until a reader has used it.
     pub(super) fn job(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,
@@ -132,13 +135,20 @@ impl Reader {
 
 async fn run(mut ending: Ending, segment: Arc<RemoteSegment>, patience: Duration) {
     let reader = ending.reader.clone();
-    let result = match ending.key.1 {
+    let (_, need) = ending.key;
+    let result = match need {
         Need::Indexes => reader.load_indexes(&segment, patience).await,
         Need::Bytes(start, end) => reader.load_blocks(&segment, start..end, patience).await,
-        Need::Ahead(start, end) => {
-            let layout = reader.layout(&segment).await;
-            layout.map(|layout| reader.load_ahead(&segment, &layout, start..end))
-        }
+        Need::Ahead(start, end) => match reader.layout(&segment).await {
+            Ok(layout) => {
+                reader.load_ahead(&segment, &layout, start..end);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        },
     };
-    ending.error = result.err().inspect(|error| reader.log_failure(&segment, error));
+    if let Err(error) = &result {
+        reader.log_failure(&segment, error);
+    }
+    ending.error = result.err();
 }

@@ -1,9 +1,9 @@
 //! Downloads and decodes a remote segment's manifest, its indexes, and blocks of its log of about a MiB.
 //!
 //! Each of the three kinds is cached in a pool of bounded memory. Claiming an entry gives a *flight*, on
-//! which all who want it wait. The first to claim also gets the *ticket*: the duty to load it, and the memory
-//! (*room*) for that. It ends the ticket with the value and the bytes that this takes from then on. A loaded
-//! entry is safe from eviction until it is used, for at most the caller's `patience`.
+//! which all who want the entry wait. The first to claim also gets the *ticket*: the duty to load the entry,
+//! and the memory (*room*) for the load. The holder ends the ticket with the loaded value and its size in
+//! memory. `Pool::keep` then protects the entry from eviction until it is used, for at most `patience`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,19 +26,20 @@ use crate::remote::store::format::keys::Object;
 use crate::remote::store::format::manifest::{Manifest, Part};
 use crate::remote::store::{StoreError, StoreResult, blocking, damaged, interrupted};
 
-/// The size of a manifest is not known before it is got, so a larger one takes a second request.
+/// The size of a manifest is not known before it is got, so the limit is raised in steps, one request each.
 const USUAL_MANIFEST_BYTES: usize = 16 << 10;
+const LARGE_MANIFEST_BYTES: usize = 256 << 10;
 const MANIFEST_BYTES_MAX: usize = 8 << 20;
 /// The memory that is counted for a manifest's cipher.
 const CIPHER_BYTES: usize = 1024;
 
-/// A manifest whose key is decrypted.
+/// A manifest, which says how the segment's other objects are laid out, with its key decrypted.
 pub(super) struct Layout {
     chunks: ChunkIndex,
     parts: Parts,
 }
 
-/// What it takes to read the indexes object. A copy of it does not hold the manifest's room.
+/// What it takes to read the indexes object. Unlike a `Layout`, a copy of it holds no room of a pool.
 #[derive(Clone)]
 struct Parts {
     /// Where each part lies in the indexes object, in the order of `Part`.
@@ -55,8 +56,9 @@ impl Parts {
                 .map(|part| &self.places[*part as usize])
                 .filter(|place| !place.is_empty())
         };
-        places().map(|place| place.start).min().unwrap_or(0)
-            ..places().map(|place| place.end).max().unwrap_or(0)
+        let start = places().map(|place| place.start).min().unwrap_or(0);
+        let end = places().map(|place| place.end).max().unwrap_or(0);
+        start..end
     }
 
     /// Decrypts the parts where they lie in `stored`, which begins at `start`, and returns them.
@@ -79,6 +81,7 @@ impl Parts {
                 .get_mut(place.clone())
                 .ok_or_else(|| damaged("the indexes object is too short"))?;
             if let Some(cipher) = &self.cipher {
+                // The decrypted bytes lie between the nonce and the tag.
                 let from = place.start + aws_lc_rs::aead::NONCE_LEN;
                 *place = from..from + cipher.open(bytes)?.len();
             }
@@ -86,6 +89,18 @@ impl Parts {
         let stored = &*stored;
         Ok(places.map(|place| stored.get(place).unwrap_or_default()))
     }
+}
+
+/// No checksum covers the epochs, so they must at least be in order and agree with the segment's last one.
+fn checked_epochs(bytes: &[u8], segment: &RemoteSegment) -> Option<Vec<EpochEntry>> {
+    let epochs = parse_epochs(str::from_utf8(bytes).ok()?).ok()?;
+    let is_sorted = epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset);
+    let last = epochs
+        .iter()
+        .rfind(|entry| entry.start_offset < segment.offsets.end);
+    let last_epoch = last.map(|entry| entry.epoch);
+    let last_offset = segment.offsets.end.saturating_sub(1);
+    (is_sorted && last_epoch == segment.epoch_at(last_offset)).then_some(epochs)
 }
 
 /// Claims a segment's manifest or indexes. Their pools have one entry for each segment, at position 0.
@@ -135,7 +150,7 @@ impl Reader {
             .get_whole(&segment, Object::Manifest, USUAL_MANIFEST_BYTES)
             .await;
         // An object above the limit is reported as damaged, so it is asked for again with more room.
-        for bytes_max in [MANIFEST_BYTES_MAX / 32, MANIFEST_BYTES_MAX] {
+        for bytes_max in [LARGE_MANIFEST_BYTES, MANIFEST_BYTES_MAX] {
             if matches!(bytes, Err(StoreError::Damaged(_))) {
                 ticket.exchange_room(bytes_max).await?;
                 bytes = self
@@ -152,16 +167,11 @@ impl Reader {
                 .transpose()?
                 .map(Arc::new);
             let memory = size_of_val(&*chunks.ends) + cipher.as_ref().map_or(0, |_| CIPHER_BYTES);
-            Ok((
-                Layout {
-                    chunks,
-                    parts: Parts {
-                        places: parts,
-                        cipher,
-                    },
-                },
-                memory,
-            ))
+            let parts = Parts {
+                places: parts,
+                cipher,
+            };
+            Ok((Layout { chunks, parts }, memory))
         })
         .await
     }
@@ -183,6 +193,7 @@ impl Reader {
             let result = self.download_indexes(segment, guess, &mut ticket).await;
             ticket.end(result);
         }
+        // The entry is held so that it cannot be evicted before `keep` protects it.
         let _held = flight.wait().await?;
         self.indexes.keep(&(SegmentKey::of(segment), 0), patience);
         Ok(())
@@ -207,12 +218,9 @@ impl Reader {
             Err(StoreError::Damaged(_)) => {
                 let range = parts.range_of(&WANTED);
                 ticket.exchange_room((range.end - range.start) as usize).await?;
-                (
-                    self.objects
-                        .get_range(segment, Object::Indexes, range.clone())
-                        .await?,
-                    range.start,
-                )
+                let start = range.start;
+                let stored = self.objects.get_range(segment, Object::Indexes, range).await?;
+                (stored, start)
             }
             whole => (whole?, 0),
         };
@@ -221,17 +229,17 @@ impl Reader {
             let mut stored = Vec::from(stored);
             let [offsets, times, aborted] = parts.open(WANTED, &mut stored, start)?;
             Indexes::parse(&segment, offsets, times, aborted)
-        });
-        let indexes = parsed
-            .await
-            .inspect_err(|error| self.discard_layout_if_damaged(key, error))?;
+        })
+        .await;
+        self.discard_layout_if_damaged(key, &parsed);
+        let indexes = parsed?;
         let memory = indexes.memory_bytes();
         Ok((indexes, memory))
     }
 
-    /// Damage may also come from a wrong manifest, so that is got anew.
-    fn discard_layout_if_damaged(&self, segment: SegmentKey, error: &StoreError) {
-        if matches!(error, StoreError::Damaged(_)) {
+    /// A wrong manifest makes sound objects look damaged, so the next reader must download the manifest anew.
+    fn discard_layout_if_damaged<T>(&self, segment: SegmentKey, result: &StoreResult<T>) {
+        if matches!(result, Err(StoreError::Damaged(_))) {
             self.layouts.discard((segment, 0), None);
         }
     }
@@ -253,24 +261,15 @@ impl Reader {
         let state = blocking(move || {
             let mut stored = Vec::from(stored?);
             let [epochs, snapshot] = parts.open(WANTED, &mut stored, range.start)?;
-            let epochs = str::from_utf8(epochs)
-                .ok()
-                .and_then(|text| parse_epochs(text).ok());
-            let epochs = epochs
-                .filter(|all| all.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset));
-            // No checksum covers the epochs, so they must at least agree with the segment's last one.
-            let epochs = epochs.filter(|all| {
-                let last = all.iter().rfind(|entry| entry.start_offset < segment.offsets.end);
-                last.map(|entry| entry.epoch) == segment.epoch_at(segment.offsets.end.saturating_sub(1))
-            });
-            let epochs = epochs.ok_or_else(|| damaged("the leader epochs of the segment are invalid"))?;
+            let epochs = checked_epochs(epochs, &segment)
+                .ok_or_else(|| damaged("the leader epochs of the segment are invalid"))?;
             decode_snapshot(snapshot)
                 .map_err(|_| damaged("the producer snapshot of the segment is invalid"))?;
             Ok((epochs, snapshot.to_vec()))
-        });
+        })
+        .await;
+        self.discard_layout_if_damaged(key, &state);
         state
-            .await
-            .inspect_err(|error| self.discard_layout_if_damaged(key, error))
     }
 
     pub(super) async fn load_blocks(
@@ -290,12 +289,15 @@ impl Reader {
         }
         // A flight holds its block, so none is evicted before the last has come.
         for (flight, block) in flights.iter().zip(layout.chunks.blocks(bytes)) {
+            // A cached block that ends elsewhere was cut by another manifest than `layout`.
             if flight.wait().await?.end() != block.end {
                 self.blocks.discard((SegmentKey::of(segment), block.start), None);
                 return Err(damaged("the manifest has changed"));
             }
         }
-        wanted.iter().for_each(|(key, _)| self.blocks.keep(key, patience));
+        for (key, _) in &wanted {
+            self.blocks.keep(key, patience);
+        }
         Ok(())
     }
 
@@ -321,8 +323,7 @@ impl Reader {
         self.runtime.spawn(async move {
             let start = ticket.position();
             let bytes = reader.download_block(&segment, layout, start).await;
-            let bytes =
-                bytes.inspect_err(|error| reader.discard_layout_if_damaged(SegmentKey::of(&segment), error));
+            reader.discard_layout_if_damaged(SegmentKey::of(&segment), &bytes);
             ticket.end(bytes.map(|bytes| {
                 let memory = bytes.len();
                 (Block { start, bytes }, memory)

@@ -15,8 +15,8 @@
 //!
 //! A segment's *manifest* says how its other objects are laid out, and is cached as a `Layout`. A *block* is
 //! a downloaded part of its log. Manifests, indexes and blocks have a pool each. Two rules prevent a
-//! deadlock. Whoever waits for memory holds none of that pool. And the pools are taken in the order indexes,
-//! manifests, blocks.
+//! deadlock. Whoever waits for memory of a pool holds none of that pool. And whoever needs several pools
+//! takes them in the order indexes, manifests, blocks.
 
 mod cursors;
 mod flight;
@@ -39,7 +39,7 @@ use uuid::Uuid;
 use self::cursors::Cursors;
 use self::jobs::Jobs;
 use self::loads::Layout;
-use self::pool::Pool;
+use self::pool::{Held, Pool};
 use self::span::Block;
 use super::format::indexes::Indexes;
 use super::objects::Objects;
@@ -93,6 +93,16 @@ impl Reader {
         });
         reader.runtime.spawn(keep_sweeping(Arc::downgrade(&reader)));
         reader
+    }
+
+    /// A pool's key is a segment and a position, and `get` also takes a test that the entry must pass. A
+    /// segment's indexes and its layout are one entry each, at position 0, so there is nothing to test.
+    fn cached_indexes(&self, segment: SegmentKey) -> Option<Arc<Held<Indexes>>> {
+        self.indexes.get((segment, 0), |_| true)
+    }
+
+    fn cached_layout(&self, segment: SegmentKey) -> Option<Arc<Held<Layout>>> {
+        self.layouts.get((segment, 0), |_| true)
     }
 
     pub(super) fn cached_bytes(&self) -> usize {

@@ -1,9 +1,11 @@
 //! Answers reads from the cache. This runs on the threads for requests, so it never waits for anything.
 //!
 //! A read *walks* over the cached blocks of a segment, and checks their batches. What is missing is loaded by
-//! a *job*, whose end (a `Flight`) wakes the reader to poll again. A `Cursor` remembers for an offset the
-//! `Place` in the segment that its walk has reached, how many bytes are read ahead (`window`), and how often
-//! bytes were loaded for it but evicted before it came back (`loads`).
+//! a *job*, whose end (a `Flight`) wakes the reader to poll again.
+//!
+//! Between polls, a `Cursor` keeps the state of the read at one offset: the `Place` in the segment that the
+//! walk has reached, how many bytes are read ahead (`window`), and how many jobs have loaded bytes for that
+//! place (`loads`). A further job means that the bytes were evicted before the reader came back.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,6 +27,8 @@ use crate::remote::store::{ReadRequest, RemoteRead, StoreError, StoreResult, dam
 /// too late.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 const DOUBLINGS_MAX: u32 = 6;
+/// Loaded indexes stay in the cache this long for their reader. This time never doubles.
+const INDEXES_PATIENCE: Duration = PATIENCE.saturating_mul(4);
 
 /// Returns the job's error, or else `Pending`. If the job has succeeded already, the reader is woken at once.
 fn wait_for<T>(job: &Flight<()>, waker: &Waker) -> Poll<StoreResult<T>> {
@@ -34,11 +38,6 @@ fn wait_for<T>(job: &Flight<()>, waker: &Waker) -> Poll<StoreResult<T>> {
 }
 
 impl Reader {
-    fn cached_indexes(&self, segment: SegmentKey) -> Option<Arc<Held<Indexes>>> {
-        // The pool has one entry for each segment, at position 0.
-        self.indexes.get((segment, 0), |_| true)
-    }
-
     pub(crate) fn poll_indexes(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,
@@ -46,8 +45,17 @@ impl Reader {
     ) -> Poll<StoreResult<Arc<Held<Indexes>>>> {
         match self.cached_indexes(SegmentKey::of(segment)) {
             Some(indexes) => Poll::Ready(Ok(indexes)),
-            None => wait_for(&self.job(segment, Need::Indexes, 4 * PATIENCE).0, waker),
+            None => self.wait_for_indexes(segment, waker),
         }
+    }
+
+    fn wait_for_indexes<T>(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        waker: &Waker,
+    ) -> Poll<StoreResult<T>> {
+        let (job, _) = self.job(segment, Need::Indexes, INDEXES_PATIENCE);
+        wait_for(&job, waker)
     }
 
     fn poll_cursor(
@@ -100,27 +108,10 @@ impl Reader {
             has_transactions,
             ..
         } = walk;
-        // `first` is the place of the first batch that the walk has found. Whatever has stopped it later is
-        // left to the next read. One cursor serves a retry of this read, and one the read that follows.
+        // `first` is the place of the first batch that the walk has found. Whatever has stopped the walk
+        // after that is left to the next read.
         if let Some(first) = first {
-            let window = self.grown_window(cursor.window, place.position - first.position);
-            let after = Cursor {
-                place,
-                window,
-                loads: 0,
-            };
-            {
-                let mut cursors = self.cursors.lock();
-                cursors.put(
-                    (key, offset),
-                    Cursor {
-                        place: first,
-                        loads: 0,
-                        ..cursor
-                    },
-                );
-                cursors.put((key, next_offset), after);
-            }
+            let after = self.store_cursors(request, cursor.window, first..place, next_offset);
             self.read_ahead(request, after);
             let slice = span.into_slice(first.position..place.position);
             return Poll::Ready(Ok(RemoteRead::Records {
@@ -129,7 +120,7 @@ impl Reader {
                 has_transactions,
             }));
         }
-        // It has found none. The cursor keeps its progress for the next poll.
+        // The walk has found no batch. The cursor keeps its progress for the next poll.
         if place != cursor.place {
             (cursor.place, cursor.loads) = (place, 0);
         }
@@ -137,13 +128,42 @@ impl Reader {
             Stop::Damage(what) => return Poll::Ready(Err(self.discard(request, place, &span, what))),
             Stop::End => Poll::Ready(Ok(RemoteRead::Gap)),
             Stop::Full => Poll::Ready(Ok(RemoteRead::TooLarge)),
-            // Waiting for a job that has ended already lets other tasks run, and then polls again.
-            Stop::Pause => wait_for(&Flight::new(Some(Ok(()))), waker),
-            Stop::NeedsIndexes => wait_for(&self.job(segment, Need::Indexes, 4 * PATIENCE).0, waker),
+            // This lets other tasks run before the walk goes on.
+            Stop::Pause => {
+                waker.wake_by_ref();
+                Poll::Pending
+            }
+            Stop::NeedsIndexes => self.wait_for_indexes(segment, waker),
             Stop::NeedsBytes(bytes) => self.wait_for_bytes(request, bytes, &mut cursor, waker),
         };
         self.cursors.lock().put((key, offset), cursor);
         answer
+    }
+
+    /// Stores one cursor for a retry of the read that has `found` these batches, and one for the read that
+    /// follows. Returns the second.
+    fn store_cursors(
+        &self,
+        request: &ReadRequest<'_>,
+        window: u64,
+        found: Range<Place>,
+        next_offset: i64,
+    ) -> Cursor {
+        let retry = Cursor {
+            place: found.start,
+            window,
+            loads: 0,
+        };
+        let after = Cursor {
+            place: found.end,
+            window: self.grown_window(window, found.end.position - found.start.position),
+            loads: 0,
+        };
+        let key = SegmentKey::of(request.segment);
+        let mut cursors = self.cursors.lock();
+        cursors.put((key, request.offsets.start), retry);
+        cursors.put((key, next_offset), after);
+        after
     }
 
     fn wait_for_bytes(
@@ -155,10 +175,13 @@ impl Reader {
     ) -> Poll<StoreResult<RemoteRead>> {
         let patience = PATIENCE * (1 << cursor.loads.min(DOUBLINGS_MAX));
         let (job, is_new) = self.job(request.segment, Need::Bytes(bytes.start, bytes.end), patience);
-        cursor.loads = cursor.loads.saturating_add(is_new.into());
+        if is_new {
+            cursor.loads = cursor.loads.saturating_add(1);
+        }
         let answer = wait_for(&job, waker);
         match answer.is_pending() {
             true => self.read_ahead(request, *cursor),
+            // The job has failed, so nothing was evicted too early.
             false => cursor.loads = 0,
         }
         answer
@@ -172,6 +195,7 @@ impl Reader {
         for block in &span.blocks {
             self.blocks.discard((key, block.start), Some(&error));
         }
+        // These two pools have one entry for each segment, at position 0.
         self.indexes.discard((key, 0), None);
         self.layouts.discard((key, 0), None);
         self.cursors.lock().remove((key, request.offsets.start));

@@ -2,9 +2,10 @@
 //! however many readers want it: they all wait on one `Flight`, which is a result that is still to come.
 //!
 //! Memory is counted from before a download until its last holder lets go, and an entry that someone holds is
-//! not evicted. Three rules let every reader make progress. First, those who need room get it in the order of
-//! their arrival. Second, they get it for all that they need at once. Third, what was loaded for a reader is
-//! kept for a while, until it is used.
+//! not evicted. Three rules let every reader make progress:
+//! 1. Readers that need room wait in a queue, and get room in the order of their arrival.
+//! 2. A reader gets room for all of its entries at once.
+//! 3. An entry that was loaded for a reader is kept for a while, until it is used.
 //!
 //! Reading ahead takes only room for which nobody waits, and at most half of the pool.
 
@@ -82,11 +83,12 @@ enum Content<V> {
 
 struct Slot<V> {
     content: Content<V>,
-    /// Uses are numbered, and this is the number of the entry's last one. It is its key in `by_turn`.
-    turn: u64,
+    /// Uses are numbered, and this is the number of the entry's last one. It is its key in `by_use`.
+    last_use: u64,
     used_at: Instant,
+    /// The entry is not evicted before this time.
     kept_until: Option<Instant>,
-    /// It was read ahead, and nobody has asked for it yet.
+    /// Counts the entry in `Pool::ahead`, while it was read ahead and nobody has asked for it yet.
     ahead: Option<Lease>,
 }
 
@@ -105,24 +107,24 @@ impl<V> Slot<V> {
 struct Slots<V> {
     by_key: BTreeMap<Key, Slot<V>>,
     /// The least recently used comes first.
-    by_turn: BTreeMap<u64, Key>,
-    turns: u64,
+    by_use: BTreeMap<u64, Key>,
+    uses: u64,
 }
 
 impl<V> Slots<V> {
     fn remove(&mut self, key: &Key) -> Option<Slot<V>> {
         let slot = self.by_key.remove(key)?;
-        self.by_turn.remove(&slot.turn);
+        self.by_use.remove(&slot.last_use);
         Some(slot)
     }
 
     fn put(&mut self, key: Key, content: Content<V>, ahead: Option<Lease>) {
         self.remove(&key);
-        self.turns += 1;
-        self.by_turn.insert(self.turns, key);
+        self.uses += 1;
+        self.by_use.insert(self.uses, key);
         let slot = Slot {
             content,
-            turn: self.turns,
+            last_use: self.uses,
             used_at: Instant::now(),
             kept_until: None,
             ahead,
@@ -138,6 +140,7 @@ impl<V> Slots<V> {
 pub(super) struct Pool<V> {
     pub(super) limit: usize,
     used: Arc<AtomicUsize>,
+    /// The bytes of the entries that were read ahead and not used yet.
     ahead: Arc<AtomicUsize>,
     slots: Mutex<Slots<V>>,
     /// Its holder is the first of those who wait for room.
@@ -155,7 +158,7 @@ pub(super) struct Ticket<V> {
     pool: Arc<Pool<V>>,
     key: Key,
     flight: Arc<Flight<Arc<Held<V>>>>,
-    /// It is gone when the load has ended.
+    /// The room for the load. `None` once the load has ended.
     lease: Option<Lease>,
 }
 
@@ -167,8 +170,8 @@ impl<V> Pool<V> {
             ahead: Arc::default(),
             slots: Mutex::new(Slots {
                 by_key: BTreeMap::new(),
-                by_turn: BTreeMap::new(),
-                turns: 0,
+                by_use: BTreeMap::new(),
+                uses: 0,
             }),
             queue: tokio::sync::Mutex::new(()),
         })
@@ -201,7 +204,7 @@ impl<V> Pool<V> {
         }
     }
 
-    /// Replaces what is ready by the error, or without one forgets it.
+    /// Replaces a loaded entry by `error`, or removes it if there is none. Other entries stay as they are.
     pub(super) fn discard(&self, key: Key, error: Option<&StoreError>) {
         let mut slots = self.slots.lock();
         if slots
@@ -216,12 +219,17 @@ impl<V> Pool<V> {
         }
     }
 
-    /// Waits for room for all the entries that are missing. Each comes with what its load costs.
+    /// Returns a claim for each of `wanted`, after waiting for room for the entries that are missing. Each
+    /// key comes with the bytes that its load needs.
     pub(super) async fn claim(self: &Arc<Self>, wanted: &[(Key, usize)]) -> StoreResult<Vec<Claim<V>>> {
-        if let Some(claims) = self.try_claim(wanted, false) {
+        // A reader whose entries are all there needs no room, and so does not queue up.
+        let is_first_in_queue = false;
+        if let Some(claims) = self.try_claim(wanted, is_first_in_queue) {
             return Ok(claims);
         }
-        self.retry_in_queue(|| self.try_claim(wanted, true)).await
+        let is_first_in_queue = true;
+        self.retry_in_queue(|| self.try_claim(wanted, is_first_in_queue))
+            .await
     }
 
     /// Queues up, and then repeats `attempt` until it succeeds. Nothing tells the pool when a response lets
@@ -233,10 +241,9 @@ impl<V> Pool<V> {
             if let Some(done) = attempt() {
                 return Ok(done);
             }
-            tokio::time::sleep(
-                (began.elapsed() / 8).clamp(Duration::from_millis(1), Duration::from_millis(100)),
-            )
-            .await;
+            // The pause grows with the wait, so a short wait ends promptly and a long one costs few attempts.
+            let pause = (began.elapsed() / 8).clamp(Duration::from_millis(1), Duration::from_millis(100));
+            tokio::time::sleep(pause).await;
         }
         let full = "responses that are not being read hold all of kavka.remote.cache.bytes";
         Err(StoreError::Unavailable(full.to_owned()))
@@ -252,8 +259,12 @@ impl<V> Pool<V> {
         }
     }
 
-    /// Without `may_load`, this succeeds only if no entry is missing, so that nobody passes the queue.
-    fn try_claim(self: &Arc<Self>, wanted: &[(Key, usize)], may_load: bool) -> Option<Vec<Claim<V>>> {
+    /// Returns `None` if a missing entry gets no room. Only the first in the queue may take room.
+    fn try_claim(
+        self: &Arc<Self>,
+        wanted: &[(Key, usize)],
+        is_first_in_queue: bool,
+    ) -> Option<Vec<Claim<V>>> {
         let (mut slots, now) = (self.slots.lock(), Instant::now());
         let flight_of = |slot: &Slot<V>| match &slot.content {
             Content::Loading(flight) => flight.clone(),
@@ -266,30 +277,30 @@ impl<V> Pool<V> {
             .map(|(key, _)| slots.live(key, now).map(flight_of))
             .collect();
         let costs = || wanted.iter().map(|(_, cost)| cost + ENTRY_BYTES);
-        let missing: usize = costs()
+        let missing_bytes: usize = costs()
             .zip(&present)
-            .filter(|(_, it)| it.is_none())
+            .filter(|(_, flight)| flight.is_none())
             .map(|(cost, _)| cost)
             .sum();
-        if missing > 0
-            && !(may_load && self.make_room(&mut slots, missing, self.limit_for(costs().sum()), true))
-        {
-            return None;
+        if missing_bytes > 0 {
+            let limit = self.limit_for(costs().sum());
+            let has_room = is_first_in_queue && self.make_room(&mut slots, missing_bytes, limit);
+            if !has_room {
+                return None;
+            }
         }
-        let claims = wanted
-            .iter()
-            .zip(present)
-            .map(|(&(key, cost), present)| match present {
-                Some(flight) => Claim { flight, ticket: None },
+        let mut claims = Vec::with_capacity(wanted.len());
+        for (&(key, cost), present) in wanted.iter().zip(present) {
+            let (flight, ticket) = match present {
+                Some(flight) => (flight, None),
                 None => {
                     let ticket = self.begin(&mut slots, key, cost, None);
-                    Claim {
-                        flight: ticket.flight.clone(),
-                        ticket: Some(ticket),
-                    }
+                    (ticket.flight.clone(), Some(ticket))
                 }
-            });
-        Some(claims.collect())
+            };
+            claims.push(Claim { flight, ticket });
+        }
+        Some(claims)
     }
 
     /// Takes room for the first of these entries that are missing, as far as that hinders nobody.
@@ -303,9 +314,13 @@ impl<V> Pool<V> {
             if slots.live(&key, now).is_some() {
                 continue;
             }
-            let has_room = self.queue.try_lock().is_ok()
-                && self.ahead.load(Ordering::Relaxed) + cost <= self.limit / 2
-                && self.make_room(&mut slots, cost + ENTRY_BYTES, self.limit, false);
+            let nobody_waits = self.queue.try_lock().is_ok();
+            if !nobody_waits || self.ahead.load(Ordering::Relaxed) + cost > self.limit / 2 {
+                break;
+            }
+            let has_room = self.evict(&mut slots, cost + ENTRY_BYTES, self.limit, |slot| {
+                slot.ahead.is_none()
+            });
             if !has_room {
                 break;
             }
@@ -331,36 +346,42 @@ impl<V> Pool<V> {
         }
     }
 
-    /// Evicts the least recently used entries until `bytes` more fit into `limit`, and returns whether they
-    /// do. `is_needed` is true for a reader that waits, and false for reading ahead.
-    fn make_room(&self, slots: &mut Slots<V>, bytes: usize, limit: usize, is_needed: bool) -> bool {
+    /// Evicts for a reader that waits. What was read ahead goes only if the other entries are not enough.
+    fn make_room(&self, slots: &mut Slots<V>, bytes: usize, limit: usize) -> bool {
+        self.evict(slots, bytes, limit, |slot| slot.ahead.is_none());
+        self.evict(slots, bytes, limit, |_| true)
+    }
+
+    /// Evicts the least recently used entries that `may_go`, until `bytes` more fit into `limit`. Returns
+    /// whether they do.
+    fn evict(&self, slots: &mut Slots<V>, bytes: usize, limit: usize, may_go: fn(&Slot<V>) -> bool) -> bool {
         let now = Instant::now();
-        // The first pass leaves what was read ahead. The second takes that too if the room `is_needed`.
-        for takes_ahead in [false, is_needed] {
-            let mut from = 0;
-            while self.used() + bytes > limit {
-                let is_victim =
-                    |slot: &Slot<V>| slot.can_be_evicted(now) && (takes_ahead || slot.ahead.is_none());
-                let found = slots
-                    .by_turn
-                    .range(from..)
-                    .find(|(_, key)| slots.by_key.get(key).is_some_and(is_victim));
-                let Some((&turn, &key)) = found else { break };
-                slots.remove(&key);
-                from = turn;
-            }
+        let is_victim = |slot: &Slot<V>| slot.can_be_evicted(now) && may_go(slot);
+        let mut searched_up_to = 0;
+        while self.used() + bytes > limit {
+            let found = slots
+                .by_use
+                .range(searched_up_to..)
+                .find(|(_, key)| slots.by_key.get(key).is_some_and(is_victim));
+            let Some((&last_use, &key)) = found else { break };
+            slots.remove(&key);
+            searched_up_to = last_use;
         }
         self.used() + bytes <= limit
     }
 
     /// Drops old failures and idle entries, and ends the protection of what was read ahead in vain.
     pub(super) fn sweep(&self) {
-        let (Slots { by_key, by_turn, .. }, now) = (&mut *self.slots.lock(), Instant::now());
+        let Slots { by_key, by_use, .. } = &mut *self.slots.lock();
+        let now = Instant::now();
         by_key.retain(|_, slot| {
-            slot.ahead.take_if(|_| now >= slot.used_at + AHEAD_TIME);
-            let goes = slot.is_stale(now) || (now >= slot.used_at + IDLE_TIME && slot.can_be_evicted(now));
+            if now >= slot.used_at + AHEAD_TIME {
+                slot.ahead = None;
+            }
+            let is_idle = now >= slot.used_at + IDLE_TIME && slot.can_be_evicted(now);
+            let goes = slot.is_stale(now) || is_idle;
             if goes {
-                by_turn.remove(&slot.turn);
+                by_use.remove(&slot.last_use);
             }
             !goes
         });
@@ -372,15 +393,18 @@ impl<V> Ticket<V> {
         self.key.1
     }
 
-    /// Gives its room back, and waits for this much.
+    /// For a download that is larger than expected: gives the ticket's room back, and queues up for `bytes`.
     pub(super) async fn exchange_room(&mut self, bytes: usize) -> StoreResult<()> {
         let (pool, bytes) = (&self.pool, bytes + ENTRY_BYTES);
         let lease = self.lease.as_mut().ok_or_else(interrupted)?;
         lease.resize(0);
         let attempt = || {
             let mut slots = pool.slots.lock();
-            pool.make_room(&mut slots, bytes, pool.limit_for(bytes), true)
-                .then(|| lease.resize(bytes))
+            let has_room = pool.make_room(&mut slots, bytes, pool.limit_for(bytes));
+            if has_room {
+                lease.resize(bytes);
+            }
+            has_room.then_some(())
         };
         pool.retry_in_queue(attempt).await
     }
@@ -397,15 +421,11 @@ impl<V> Ticket<V> {
         });
         {
             let mut slots = self.pool.slots.lock();
-            let ahead = slots
-                .remove(&self.key)
-                .and_then(|slot| slot.ahead)
-                .filter(|_| result.is_ok());
-            slots.put(
-                self.key,
-                result.clone().map_or_else(Content::Failed, Content::Ready),
-                ahead,
-            );
+            let ahead = slots.remove(&self.key).and_then(|slot| slot.ahead);
+            match &result {
+                Ok(held) => slots.put(self.key, Content::Ready(held.clone()), ahead),
+                Err(error) => slots.put(self.key, Content::Failed(error.clone()), None),
+            }
         }
         self.flight.end(result);
     }

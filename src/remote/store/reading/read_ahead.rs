@@ -4,9 +4,8 @@
 //! reader has taken, so that a look at one record costs one block, which is the unit of a download. The
 //! partitions that are being read share half of the memory for blocks.
 //!
-//! A segment's *manifest* says where its bytes lie in the store, so it is loaded before them. The caches hold
-//! manifests (`layouts`) and indexes under the segment and position 0. A `job` downloads in the background,
-//! and what it has loaded is kept for the time `PATIENCE`.
+//! A segment's *manifest* says where its bytes lie in the store, so it is loaded before them. It is cached as
+//! a *layout*. A `job` downloads in the background, and what it has loaded is kept for the time `PATIENCE`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,46 +38,54 @@ impl Reader {
         if left > 0 && cursor.window > 0 {
             self.begin_ahead(segment, position..position + cursor.window);
         }
-        // The next manifest comes early, so that the window does not stall at the segment's end.
-        let Some(next) = request
-            .next
-            .filter(|next| left < 2 * cursor.window && next.size_bytes > 0)
-        else {
-            return;
-        };
+        // The next segment's manifest is loaded a whole window before its bytes are needed, hence the factor
+        // 2. Otherwise the downloads would stall at the end of this segment.
+        if let Some(next) = request.next
+            && next.size_bytes > 0
+            && left < 2 * cursor.window
+        {
+            self.read_ahead_in_next(segment, next, left, cursor.window);
+        }
+    }
+
+    /// `left` is the number of bytes of `segment` that the reader has yet to take.
+    fn read_ahead_in_next(
+        self: &Arc<Self>,
+        segment: &RemoteSegment,
+        next: &Arc<RemoteSegment>,
+        left: u64,
+        window: u64,
+    ) {
         // The next segment may repeat the last offsets of this one.
         let (key, is_disjoint) = (SegmentKey::of(next), next.offsets.start >= segment.offsets.end);
         // The rest of the window goes to the next segment. Where the two overlap, only the index knows where
         // the reader will go on, so an empty range loads just the manifest.
-        self.begin_ahead(
-            next,
-            0..if is_disjoint {
-                cursor.window.saturating_sub(left)
-            } else {
-                0
-            },
-        );
+        let ahead_bytes = if is_disjoint {
+            window.saturating_sub(left)
+        } else {
+            0
+        };
+        self.begin_ahead(next, 0..ahead_bytes);
         // The reader will need the next indexes to find its place in an overlap, or for aborted transactions.
-        if left < cursor.window
-            && (!is_disjoint || next.may_have_aborts)
-            && self.indexes.get((key, 0), |_| true).is_none()
-        {
+        let needs_indexes = !is_disjoint || next.may_have_aborts;
+        if left < window && needs_indexes && self.cached_indexes(key).is_none() {
             self.job(next, Need::Indexes, PATIENCE);
         }
         // The reader takes its window along into the next segment.
         if left == 0 && is_disjoint {
             let start = Cursor {
                 place: Place::start_of(next),
-                window: cursor.window,
+                window,
                 loads: 0,
             };
             self.cursors.lock().put((key, next.offsets.start), start);
         }
     }
 
-    /// Starts to download these bytes, after the manifest if that is not cached. Nothing waits for them.
+    /// Starts to download these bytes, after the manifest if that is not cached. Nothing waits for them,
+    /// and the job runs on when its handle is dropped.
     fn begin_ahead(self: &Arc<Self>, segment: &Arc<RemoteSegment>, bytes: Range<u64>) {
-        match self.layouts.get((SegmentKey::of(segment), 0), |_| true) {
+        match self.cached_layout(SegmentKey::of(segment)) {
             Some(layout) => self.load_ahead(segment, &layout, bytes),
             None => drop(self.job(segment, Need::Ahead(bytes.start, bytes.end), PATIENCE)),
         }

@@ -13,7 +13,8 @@ use crate::remote::RemoteSegment;
 use crate::remote::store::{ReadRequest, RemoteRead, StoreResult, blocking, damaged};
 
 /// The first read is small, because the record is usually near. Each further one is twice as large.
-const READ_BYTES: Range<usize> = 16 << 10..1 << 20;
+const FIRST_READ_BYTES: usize = 16 << 10;
+const READ_BYTES_MAX: usize = 1 << 20;
 
 impl Reader {
     /// Returns the first record within `offsets` that is at least as new as `timestamp_ms`. The time index
@@ -30,7 +31,7 @@ impl Reader {
         let mut request = ReadRequest {
             segment,
             offsets: offsets.start.max(indexed.unwrap_or(segment.offsets.start))..offsets.end,
-            max_bytes: READ_BYTES.start,
+            max_bytes: FIRST_READ_BYTES,
             min_one_batch: true,
             next: None,
         };
@@ -46,10 +47,10 @@ impl Reader {
                 search_slice(&slice, timestamp_ms, offsets.start).map_err(|error| damaged(error.to_string()))
             };
             if let Some(found) = blocking(search).await? {
-                return Ok(Some(found).filter(|found| found.offset < offsets.end));
+                return Ok((found.offset < offsets.end).then_some(found));
             }
             request.offsets.start = next_offset;
-            request.max_bytes = (2 * request.max_bytes).min(READ_BYTES.end);
+            request.max_bytes = (2 * request.max_bytes).min(READ_BYTES_MAX);
         }
     }
 }

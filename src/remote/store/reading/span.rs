@@ -29,8 +29,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Adds blocks until it has these bytes, which must not begin after its end. Returns false if `block_at`
-    /// lacks the block at a position.
+    /// Adds blocks until the span holds the range `bytes`. The range must not begin after the span's end,
+    /// unless the span is empty. Returns false if `block_at` lacks a block that is needed.
     pub(super) fn cover(
         &mut self,
         bytes: &Range<u64>,
@@ -63,7 +63,7 @@ impl Span {
         })
     }
 
-    /// It copies only what lies in several blocks.
+    /// Borrows these bytes if one block has them all, and otherwise copies them together.
     pub(super) fn joined(&self, bytes: Range<u64>) -> Cow<'_, [u8]> {
         match self.pieces(bytes.clone()).next() {
             Some(piece) if piece.len() as u64 == bytes.end - bytes.start => piece.into(),
@@ -92,9 +92,8 @@ impl fmt::Debug for Span {
 impl DiskFile for Span {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut read = 0;
-        while let Some(piece) = self
-            .memory_at(position + read as u64)
-            .filter(|_| read < buffer.len())
+        while read < buffer.len()
+            && let Some(piece) = self.memory_at(position + read as u64)
         {
             let count = piece.len().min(buffer.len() - read);
             buffer[read..read + count].copy_from_slice(&piece[..count]);

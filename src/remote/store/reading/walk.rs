@@ -1,12 +1,13 @@
 //! Walks over the cached batches of a remote segment, checks each, and finds those of a read. Pure.
 //!
-//! A batch's checksum does not cover its base offset, and a wrong one would make a consumer skip. The offset
-//! is proven if it follows that of the batch before without a gap. That chain begins at the segment's start,
-//! or with a batch that ends where an index entry says. A gap may be left from compaction, so the batch after
-//! one counts only if it ends before both its successor and the next index entry.
+//! A batch's checksum does not cover its base offset, and a wrong one would make a consumer skip. A base
+//! offset is *proven* if it follows the offsets of the batch before without a gap. The chain of proofs begins
+//! at the segment's start, or with a batch whose last offset is the one that an index entry names. Compaction
+//! leaves gaps, so a gap is not always damage. The batch after a gap is accepted only if its offsets lie
+//! below those of both the next batch and the next index entry.
 //!
-//! The segment is cached in *blocks*. A walk does no I/O: it stops with what it needs, and the caller fetches
-//! that and lets it go on from its `Place`.
+//! The segment is cached in *blocks*. A walk does no I/O: it returns a `Stop` that names the bytes or indexes
+//! that are missing. The caller fetches them, and lets the walk go on from its `Place`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ pub(super) enum Stop {
     End,
     /// The next batch does not fit into the read.
     Full,
-    /// It has done enough for one call.
+    /// The walk has checked `WALK_BYTES_MAX` bytes in this call.
     Pause,
     NeedsBytes(Range<u64>),
     NeedsIndexes,
@@ -107,44 +108,23 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
     /// Checks the batch at `place` and moves past it. It is part of the read if it reaches the first offset.
     fn step(&mut self, request: &ReadRequest<'_>) -> Result<(), Stop> {
         let Place {
-            position,
-            next_offset,
-            promised,
-            ..
+            position, promised, ..
         } = self.place;
         if position >= self.segment.size_bytes {
-            return Err(promised.map_or(Stop::End, |_| {
-                Stop::Damage("the offset index names a batch that is not there")
-            }));
+            return Err(match promised {
+                Some(_) => Stop::Damage("the offset index names a batch that is not there"),
+                None => Stop::End,
+            });
         }
         let header = self.header_at(position)?;
-        let (size, last_offset) = (header.size_in_bytes() as u64, header.last_offset());
-        let end = position + size;
-        if end > self.segment.size_bytes || size > BATCH_BYTES_MAX {
-            return Err(Stop::Damage("a batch has an impossible length"));
-        }
-        let offset_max = promised.unwrap_or(self.segment.offsets.end.saturating_sub(1));
-        if header.base_offset < next_offset || !(header.base_offset..=offset_max).contains(&last_offset) {
-            return Err(Stop::Damage("a batch has impossible offsets"));
-        }
+        let (end, last_offset) = (position + header.size_in_bytes() as u64, header.last_offset());
+        self.check_within_segment(&header, end)?;
         let is_wanted = last_offset >= request.offsets.start;
-        let found_bytes = end - self.first.map_or(position, |first| first.position);
-        let may_exceed = request.min_one_batch && self.first.is_none();
         let is_beyond = header.base_offset >= request.offsets.end;
-        if is_wanted && !is_beyond && found_bytes > request.max_bytes as u64 && !may_exceed {
+        if is_wanted && !is_beyond && !self.fits_into(request, end) {
             return Err(Stop::Full);
         }
-        // After a gap the base offset is not proven, so the index and the next batch must leave room for it.
-        let follows_gap = header.base_offset > next_offset && promised.is_none();
-        if follows_gap || size > USUAL_BATCH_BYTES {
-            let bound = self.bound()?;
-            if last_offset >= bound.offset || end > bound.position {
-                return Err(Stop::Damage("a batch contradicts the offset index"));
-            }
-        }
-        if follows_gap && end < self.segment.size_bytes && self.header_at(end)?.base_offset <= last_offset {
-            return Err(Stop::Damage("the offsets of two batches overlap"));
-        }
+        self.check_against_successors(&header, end)?;
         if is_beyond {
             return Err(Stop::End);
         }
@@ -160,6 +140,44 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
         self.place.position = end;
         self.place.next_offset = last_offset + 1;
         self.place.promised = promised.filter(|promised| *promised != last_offset);
+        Ok(())
+    }
+
+    /// The batch at `place`, which ends at position `end`, must follow the one before and lie in the segment.
+    fn check_within_segment(&self, header: &BatchHeader, end: u64) -> Result<(), Stop> {
+        if end > self.segment.size_bytes || end - self.place.position > BATCH_BYTES_MAX {
+            return Err(Stop::Damage("a batch has an impossible length"));
+        }
+        let last_of_segment = self.segment.offsets.end.saturating_sub(1);
+        let possible_last = header.base_offset..=self.place.promised.unwrap_or(last_of_segment);
+        if header.base_offset < self.place.next_offset || !possible_last.contains(&header.last_offset()) {
+            return Err(Stop::Damage("a batch has impossible offsets"));
+        }
+        Ok(())
+    }
+
+    /// True if the read may grow up to position `end`.
+    fn fits_into(&self, request: &ReadRequest<'_>, end: u64) -> bool {
+        match self.first {
+            Some(first) => end - first.position <= request.max_bytes as u64,
+            None => request.min_one_batch || end - self.place.position <= request.max_bytes as u64,
+        }
+    }
+
+    /// After a gap the base offset is not proven, so the next index entry and the next batch must leave room
+    /// for the batch at `place`. The index must also confirm an unusual length.
+    fn check_against_successors(&mut self, header: &BatchHeader, end: u64) -> Result<(), Stop> {
+        let last_offset = header.last_offset();
+        let follows_gap = header.base_offset > self.place.next_offset && self.place.promised.is_none();
+        if follows_gap || end - self.place.position > USUAL_BATCH_BYTES {
+            let bound = self.bound()?;
+            if last_offset >= bound.offset || end > bound.position {
+                return Err(Stop::Damage("a batch contradicts the offset index"));
+            }
+        }
+        if follows_gap && end < self.segment.size_bytes && self.header_at(end)?.base_offset <= last_offset {
+            return Err(Stop::Damage("the offsets of two batches overlap"));
+        }
         Ok(())
     }
 
@@ -179,7 +197,8 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
             .map_err(|_| Stop::Damage("a batch has an invalid header"))
     }
 
-    /// The first index entry behind `place`, or the segment's end if there is none.
+    /// The first index entry after `place`, or the segment's end if there is none. `place` remembers it, so
+    /// that later batches need no index.
     fn bound(&mut self) -> Result<OffsetEntry, Stop> {
         if let Some(bound) = self
             .place
@@ -200,6 +219,7 @@ impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
     }
 
     fn has_right_checksum(&self, header: &BatchHeader, batch: Range<u64>) -> bool {
+        // The old message formats have a checksum of another kind, which is checked on contiguous bytes.
         if header.magic < 2 {
             return crc_is_valid(&self.span.joined(batch));
         }
