@@ -11,7 +11,8 @@
 //! producer_ids   blocks of producer ids
 //! ```
 //!
-//! All but the first two are decisions: they read the state and return records and a response.
+//! All modules but `runtime` and `state` hold *decisions*: functions that read the state, and return records
+//! and a response.
 //!
 //! The image changes only by replaying records, with the same code on active and standby controllers.
 
@@ -24,7 +25,7 @@ pub(crate) mod settings;
 pub mod state;
 pub(crate) mod topic_admin;
 
-// Programs know these modules by their paths without the folder.
+// The public paths of these modules leave out the folder, as in `controller::brokers`.
 pub use nodes::{brokers, controllers, directories, heartbeats};
 pub use partitions::{elections, partition_change};
 pub use runtime::{activation, context, service, worker};

@@ -27,7 +27,11 @@ impl ControllerState {
         let mut response = AllocateProducerIdsResponse::default();
         response.producer_id_start = ProducerId(first);
         response.producer_id_len = PRODUCER_ID_BLOCK_SIZE;
-        Ok(ControllerResult::of(vec![(record.into(), 0)], response))
+        let record_version = 0;
+        Ok(ControllerResult::of(
+            vec![(record.into(), record_version)],
+            response,
+        ))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The controller's state: the metadata image and, on the active controller, the brokers' sessions.
 //!
-//! Pure. A decision borrows the state and returns a [`ControllerResult`]. Only records change the image.
+//! Pure. A *decision* handles one request: it reads the state and returns a [`ControllerResult`]. Only
+//! records change the image.
 //!
 //! The state keeps the committed image and one image for each batch that is not committed yet. Losing the
 //! leadership drops the latter. Images share their structure, so each costs only what its batch changed.
@@ -28,8 +29,8 @@ pub const MAX_RECORDS_PER_BATCH: usize = 10_000;
 pub struct ControllerStateConfig {
     pub config: Arc<KafkaConfig>,
     pub cluster_id: String,
-    /// The incarnation of the broker in this process. This process holds the directory locks, so an older
-    /// incarnation must be dead.
+    /// The incarnation of the broker in this process, if there is one. This process holds the locks of that
+    /// broker's directories, so an older incarnation of the broker must be dead.
     pub own_broker_incarnation: Option<uuid::Uuid>,
 }
 
@@ -40,7 +41,7 @@ pub struct Inputs<'a> {
     /// The offset that the first record of this decision will have.
     pub next_write_offset: i64,
     pub kraft_version: i16,
-    /// Asks raft to raise `kraft.version` to a level, or only to check that if the flag is set.
+    /// Takes `(level, validate_only)`, and asks raft to raise `kraft.version` to that level.
     pub upgrade_kraft_version: &'a dyn Fn(i16, bool) -> Result<(), ApiError>,
     pub random: &'a mut dyn ControllerRandom,
 }
@@ -80,26 +81,21 @@ impl<T> ControllerResult<T> {
 
     /// Separates what is written from what is answered.
     pub fn split(self) -> (ControllerResult<()>, T) {
-        let Self {
-            records,
-            is_atomic,
-            response,
-            effects,
-        } = self;
-        (
-            ControllerResult {
-                is_atomic,
-                ..ControllerResult::of(records, ()).with_effects(effects)
-            },
-            response,
-        )
+        let written = ControllerResult {
+            records: self.records,
+            is_atomic: self.is_atomic,
+            response: (),
+            effects: self.effects,
+        };
+        (written, self.response)
     }
 
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> ControllerResult<U> {
-        let is_atomic = self.is_atomic;
         ControllerResult {
-            is_atomic,
-            ..ControllerResult::of(self.records, convert(self.response)).with_effects(self.effects)
+            records: self.records,
+            is_atomic: self.is_atomic,
+            response: convert(self.response),
+            effects: self.effects,
         }
     }
 
@@ -145,8 +141,14 @@ pub struct Replayed {
     colliding_names: CollidingNames,
     /// The node's configuration with the image's dynamic configs applied.
     effective_config: Arc<KafkaConfig>,
-    /// The first offset of an open metadata transaction, and the state before it.
-    transaction: Option<Arc<(i64, Replayed)>>,
+    transaction: Option<Arc<OpenMetadataTransaction>>,
+}
+
+#[derive(Debug)]
+struct OpenMetadataTransaction {
+    start_offset: i64,
+    /// The state to which an abort returns.
+    before: Replayed,
 }
 
 #[derive(Debug)]
@@ -156,6 +158,7 @@ pub struct ControllerState {
     latest_offset: i64,
     committed: Replayed,
     committed_offset: i64,
+    /// The state after each batch that is not committed yet, oldest first.
     uncommitted: VecDeque<Replayed>,
     /// `None` on a standby.
     pub(super) heartbeats: Option<Heartbeats>,
@@ -195,10 +198,10 @@ impl ControllerState {
 
     /// The image that remains if an open metadata transaction is aborted.
     pub(super) fn image_before_transaction(&self) -> &MetadataImage {
-        self.latest
-            .transaction
-            .as_ref()
-            .map_or(self.image(), |transaction| &transaction.1.image)
+        match &self.latest.transaction {
+            Some(transaction) => &transaction.before.image,
+            None => &self.latest.image,
+        }
     }
 
     pub fn colliding_names(&self) -> &CollidingNames {
@@ -220,7 +223,10 @@ impl ControllerState {
 
     /// The first offset of the open metadata transaction, if there is one.
     pub fn transaction_start_offset(&self) -> Option<i64> {
-        self.latest.transaction.as_ref().map(|transaction| transaction.0)
+        self.latest
+            .transaction
+            .as_ref()
+            .map(|transaction| transaction.start_offset)
     }
 
     pub fn register_broker_record_offset(&self, broker_id: i32) -> Option<i64> {
@@ -274,10 +280,8 @@ impl ControllerState {
     /// succeeded: a committed record that cannot be applied would stop every controller at every start.
     pub fn prepare(&self, base_offset: i64, records: &[VersionedRecord]) -> Result<Replayed, ReplayError> {
         let last_offset = base_offset + records.len() as i64 - 1;
-        self.replay(
-            (base_offset..).zip(records.iter().map(|(record, _)| record)),
-            last_offset,
-        )
+        let records = records.iter().map(|(record, _version)| record);
+        self.replay((base_offset..).zip(records), last_offset)
     }
 
     /// Moves on to a prepared state, whose batch raft has accepted.
@@ -292,10 +296,12 @@ impl ControllerState {
         let count = self
             .uncommitted
             .partition_point(|state| state.image.offset() <= offset);
-        if let Some(state) = self.uncommitted.drain(..count).next_back() {
+        let newest_committed = self.uncommitted.drain(..count).next_back();
+        if let Some(state) = newest_committed {
             self.committed = state;
         }
         self.committed_offset = self.committed_offset.max(offset);
+        // The offset may be that of a control record of raft, which is never replayed.
         self.latest_offset = self.latest_offset.max(offset);
     }
 
@@ -305,7 +311,8 @@ impl ControllerState {
             let records = batches
                 .iter()
                 .flat_map(|batch| (batch.base_offset..).zip(&batch.records));
-            self.advance(self.replay(records, last.last_offset)?);
+            let replayed = self.replay(records, last.last_offset)?;
+            self.advance(replayed);
             self.commit(last.last_offset);
         }
         Ok(())
@@ -326,6 +333,8 @@ impl ControllerState {
         self.commit(offset);
     }
 
+    /// Computes the state after `records`, each of which comes with its offset. The records are collected in
+    /// a delta, which is applied to the image at the end, and also where a transaction begins.
     fn replay<'a>(
         &self,
         records: impl Iterator<Item = (i64, &'a MetadataRecord)>,
@@ -342,21 +351,25 @@ impl ControllerState {
                     if next.transaction.is_some() {
                         return Err(ReplayError::Transaction("begin inside of another transaction"));
                     }
-                    // The state up to this record is kept, because an abort returns to it.
+                    // An abort returns to the state at the offset before this record, so that state is kept.
                     self.apply_delta(&mut next, &delta, offset - 1);
-                    next.transaction = Some(Arc::new((offset, next.clone())));
+                    next.transaction = Some(Arc::new(OpenMetadataTransaction {
+                        start_offset: offset,
+                        before: next.clone(),
+                    }));
                     delta = delta_from(&next);
                 }
                 MetadataRecord::EndTransaction(_) => {
-                    next.transaction
-                        .take()
-                        .ok_or(ReplayError::Transaction("end without a begin"))?;
+                    if next.transaction.is_none() {
+                        return Err(ReplayError::Transaction("end without a begin"));
+                    }
+                    next.transaction = None;
                 }
                 MetadataRecord::AbortTransaction(_) => {
                     let transaction = next
                         .transaction
                         .ok_or(ReplayError::Transaction("abort without a begin"))?;
-                    next = transaction.1.clone();
+                    next = transaction.before.clone();
                     delta = delta_from(&next);
                 }
                 MetadataRecord::RegisterBroker(record) => {
@@ -389,7 +402,8 @@ impl ControllerState {
         let cluster = settings(ConfigResource::broker_default());
         let own = settings(ConfigResource::broker(self.node_id()));
         let effective = dynamic_config::effective(&self.config.config, &cluster, &own);
-        // On a combined node the broker logs this.
+        // `left_out` has the dynamic configs that could not be applied. On a combined node the broker logs
+        // them.
         if !self.config.config.is_broker() {
             for left_out in &effective.left_out {
                 tracing::error!("a stored configuration is not in force: {left_out}");
@@ -404,16 +418,6 @@ impl ControllerState {
             return;
         };
         for effect in effects {
-            // A fenced broker may have lost power since it reported its logs.
-            if let ControllerEffect::Fence { broker_id }
-            | ControllerEffect::Touch {
-                broker_id,
-                fenced: true,
-                ..
-            } = effect
-            {
-                self.log_reports.forget_broker(broker_id);
-            }
             match effect {
                 ControllerEffect::Register {
                     broker_id,
@@ -429,11 +433,20 @@ impl ControllerState {
                     broker_id,
                     fenced,
                     metadata_offset,
-                } => heartbeats.touch(broker_id, fenced, metadata_offset),
+                } => {
+                    // A fenced broker may have lost power, and with it records that it has reported.
+                    if fenced {
+                        self.log_reports.forget_broker(broker_id);
+                    }
+                    heartbeats.touch(broker_id, fenced, metadata_offset);
+                }
                 ControllerEffect::ControlledShutdown { broker_id } => {
                     heartbeats.maybe_set_controlled_shutdown_offset(broker_id, end_offset);
                 }
-                ControllerEffect::Fence { broker_id } => heartbeats.fence(broker_id),
+                ControllerEffect::Fence { broker_id } => {
+                    self.log_reports.forget_broker(broker_id);
+                    heartbeats.fence(broker_id);
+                }
                 ControllerEffect::EndSession(broker) => heartbeats.end_session(broker),
                 ControllerEffect::Remove { broker_id } => heartbeats.remove(broker_id),
             }

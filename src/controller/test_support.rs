@@ -1,4 +1,7 @@
-//! A state with brokers, for tests of decisions: `run` writes and commits what was decided.
+//! A controller's state with brokers, for tests that need no raft.
+//!
+//! A *decision* reads the state, and returns records and a response. [`Fixture::run`] makes one, and writes
+//! and commits its records at once. The number beside a record is its version.
 
 use std::sync::Arc;
 
@@ -27,6 +30,9 @@ use crate::raft::VersionedRecord;
 
 pub const CLUSTER_ID: &str = "test-cluster";
 
+const OLDEST_METADATA_VERSION: i16 = 7;
+const NEWEST_METADATA_VERSION: i16 = 33;
+
 pub struct Fixture {
     pub state: ControllerState,
     pub now_ms: i64,
@@ -48,11 +54,12 @@ pub fn feature_level(name: &str, feature_level: i16) -> VersionedRecord {
     (record.into(), 0)
 }
 
-/// The directory that every test broker has.
+/// The id of a test broker's only directory. The 1000 keeps it above the reserved ids.
 pub fn directory_of(broker_id: i32) -> Uuid {
     Uuid::from_u128(1000 + broker_id.unsigned_abs() as u128)
 }
 
+/// The registration of an Apache Kafka broker that claims no clean shutdown.
 pub fn registration(broker_id: i32, incarnation: u128) -> BrokerRegistrationRequest {
     let mut request = BrokerRegistrationRequest::default();
     request.broker_id = BrokerId(broker_id);
@@ -61,7 +68,11 @@ pub fn registration(broker_id: i32, incarnation: u128) -> BrokerRegistrationRequ
     request.log_dirs = vec![directory_of(broker_id)];
     request.previous_broker_epoch = -1;
     for (name, min, max) in [
-        ("metadata.version", 7, 33),
+        (
+            "metadata.version",
+            OLDEST_METADATA_VERSION,
+            NEWEST_METADATA_VERSION,
+        ),
         ("kraft.version", 0, 1),
         ("eligible.leader.replicas.version", 0, 1),
     ] {
@@ -75,13 +86,15 @@ pub fn registration(broker_id: i32, incarnation: u128) -> BrokerRegistrationRequ
 }
 
 impl ControllerState {
+    /// Applies a batch as if raft had accepted it, but does not commit it.
     pub fn replay_written(
         &mut self,
         base_offset: i64,
         records: &[VersionedRecord],
     ) -> Result<(), crate::metadata::ReplayError> {
-        self.prepare(base_offset, records)
-            .map(|prepared| self.advance(prepared))
+        let prepared = self.prepare(base_offset, records)?;
+        self.advance(prepared);
+        Ok(())
     }
 }
 
@@ -91,7 +104,7 @@ impl Fixture {
         Self::with_features(
             config,
             vec![
-                feature_level("metadata.version", 33),
+                feature_level("metadata.version", NEWEST_METADATA_VERSION),
                 feature_level("eligible.leader.replicas.version", 1),
             ],
         )
@@ -119,9 +132,8 @@ impl Fixture {
     pub fn with_brokers(count: i32) -> Self {
         let mut fixture = Self::new(&[]);
         for id in 1..=count {
-            fixture
-                .register(&registration(id, id.unsigned_abs() as u128))
-                .unwrap();
+            let incarnation = id.unsigned_abs() as u128;
+            fixture.register(&registration(id, incarnation)).unwrap();
             fixture.unfence(id);
         }
         fixture
@@ -211,9 +223,10 @@ impl Fixture {
     /// Fences as an ended session does.
     pub fn fence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
         let epoch = self.state.image().cluster.broker_epoch(broker_id).unwrap();
-        self.run(|state, _, _| Ok(state.fence_stale_broker(broker_id, epoch)))
-            .unwrap()
-            .0
+        let (records, ()) = self
+            .run(|state, _, _| Ok(state.fence_stale_broker(broker_id, epoch)))
+            .unwrap();
+        records
     }
 
     pub fn want_shut_down(&mut self, broker_id: i32) -> (Vec<VersionedRecord>, BrokerHeartbeatResponse) {
@@ -290,6 +303,7 @@ pub fn partition_changes(
         .collect()
 }
 
+/// A topic with one partition on these replicas. With a manual assignment, both counts must be -1.
 pub fn assigned_topic(name: &str, replicas: &[i32]) -> CreatableTopic {
     let assignment = CreatableReplicaAssignment::default().with_broker_ids(broker_ids(replicas));
     topic(name, -1, -1).with_assignments(vec![assignment])
@@ -348,15 +362,17 @@ impl Fixture {
         }
     }
 
+    /// Asks for this ISR for partition 0 of the topic `t`, and returns the error code.
     pub fn set_isr(&mut self, isr: &[i32]) -> i16 {
         self.alter_partition(&self.isr_request("t", 0, isr))
     }
 }
 
-/// The registration of a kavka broker, whose incarnation id is signed to say that it reports its logs for
-/// leaderless partitions. [`registration`] is Apache Kafka's. `start` tells its processes apart.
+/// The registration of a kavka broker. Its incarnation id is *signed*: it begins with fixed bytes, which tell
+/// the controller that the broker reports its logs of partitions without a leader. Each process of a broker
+/// needs another `start`.
 pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
-    // Signing clears the lowest bit.
+    // Signing clears the lowest bit, so `start` is shifted past it.
     let incarnation = crate::metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));
     registration(broker_id, incarnation.as_u128())
 }
@@ -369,6 +385,7 @@ impl Fixture {
         self.unfence(broker_id);
     }
 
+    /// The broker's id and its current epoch.
     pub fn key_of(&self, broker_id: i32) -> (i32, i64) {
         (
             broker_id,

@@ -50,7 +50,8 @@ impl BatchLoader {
         }
     }
 
-    /// The newest image, published or not.
+    /// The image of the last `Publication`, even if the caller has not passed that on yet. Before the first
+    /// one, this is the image that the loader began with.
     pub fn image(&self) -> &Arc<MetadataImage> {
         &self.image
     }
@@ -60,7 +61,9 @@ impl BatchLoader {
         self.has_seen_record
     }
 
-    /// Applies one batch. If a transaction begins in it, the records before that go to `ready`.
+    /// Adds one batch to the delta, which `flush` publishes later. If a transaction begins in the batch, the
+    /// records before it are published at once, into `ready`. A record that cannot be applied is noted in
+    /// `faults`, and the loading goes on.
     pub fn load_batch(
         &mut self,
         batch: &CommittedBatch,
@@ -71,8 +74,9 @@ impl BatchLoader {
         self.last.last_contained_epoch = batch.epoch;
         for (offset, record) in (batch.base_offset..).zip(&batch.records) {
             let begins = !self.is_in_transaction && matches!(record, MetadataRecord::BeginTransaction(_));
-            // Unpublished records come before the transaction, in this batch or in earlier ones.
-            if begins && (offset > batch.base_offset || self.batches > 0) {
+            // Records before the transaction may wait in this batch or in earlier ones.
+            let has_unpublished = offset > batch.base_offset || self.batches > 0;
+            if begins && has_unpublished {
                 // The image then ends in the middle of this batch, unless the transaction is its first
                 // record.
                 self.last.is_offset_batch_aligned = offset == batch.base_offset;
@@ -91,7 +95,10 @@ impl BatchLoader {
     /// Returns what has been collected, unless a transaction is open.
     pub fn flush(&mut self) -> Option<Publication> {
         self.last.is_offset_batch_aligned = true;
-        (!self.is_in_transaction).then(|| self.publish())
+        if self.is_in_transaction {
+            return None;
+        }
+        Some(self.publish())
     }
 
     /// Continues from a snapshot's image.

@@ -29,6 +29,7 @@ pub struct Endpoint {
 }
 
 /// The records of brokers and of controllers list listeners and features alike, but in types of their own.
+/// For one pair of those types, this defines a module that converts the lists to and from the image's form.
 macro_rules! record_lists {
     ($module:ident, $endpoint:ident, $feature:ident) => {
         mod $module {
@@ -140,21 +141,24 @@ impl ClusterImage {
 }
 
 impl BrokerRegistration {
-    /// True if its incarnation id has the signature of a kavka that reports its logs, so that the controller
-    /// can compare them when no replica of a partition is known to have all committed records.
+    /// True if the broker is a kavka that reports the state of its logs, which it shows by a signature within
+    /// its incarnation id. The controller compares such reports when no replica of a partition is known to
+    /// have all committed records.
     pub(crate) fn is_signed(&self) -> bool {
         super::lifecycle::incarnation::is_signed(self.incarnation_id)
     }
 
     /// Whether a log directory may take new replicas (KIP-1066).
     pub fn has_uncordoned_directories(&self) -> bool {
-        match &self.cordoned_directories {
-            Some(cordoned) if !self.directories.is_empty() => self
+        let Some(cordoned) = &self.cordoned_directories else {
+            return true;
+        };
+        // Registrations before KIP-858 list no directories.
+        self.directories.is_empty()
+            || self
                 .directories
                 .iter()
-                .any(|directory| !cordoned.contains(directory)),
-            Some(_) | None => true,
-        }
+                .any(|directory| !cordoned.contains(directory))
     }
 
     pub fn has_online_directory(&self, directory: Uuid) -> bool {
@@ -207,10 +211,11 @@ impl BrokerRegistration {
             } else {
                 Vec::new()
             },
-            cordoned_log_dirs: self
-                .cordoned_directories
-                .clone()
-                .filter(|_| metadata_version.is_cordoned_log_dirs_supported()),
+            cordoned_log_dirs: if metadata_version.is_cordoned_log_dirs_supported() {
+                self.cordoned_directories.clone()
+            } else {
+                None
+            },
             ..RegisterBrokerRecord::default()
         };
         (record, metadata_version.register_broker_record_version())

@@ -81,7 +81,8 @@ impl ClusterCredentials {
 impl CredentialStore for ClusterCredentials {
     fn user(&self, mechanism: ScramMechanism, name: &str) -> Option<Arc<ScramCredential>> {
         let image = self.metadata.get()?.load();
-        // The first users are committed together with metadata.version.
+        // The first users are committed together with metadata.version. So an image without that version has
+        // no users yet, and those on disk count.
         let users = match image.features.metadata_version {
             Some(_) => &image.scram,
             None => self.users_on_disk.get()?,
@@ -92,12 +93,13 @@ impl CredentialStore for ClusterCredentials {
     fn token(&self, mechanism: ScramMechanism, token_id: &str) -> Option<ScramIdentity> {
         let image = self.metadata.get()?.image();
         let token = image.delegation_tokens.by_token_id.get(token_id)?;
+        let (_, owner_name) = split_principal(&token.owner);
         Some(ScramIdentity {
             credential: self.token_credential(mechanism, token_id)?,
             // As in Kafka, the holder is a user whatever the type of the owner is.
             principal: Principal {
                 is_token_authenticated: true,
-                ..Principal::user(split_principal(&token.owner).1)
+                ..Principal::user(owner_name)
             },
             expires_ms: Some(token.expiration_timestamp),
         })

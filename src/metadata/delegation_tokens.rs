@@ -22,7 +22,8 @@ impl DelegationToken {
             token_id: text(token_id),
             ..DelegationTokenRecord::default()
         };
-        (record.into(), 0)
+        let record_version = 0;
+        (record.into(), record_version)
     }
 }
 

@@ -27,6 +27,7 @@ pub struct MetadataDelta {
     changed_controllers: BTreeSet<i32>,
     changed_configs: BTreeSet<ConfigResource>,
     features_changed: bool,
+    /// If false, changed partitions go into `next` but are not listed in `topics`.
     lists_partitions: bool,
     is_snapshot: bool,
 }
@@ -64,7 +65,7 @@ pub struct PartitionInfo {
 /// The changes that concern one broker. Deletes must be applied first, because a name may be reused.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalReplicaChanges {
-    /// The partitions of which the broker is no longer a replica.
+    /// The partitions of which the broker is no longer a replica: topic name, topic id and partition.
     pub deletes: Vec<(Arc<str>, Uuid, i32)>,
     /// The changed partitions that the broker leads.
     pub leaders: Vec<PartitionInfo>,
@@ -109,7 +110,8 @@ impl MetadataDelta {
         &self.previous
     }
 
-    /// After a snapshot, a topic counts as deleted only because the snapshot lacks it. No record has said so.
+    /// True if the delta comes from a snapshot. A topic then counts as deleted only because the snapshot
+    /// lacks it, and not because a record has said so.
     pub(crate) fn is_snapshot(&self) -> bool {
         self.is_snapshot
     }
@@ -289,6 +291,7 @@ impl MetadataDelta {
         Ok(())
     }
 
+    /// Lists the partition as changed, together with its state in the previous image.
     fn note_partition(&mut self, topic_id: Uuid, partition: i32, current: Arc<PartitionRegistration>) {
         let Some(topic) = self.next.topics.by_id(topic_id) else {
             return;

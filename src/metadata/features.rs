@@ -1,6 +1,7 @@
 //! Finalized feature levels in the image.
 //!
-//! Pure. `metadata.version` is apart; `kraft.version` is not here at all, it lives in control records.
+//! Pure. `metadata.version` has a field of its own. `kraft.version` is not in the image, because the Raft
+//! log's control records hold it.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +44,7 @@ impl FeaturesImage {
             MetadataVersion::FEATURE_NAME => {
                 self.metadata_version = Some(MetadataVersion(record.feature_level))
             }
-            // Its place is the control records; old tools wrote it here too.
+            // Old tools wrote `kraft.version` as a feature record too. It is ignored.
             KRAFT_VERSION => {}
             name if record.feature_level == 0 => {
                 self.finalized.remove(name);

@@ -20,15 +20,19 @@ use super::scram::ScramImage;
 use super::topics::TopicsImage;
 pub use crate::raft::VersionedRecord;
 
+/// A `VersionedRecord` is a record and the version in which it is encoded. Most records have this one.
+const FIRST_VERSION: i16 = 0;
+
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// The records are built lazily, as the iterator is read.
+/// The parts of the image that can be large are turned into records only as the iterator is read.
 pub fn image_to_records(image: &MetadataImage) -> impl Iterator<Item = VersionedRecord> + '_ {
     let metadata_version = image.features.metadata_version_or_minimum();
     let elr_enabled = image.features.is_elr_enabled();
     features(&image.features)
+        .into_iter()
         .chain(cluster(&image.cluster, metadata_version))
         .chain(topics(&image.topics, metadata_version, elr_enabled))
         .chain(configs(&image.configs))
@@ -45,31 +49,35 @@ pub fn feature_level_record(name: &str, level: i16) -> VersionedRecord {
         feature_level: level,
         ..FeatureLevelRecord::default()
     };
-    (record.into(), 0)
+    (record.into(), FIRST_VERSION)
 }
 
-fn features(features: &FeaturesImage) -> impl Iterator<Item = VersionedRecord> + '_ {
-    let metadata_version = features
-        .metadata_version
-        .map(|version| feature_level_record(MetadataVersion::FEATURE_NAME, version.level()));
-    let others = features
-        .finalized
-        .iter()
-        .map(|(name, level)| feature_level_record(name, *level));
-    metadata_version.into_iter().chain(others)
+fn features(features: &FeaturesImage) -> Vec<VersionedRecord> {
+    let mut records = Vec::new();
+    if let Some(version) = features.metadata_version {
+        records.push(feature_level_record(
+            MetadataVersion::FEATURE_NAME,
+            version.level(),
+        ));
+    }
+    for (name, level) in &features.finalized {
+        records.push(feature_level_record(name, *level));
+    }
+    records
 }
 
-fn cluster(cluster: &ClusterImage, version: MetadataVersion) -> impl Iterator<Item = VersionedRecord> + '_ {
-    let brokers = cluster.brokers.values().map(move |broker| {
+fn cluster(cluster: &ClusterImage, version: MetadataVersion) -> Vec<VersionedRecord> {
+    let mut records: Vec<VersionedRecord> = Vec::new();
+    for broker in cluster.brokers.values() {
         let (record, record_version) = broker.to_record(version);
-        (record.into(), record_version)
-    });
-    let controllers = cluster
-        .controllers
-        .values()
-        .filter(move |_| version.is_controller_registration_supported())
-        .map(|controller| (controller.to_record().into(), 0));
-    brokers.chain(controllers)
+        records.push((record.into(), record_version));
+    }
+    if version.is_controller_registration_supported() {
+        for controller in cluster.controllers.values() {
+            records.push((controller.to_record().into(), FIRST_VERSION));
+        }
+    }
+    records
 }
 
 fn topics(
@@ -87,7 +95,7 @@ fn topics(
             let (record, record_version) = registration.to_record(topic.id, *partition, version, elr_enabled);
             (record.into(), record_version)
         });
-        std::iter::once((record.into(), 0)).chain(partitions)
+        std::iter::once((record.into(), FIRST_VERSION)).chain(partitions)
     })
 }
 
@@ -101,7 +109,7 @@ fn configs(configs: &ConfigsImage) -> impl Iterator<Item = VersionedRecord> + '_
                 value: Some(text(value)),
                 ..ConfigRecord::default()
             };
-            (record.into(), 0)
+            (record.into(), FIRST_VERSION)
         })
     })
 }
@@ -110,23 +118,22 @@ fn client_quotas(quotas: &ClientQuotasImage) -> impl Iterator<Item = VersionedRe
     quotas.by_entity.iter().flat_map(|(entity, values)| {
         values
             .iter()
-            .map(move |(key, value)| (quota_record(entity, key, Some(*value)).into(), 0))
+            .map(move |(key, value)| (quota_record(entity, key, Some(*value)).into(), FIRST_VERSION))
     })
 }
 
-fn producer_ids(next_producer_id: i64) -> impl Iterator<Item = VersionedRecord> {
-    (next_producer_id >= 0)
-        .then(|| {
-            // The image does not keep the owner of the last block.
-            let record = ProducerIdsRecord {
-                broker_id: -1,
-                broker_epoch: -1,
-                next_producer_id,
-                ..ProducerIdsRecord::default()
-            };
-            (record.into(), 0)
-        })
-        .into_iter()
+fn producer_ids(next_producer_id: i64) -> Option<VersionedRecord> {
+    if next_producer_id < 0 {
+        return None;
+    }
+    // The image does not keep the owner of the last block.
+    let record = ProducerIdsRecord {
+        broker_id: -1,
+        broker_epoch: -1,
+        next_producer_id,
+        ..ProducerIdsRecord::default()
+    };
+    Some((record.into(), FIRST_VERSION))
 }
 
 fn acls(acls: &AclsImage) -> impl Iterator<Item = VersionedRecord> + '_ {
@@ -142,7 +149,7 @@ fn acls(acls: &AclsImage) -> impl Iterator<Item = VersionedRecord> + '_ {
             permission_type: entry.permission_type,
             ..AccessControlEntryRecord::default()
         };
-        (record.into(), 0)
+        (record.into(), FIRST_VERSION)
     })
 }
 
@@ -160,7 +167,7 @@ fn scram(scram: &ScramImage) -> impl Iterator<Item = VersionedRecord> + '_ {
                 iterations: credential.iterations,
                 ..UserScramCredentialRecord::default()
             };
-            (record.into(), 0)
+            (record.into(), FIRST_VERSION)
         })
 }
 

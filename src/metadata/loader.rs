@@ -17,6 +17,7 @@ use super::cache::MetadataCache;
 use super::delta::MetadataDelta;
 use super::image::{MetadataImage, MetadataProvenance};
 use super::image_records::image_to_records;
+use super::partition::NO_LEADER;
 use super::publisher::MetadataPublisher;
 use crate::io::clock::Clock;
 use crate::io::threads::{self, Thread, Worker};
@@ -29,10 +30,13 @@ use crate::raft::{
 const QUEUE_LENGTH: usize = 1024;
 /// The high watermark can become known without a commit, so it is polled until the loader has caught up.
 const CATCH_UP_POLL_MS: i64 = 10;
+/// The published offset before the first publication.
+const NOTHING_PUBLISHED: i64 = -1;
 
 /// The part of raft that the loader uses.
 pub trait LoaderLog: Send + Sync + 'static {
     fn high_watermark(&self) -> Option<i64>;
+    /// Returns false, and writes nothing, if this snapshot exists already or is too old.
     fn create_snapshot(
         &self,
         id: OffsetAndEpoch,
@@ -74,6 +78,7 @@ pub enum LoaderEvent {
     LeaderChange(LeaderAndEpoch),
     Install(Vec<Arc<dyn MetadataPublisher>>),
     Fatal(String),
+    /// No other event has come in time. The loader only checks whether it has caught up.
     Tick,
     Shutdown,
 }
@@ -189,12 +194,12 @@ impl RaftListener for LoaderQueue {
     }
 }
 
-/// The body of the loader's thread.
+/// The body of the loader's thread, which calls `turn` and `wait` alternately until `turn` returns `None`.
 struct LoaderThread {
     worker: LoaderWorker,
     queue: Receiver<LoaderEvent>,
     length: Arc<AtomicUsize>,
-    /// The event that has ended the wait.
+    /// The event that the last `wait` has received, for the next `turn`.
     arrived: Option<LoaderEvent>,
     /// The thread that writes a snapshot, or wrote the last one.
     snapshot: Option<Thread>,
@@ -204,16 +209,25 @@ impl LoaderThread {
     /// Handles the event, starts a snapshot if one is due, and returns the longest wait for the next event.
     fn handle(&mut self, event: LoaderEvent) -> Duration {
         let deadline_ms = self.worker.turn(event);
-        if self.snapshot.as_ref().is_none_or(Thread::is_finished)
-            && let Some(write) = self.worker.take_due_snapshot()
-        {
+        self.start_snapshot_if_due();
+        let Some(deadline_ms) = deadline_ms else {
+            // No tick is needed, so the wait has no limit.
+            return Duration::MAX;
+        };
+        let left_ms = deadline_ms - self.worker.clock.monotonic_ms();
+        Duration::from_millis(left_ms.max(0).unsigned_abs())
+    }
+
+    fn start_snapshot_if_due(&mut self) {
+        let is_writing = self.snapshot.as_ref().is_some_and(|thread| !thread.is_finished());
+        if is_writing {
+            return;
+        }
+        if let Some(write) = self.worker.take_due_snapshot() {
             self.snapshot = threads::spawn("metadata-snapshot", write)
                 .inspect_err(|error| tracing::error!("metadata: cannot start a snapshot: {error}"))
                 .ok();
         }
-        deadline_ms.map_or(Duration::MAX, |at_ms| {
-            Duration::from_millis((at_ms - self.worker.clock.monotonic_ms()).max(0).unsigned_abs())
-        })
     }
 }
 
@@ -224,9 +238,13 @@ impl Worker for LoaderThread {
             return None;
         }
         // A publisher's panic must not leave a node that serves an old image for ever.
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.handle(event)))
-            .inspect_err(|_| self.worker.fail("the metadata loader panicked"))
-            .ok()
+        match std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.handle(event))) {
+            Ok(longest_wait) => Some(longest_wait),
+            Err(_) => {
+                self.worker.fail("the metadata loader panicked");
+                None
+            }
+        }
     }
 
     fn wait(&mut self, timeout: Duration) -> bool {
@@ -249,6 +267,7 @@ pub struct LoaderWorker {
     clock: Arc<dyn Clock>,
     cache: MetadataCache,
     published: watch::Sender<i64>,
+    /// Replays the committed batches, and holds the newest image.
     batches: BatchLoader,
     catching_up: bool,
     leader: LeaderAndEpoch,
@@ -274,7 +293,7 @@ impl LoaderWorker {
             raft,
             clock,
             cache,
-            published: watch::Sender::new(-1),
+            published: watch::Sender::new(NOTHING_PUBLISHED),
             batches: BatchLoader::new(Arc::default()),
             catching_up: true,
             leader: LeaderAndEpoch::UNKNOWN,
@@ -291,6 +310,7 @@ impl LoaderWorker {
     }
 
     /// Handles one event and returns the monotonic time at which a [`LoaderEvent::Tick`] is due.
+    /// Returns `None` if no tick is needed.
     pub fn turn(&mut self, event: LoaderEvent) -> Option<i64> {
         match event {
             LoaderEvent::Commit(batches) => self.load_commit(&batches),
@@ -308,7 +328,8 @@ impl LoaderWorker {
     /// Stops the node.
     fn fail(&mut self, reason: &str) {
         self.snapshots_off = true;
-        if !std::mem::replace(&mut self.has_failed, true) {
+        if !self.has_failed {
+            self.has_failed = true;
             tracing::error!("metadata: {reason}");
             (self.config.on_fatal)(reason);
         }
@@ -324,21 +345,20 @@ impl LoaderWorker {
         }
     }
 
-    /// Also ends the catching up for good, once the image has content and has reached the high watermark.
-    fn still_catching_up(&mut self) -> bool {
+    /// Ends the catching up for good, once the image has content and has reached the high watermark.
+    fn update_catching_up(&mut self) {
         if !self.catching_up {
-            return false;
+            return;
         }
         let Some(high_watermark) = self.raft.high_watermark() else {
-            return true;
+            return;
         };
+        let last_committed_offset = high_watermark - 1;
         let offset = self.batches.image().offset();
-        if high_watermark - 1 > offset || !self.batches.has_seen_record() {
-            return true;
+        if offset >= last_committed_offset && self.batches.has_seen_record() {
+            tracing::debug!(offset, high_watermark, "metadata: caught up with the quorum");
+            self.catching_up = false;
         }
-        tracing::debug!(offset, high_watermark, "metadata: caught up with the quorum");
-        self.catching_up = false;
-        false
     }
 
     fn load_commit(&mut self, batches: &[CommittedBatch]) {
@@ -353,10 +373,10 @@ impl LoaderWorker {
                 "the record at offset {offset} cannot be applied: {error}"
             ));
         }
-        // The images on the way to the high watermark are out of date, so nobody may see them.
-        let was_catching_up = self.catching_up;
         for publication in ready {
-            if !was_catching_up {
+            // The images on the way to the high watermark are out of date, so nobody may see them. If this
+            // commit reaches the high watermark, `initialize_publishers` publishes the newest image later.
+            if !self.catching_up {
                 self.publish(&publication);
             }
             self.bytes_since_snapshot += publication.size_in_bytes;
@@ -367,7 +387,7 @@ impl LoaderWorker {
         let id = snapshot.snapshot_id;
         let provenance = MetadataProvenance::of_snapshot(&snapshot);
         let mut delta = MetadataDelta::for_snapshot(self.batches.image().clone());
-        // Nobody will read this delta, so it need not list the changed partitions.
+        // Without publishers nobody reads this delta, so it need not list the changed partitions.
         if self.publishers.is_empty() {
             delta = delta.without_partition_changes();
         }
@@ -395,7 +415,8 @@ impl LoaderWorker {
     }
 
     fn publish(&mut self, publication: &Publication) {
-        if self.still_catching_up() {
+        self.update_catching_up();
+        if self.catching_up {
             return;
         }
         self.cache.store(publication.image.clone());
@@ -409,28 +430,20 @@ impl LoaderWorker {
         }
     }
 
-    /// Once the loader has caught up, gives the newest image to the publishers that wait for their first.
+    /// Once the loader has caught up, gives the newest image to the publishers that wait for their first,
+    /// and then raises the published offset to that image. This runs after every event.
     fn initialize_publishers(&mut self) {
-        if self.still_catching_up() {
+        self.update_catching_up();
+        if self.catching_up {
             return;
         }
         let image = self.batches.image().clone();
-        // The commits before the first publication have not gone to the cache.
-        if *self.published.borrow() < 0 {
+        // No image has gone to the cache during the catching up, so the first publication stores one.
+        if *self.published.borrow() <= NOTHING_PUBLISHED {
             self.cache.store(image.clone());
         }
         if !self.waiting.is_empty() {
-            let delta = MetadataDelta::from_nothing_to(&image);
-            for publisher in std::mem::take(&mut self.waiting) {
-                tracing::debug!(
-                    publisher = publisher.name(),
-                    offset = image.offset(),
-                    "metadata: first publication"
-                );
-                publisher.on_metadata_update(&delta, &image);
-                publisher.on_controller_change(self.leader.leader_id.unwrap_or(-1), self.leader.epoch);
-                self.publishers.push(publisher);
-            }
+            self.publish_first_delta(&image);
         }
         let newest = image.offset();
         self.published.send_if_modified(|offset| {
@@ -440,24 +453,37 @@ impl LoaderWorker {
         });
     }
 
+    /// Gives the whole image to each waiting publisher, which then joins the others.
+    fn publish_first_delta(&mut self, image: &Arc<MetadataImage>) {
+        let delta = MetadataDelta::from_nothing_to(image);
+        for publisher in std::mem::take(&mut self.waiting) {
+            tracing::debug!(
+                publisher = publisher.name(),
+                offset = image.offset(),
+                "metadata: first publication"
+            );
+            publisher.on_metadata_update(&delta, image);
+            publisher.on_controller_change(self.leader.leader_id.unwrap_or(NO_LEADER), self.leader.epoch);
+            self.publishers.push(publisher);
+        }
+    }
+
     fn change_leader(&mut self, leader: LeaderAndEpoch) {
         self.leader = leader;
         for publisher in &self.publishers {
-            publisher.on_controller_change(leader.leader_id.unwrap_or(-1), leader.epoch);
+            publisher.on_controller_change(leader.leader_id.unwrap_or(NO_LEADER), leader.epoch);
         }
     }
 
     /// If a snapshot is due, returns the work that writes it. The caller runs one at a time.
     pub fn take_due_snapshot(&mut self) -> Option<impl FnOnce() + Send + use<>> {
-        let image = self.batches.image();
         let now_ms = self.clock.monotonic_ms();
-        let interval_ms = self.config.max_snapshot_interval_ms;
-        // A snapshot is due after enough bytes, or after the interval if there was any record at all.
-        let is_due = self.bytes_since_snapshot >= self.config.max_bytes_between_snapshots
-            || self.bytes_since_snapshot > 0
-                && interval_ms > 0
-                && now_ms - self.last_snapshot_ms >= interval_ms;
-        if !is_due || self.snapshots_off || !image.provenance.is_offset_batch_aligned || image.is_empty() {
+        if self.snapshots_off || !self.is_snapshot_due(now_ms) {
+            return None;
+        }
+        let image = self.batches.image();
+        // A snapshot must end where a batch ends.
+        if !image.provenance.is_offset_batch_aligned || image.is_empty() {
             return None;
         }
         self.bytes_since_snapshot = 0;
@@ -465,14 +491,20 @@ impl LoaderWorker {
         let (raft, image) = (self.raft.clone(), image.clone());
         Some(move || write_snapshot(&*raft, &image))
     }
+
+    /// A snapshot is due after enough bytes, or after the interval if there was any record at all.
+    fn is_snapshot_due(&self, now_ms: i64) -> bool {
+        let interval_ms = self.config.max_snapshot_interval_ms;
+        let is_interval_over = interval_ms > 0 && now_ms - self.last_snapshot_ms >= interval_ms;
+        let has_enough_bytes = self.bytes_since_snapshot >= self.config.max_bytes_between_snapshots;
+        has_enough_bytes || (is_interval_over && self.bytes_since_snapshot > 0)
+    }
 }
 
 fn write_snapshot(raft: &dyn LoaderLog, image: &MetadataImage) {
     let provenance = image.provenance;
-    let id = OffsetAndEpoch::new(
-        provenance.last_contained_offset + 1,
-        provenance.last_contained_epoch,
-    );
+    let end_offset = provenance.last_contained_offset + 1;
+    let id = OffsetAndEpoch::new(end_offset, provenance.last_contained_epoch);
     let mut records = image_to_records(image);
     match raft.create_snapshot(id, provenance.last_contained_log_time_ms, &mut records) {
         Ok(true) => tracing::info!("metadata: wrote snapshot {id}"),

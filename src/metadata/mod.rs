@@ -45,7 +45,7 @@ pub mod shared_map {
 }
 pub mod topics;
 
-// Programs know these modules by their paths without the folder.
+// The public paths of these modules do not contain `lifecycle`, which is private to the crate.
 pub use lifecycle::{broker_lifecycle, broker_lifecycle_manager, heartbeat_channel};
 
 pub use cache::MetadataCache;

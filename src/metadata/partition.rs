@@ -77,18 +77,26 @@ impl PartitionRegistration {
         self.leader != NO_LEADER
     }
 
-    /// The broker that led last, if the partition has no leader and that is known. Without the ELR feature,
-    /// it is the member that stays in the ISR, and `last_known_elr` may be from the time with the feature.
+    /// The broker that led last, if the partition has no leader and that is known.
+    ///
+    /// With the ELR feature, `last_known_elr` holds that broker. Without it, the broker stays in the ISR as
+    /// its sole member. The ISR counts first, as `last_known_elr` may be left from a time with the feature.
     pub(crate) fn last_leader(&self) -> Option<i32> {
-        match (self.last_known_elr.as_slice(), self.isr.as_slice()) {
-            (_, [id]) | ([id], _) if !self.has_leader() && *id != NO_LEADER => Some(*id),
-            _ => None,
+        if self.has_leader() {
+            return None;
         }
+        let sole_broker = |ids: &[i32]| match ids {
+            [id] if *id != NO_LEADER => Some(*id),
+            _ => None,
+        };
+        sole_broker(&self.isr).or_else(|| sole_broker(&self.last_known_elr))
     }
 
-    /// True if the partition has no leader, and no replica is known to have all committed records, so that
-    /// the controller must compare their logs. Without the ELR feature, RECOVERING says that the member that
-    /// stays in the ISR may have lost some.
+    /// True if the partition has no leader, and no replica is known to have all committed records. The
+    /// controller must then compare the replicas' logs to choose one.
+    ///
+    /// Without the ELR feature, the last leader stays in the ISR. The state `Recovering` then marks that it
+    /// may have lost records.
     pub(crate) fn needs_comparison(&self) -> bool {
         let is_isr_trusted =
             !self.isr.is_empty() && self.leader_recovery_state == LeaderRecoveryState::Recovered;
@@ -161,8 +169,8 @@ impl PartitionRegistration {
             partition: record.partition_id,
             reason,
         };
-        let changed = |field: &Option<Vec<i32>>, kept: &Vec<i32>| field.as_ref().unwrap_or(kept).clone();
-        let replicas = changed(&record.replicas, &self.replicas);
+        let new_or_old = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
+        let replicas = new_or_old(&record.replicas, &self.replicas);
         let directories = match &record.directories {
             Some(directories) => directories_or_migrating(directories, replicas.len()).map_err(invalid)?,
             None => replicas
@@ -179,11 +187,11 @@ impl PartitionRegistration {
         Ok(Self {
             directories,
             replicas,
-            isr: changed(&record.isr, &self.isr),
-            removing_replicas: changed(&record.removing_replicas, &self.removing_replicas),
-            adding_replicas: changed(&record.adding_replicas, &self.adding_replicas),
-            elr: changed(&record.eligible_leader_replicas, &self.elr),
-            last_known_elr: changed(&record.last_known_elr, &self.last_known_elr),
+            isr: new_or_old(&record.isr, &self.isr),
+            removing_replicas: new_or_old(&record.removing_replicas, &self.removing_replicas),
+            adding_replicas: new_or_old(&record.adding_replicas, &self.adding_replicas),
+            elr: new_or_old(&record.eligible_leader_replicas, &self.elr),
+            last_known_elr: new_or_old(&record.last_known_elr, &self.last_known_elr),
             leader: if leader_changes {
                 record.leader
             } else {
@@ -216,7 +224,7 @@ impl PartitionRegistration {
         metadata_version: MetadataVersion,
         elr_enabled: bool,
     ) -> (PartitionRecord, i16) {
-        let some_ids = |ids: &[i32]| (elr_enabled && !ids.is_empty()).then(|| ids.to_vec());
+        let elr_field = |ids: &[i32]| (elr_enabled && !ids.is_empty()).then(|| ids.to_vec());
         let record = PartitionRecord {
             partition_id: partition,
             topic_id,
@@ -233,8 +241,8 @@ impl PartitionRegistration {
             } else {
                 Vec::new()
             },
-            eligible_leader_replicas: some_ids(&self.elr),
-            last_known_elr: some_ids(&self.last_known_elr),
+            eligible_leader_replicas: elr_field(&self.elr),
+            last_known_elr: elr_field(&self.last_known_elr),
             ..PartitionRecord::default()
         };
         (record, metadata_version.partition_record_version())

@@ -12,6 +12,7 @@ use super::rpc::RaftRequest;
 pub(crate) enum QuorumPast {
     /// It has no record, knows no voters and has heard of no election.
     Blank(ReplicaKey),
+    /// It has been part of a quorum, or has heard of one.
     Member,
 }
 
@@ -25,7 +26,7 @@ pub(crate) enum Founding {
 }
 
 impl Founding {
-    /// `answers` has an entry for each other controller.
+    /// `answers` has an entry for each other controller, which is `None` if that one has not answered.
     pub(crate) fn decide(answers: &[Option<QuorumPast>]) -> Self {
         if answers.contains(&Some(QuorumPast::Member)) {
             return Self::Join;

@@ -27,8 +27,8 @@ pub trait RaftListener: Send + 'static {
     /// Raft has shut down cleanly. No call follows.
     fn begin_shutdown(&mut self) {}
 
-    /// The number of calls that the listener has queued but not yet handled. Raft leaves out a listener with
-    /// a long backlog, and later continues where it has stopped.
+    /// The number of calls that the listener has queued but not yet handled. While this backlog is long,
+    /// raft hands nothing over. It later continues where it has stopped, so the listener misses nothing.
     fn backlog(&self) -> usize {
         0
     }

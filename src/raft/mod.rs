@@ -25,10 +25,10 @@ mod network;
 mod runtime;
 mod types;
 
-// Programs know these modules by their paths without the folder.
+// Other code reaches these modules as `raft::storage` and `raft::rpc`.
 pub use files::storage;
 pub use machine::rpc;
-// Programs know this type by its first name.
+// `raft::Endpoint` is a second public name of `RaftEndpoint`.
 pub use types::RaftEndpoint as Endpoint;
 
 #[cfg(test)]

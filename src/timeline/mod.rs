@@ -97,6 +97,8 @@ impl<K: Ord + Clone, V> TimelineMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        // The first change at or above `committed` remembers the value that it has replaced. Without such a
+        // change, the latest value is the wanted one.
         let past = self.before.get(key).and_then(|changes| {
             let first = changes.partition_point(|(offset, _)| *offset < committed);
             changes.get(first)

@@ -2,8 +2,10 @@
 //!
 //! Pure. The order of the checks and their messages are Kafka's.
 //!
-//! A decision returns records, each with its version, and *effects*. These change the brokers' sessions,
-//! which are not in the metadata log, once raft has accepted the records.
+//! A decision returns records, each with its version, and *effects*. The effects change the brokers'
+//! sessions, which are not in the metadata log. They are applied once raft has accepted the records.
+//!
+//! An *incarnation* is one run of a broker's process. It has an id of its own, and gets a new broker epoch.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -29,6 +31,12 @@ use crate::stable_sort::CollectByInsert;
 
 /// From this request version on a broker says whether it was shut down cleanly.
 const FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH: i16 = 3;
+/// Stands for the epoch of a broker that has no registration. It differs from -1, which a broker sends as its
+/// previous epoch after an unclean shutdown, so that the two do not match.
+const EPOCH_OF_UNREGISTERED: i64 = -2;
+/// The first versions of BrokerRegistrationChangeRecord that have these fields.
+const CHANGE_VERSION_WITH_LOG_DIRS: i16 = 2;
+const CHANGE_VERSION_WITH_CORDONED_LOG_DIRS: i16 = 3;
 
 impl ControllerState {
     /// Registers a broker, or amends the registration of the same incarnation.
@@ -38,30 +46,10 @@ impl ControllerState {
         context: &ControllerContext,
         request: &BrokerRegistrationRequest,
     ) -> Result<ControllerResult<BrokerRegistrationResponse>, ApiError> {
-        if request.cluster_id.as_str() != self.config.cluster_id {
-            return Err(ApiError::new(
-                ErrorCode::InconsistentClusterId,
-                format!(
-                    "Expected cluster ID {}, but got cluster ID {}",
-                    self.config.cluster_id, request.cluster_id
-                ),
-            ));
-        }
         let broker_id = request.broker_id.0;
         let existing = self.image().cluster.broker(broker_id);
-        self.check_no_other_incarnation(inputs, request, existing.map(|broker| &**broker))?;
-        if request.is_migrating_zk_broker {
-            return Err(ApiError::new(
-                ErrorCode::BrokerIdNotRegistered,
-                "Controller does not support registering ZK brokers.",
-            ));
-        }
+        self.check_registration(inputs, request, existing.map(|broker| &**broker))?;
         let metadata_version = self.metadata_version();
-        if metadata_version.is_directory_assignment_supported() {
-            self.check_directories(broker_id, &request.log_dirs)?;
-        }
-        self.check_features(inputs.kraft_version, request)?;
-
         let mut records = Vec::new();
         let mut record = register_broker_record(request, metadata_version);
         let same_incarnation = existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
@@ -70,8 +58,8 @@ impl ControllerState {
             record.in_controlled_shutdown = existing.in_controlled_shutdown;
             record.broker_epoch = existing.epoch;
         } else {
-            // A broker without a clean shutdown sends -1, which must not match if there is no registration.
-            let stored_epoch = existing.map_or(-2, |broker| broker.epoch);
+            // After a clean shutdown the broker has lost no records, so it may stay an eligible leader (ELR).
+            let stored_epoch = existing.map_or(EPOCH_OF_UNREGISTERED, |broker| broker.epoch);
             let is_clean_shutdown = context.api_version >= FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH
                 && stored_epoch == request.previous_broker_epoch;
             if is_clean_shutdown {
@@ -92,7 +80,35 @@ impl ControllerState {
         Ok(ControllerResult::of(records, response).with_effects(vec![effect]))
     }
 
-    /// Refuses a new process while the session of the one that has this id still runs, unless
+    fn check_registration(
+        &self,
+        inputs: &Inputs<'_>,
+        request: &BrokerRegistrationRequest,
+        existing: Option<&BrokerRegistration>,
+    ) -> Result<(), ApiError> {
+        if request.cluster_id.as_str() != self.config.cluster_id {
+            return Err(ApiError::new(
+                ErrorCode::InconsistentClusterId,
+                format!(
+                    "Expected cluster ID {}, but got cluster ID {}",
+                    self.config.cluster_id, request.cluster_id
+                ),
+            ));
+        }
+        self.check_no_other_incarnation(inputs, request, existing)?;
+        if request.is_migrating_zk_broker {
+            return Err(ApiError::new(
+                ErrorCode::BrokerIdNotRegistered,
+                "Controller does not support registering ZK brokers.",
+            ));
+        }
+        if self.metadata_version().is_directory_assignment_supported() {
+            self.check_directories(request.broker_id.0, &request.log_dirs)?;
+        }
+        self.check_features(inputs.kraft_version, request)
+    }
+
+    /// Refuses a new incarnation while the session of the registered one still runs, unless
     /// `may_replace_early` allows it, as when the old process is known to be gone.
     fn check_no_other_incarnation(
         &self,
@@ -100,25 +116,34 @@ impl ControllerState {
         request: &BrokerRegistrationRequest,
         existing: Option<&BrokerRegistration>,
     ) -> Result<(), ApiError> {
-        let has_valid_session = |broker: &BrokerRegistration| {
-            let heartbeats = self.heartbeats.as_ref();
-            // A broker that was found dead is not fenced while a broker that shares an ISR or an ELR with it
-            // has shown no life. Its session is held that long, even after the timeout.
-            let is_held = || self.unfenced_dead().iter().any(|((id, _), _)| *id == broker.id);
-            (heartbeats.is_some_and(|it| it.has_valid_session(broker.id, broker.epoch, inputs.now_ms))
-                || is_held())
-                && !self.may_replace_early(inputs.now_ms, broker, request)
+        let Some(old) = existing else {
+            return Ok(());
         };
-        match existing {
-            Some(broker) if broker.incarnation_id != request.incarnation_id && has_valid_session(broker) => {
-                Err(ApiError::new(
-                    ErrorCode::DuplicateBrokerRegistration,
-                    "Another broker is registered with that broker id. If the broker was recently restarted this \
-                     should self-resolve once the heartbeat manager expires the broker's session.",
-                ))
-            }
-            Some(_) | None => Ok(()),
+        let is_other_incarnation = old.incarnation_id != request.incarnation_id;
+        if is_other_incarnation
+            && self.holds_session(old, inputs.now_ms)
+            && !self.may_replace_early(inputs.now_ms, old, request)
+        {
+            return Err(ApiError::new(
+                ErrorCode::DuplicateBrokerRegistration,
+                "Another broker is registered with that broker id. If the broker was recently restarted this \
+                 should self-resolve once the heartbeat manager expires the broker's session.",
+            ));
         }
+        Ok(())
+    }
+
+    /// True until the broker's session times out. A broker that probes have found dead holds its session
+    /// until it is fenced, which may be later. The fencing waits until the brokers that share an ISR or an
+    /// ELR with the dead one have shown that they are alive.
+    fn holds_session(&self, broker: &BrokerRegistration, now_ms: i64) -> bool {
+        if let Some(heartbeats) = &self.heartbeats
+            && heartbeats.has_valid_session(broker.id, broker.epoch, now_ms)
+        {
+            return true;
+        }
+        let dead = self.unfenced_dead();
+        dead.iter().any(|((id, _epoch), _death)| *id == broker.id)
     }
 
     fn check_directories(&self, broker_id: i32, directories: &[Uuid]) -> Result<(), ApiError> {
@@ -133,13 +158,8 @@ impl ControllerState {
             return invalid("Duplicate directory ID in request".to_owned());
         }
         let mut owners: HashMap<Uuid, &BrokerRegistration> = HashMap::new();
-        for broker in self
-            .image()
-            .cluster
-            .brokers
-            .values()
-            .filter(|broker| broker.id != broker_id)
-        {
+        let brokers = self.image().cluster.brokers.values();
+        for broker in brokers.filter(|broker| broker.id != broker_id) {
             for directory in &broker.directories {
                 owners.entry(*directory).or_insert(broker);
             }
@@ -163,6 +183,7 @@ impl ControllerState {
         request: &BrokerRegistrationRequest,
     ) -> Result<(), ApiError> {
         let features = &self.image().features;
+        // The level of `kraft.version` comes from raft, and those of the other features from the image.
         let finalized = |name: &str| match name {
             KRAFT_VERSION => kraft_version,
             name => features.level(name),
@@ -219,6 +240,7 @@ impl ControllerState {
             want_shut_down: request.want_shut_down,
         };
         let has_leaderships = self.image().topics.has_leaderships(broker_id);
+        // Only the active controller tracks heartbeats.
         let states = self.heartbeats.as_ref().and_then(|heartbeats| {
             heartbeats.next_state(broker_id, report, register_offset, has_leaderships)
         });
@@ -264,7 +286,7 @@ impl ControllerState {
     ) {
         let version = self.metadata_version();
         if version.is_directory_assignment_supported() {
-            self.directories_offline(broker, &request.offline_log_dirs, records);
+            self.remove_failed_directories(broker, &request.offline_log_dirs, records);
         }
         if let Some(cordoned) = &request.cordoned_log_dirs
             && version.is_cordoned_log_dirs_supported()
@@ -275,13 +297,13 @@ impl ControllerState {
             if !is_known {
                 let mut record = registration_change(broker);
                 record.cordoned_log_dirs = Some(cordoned.clone());
-                // Version 3 of the record is the first with cordoned directories.
-                records.push((record.into(), 3));
+                records.push((record.into(), CHANGE_VERSION_WITH_CORDONED_LOG_DIRS));
             }
         }
     }
 
-    fn directories_offline(
+    /// Takes the replicas in failed directories out of their ISRs, and unregisters those directories.
+    fn remove_failed_directories(
         &self,
         broker: &BrokerRegistration,
         offline: &[Uuid],
@@ -299,13 +321,12 @@ impl ControllerState {
                 .is_some_and(|id| failed.contains(&id))
         });
         self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), partitions, records);
-        // No record is written if all directories have failed. An empty list in it means "no change", so each
-        // further heartbeat would write it again.
+        // The record lists the directories that remain, and an empty list means "no change". If all have
+        // failed it could not remove them, and would only be written again for each heartbeat.
         if !remaining.is_empty() {
             let mut record = registration_change(broker);
             record.log_dirs = remaining;
-            // Version 2 of the record is the first with directories.
-            records.push((record.into(), 2));
+            records.push((record.into(), CHANGE_VERSION_WITH_LOG_DIRS));
         }
     }
 

@@ -23,7 +23,8 @@ impl ControllerState {
         let broker = self.check_broker_epoch(request.broker_id.0, request.broker_epoch)?;
         let mut records = Vec::new();
         let (mut offline, mut leaderless) = (Vec::new(), Vec::new());
-        // Records the directory of one replica, and notes its partition for the updates at the end.
+        // Adds the record with the directory of one replica. If its partition may need another leader or ISR,
+        // it goes into `offline` or `leaderless`, which are dealt with at the end.
         let mut assign = |topic_id, index, directory| {
             let topic = self
                 .image()
@@ -51,19 +52,19 @@ impl ControllerState {
         };
         let mut response = AssignReplicasToDirsResponse::default();
         for directory in &request.directories {
-            let topics = directory.topics.iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|partition| {
-                    let error = assign(topic.topic_id, partition.partition_index, directory.id).err();
-                    PartitionData::default()
+            let mut of_directory = DirectoryData::default().with_id(directory.id);
+            for topic in &directory.topics {
+                let mut of_topic = TopicData::default().with_topic_id(topic.topic_id);
+                for partition in &topic.partitions {
+                    let outcome = assign(topic.topic_id, partition.partition_index, directory.id);
+                    let result = PartitionData::default()
                         .with_partition_index(partition.partition_index)
-                        .with_error_code(error.map_or(0, ErrorCode::code))
-                });
-                TopicData::default()
-                    .with_topic_id(topic.topic_id)
-                    .with_partitions(partitions.collect())
-            });
-            let result = DirectoryData::default().with_id(directory.id);
-            response.directories.push(result.with_topics(topics.collect()));
+                        .with_error_code(outcome.err().map_or(0, ErrorCode::code));
+                    of_topic.partitions.push(result);
+                }
+                of_directory.topics.push(of_topic);
+            }
+            response.directories.push(of_directory);
         }
         self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), offline, &mut records);
         // A replica that is back in an online directory may be the only one that can lead.

@@ -7,6 +7,7 @@
 //! longest. Early fencing must keep that order. A follower whose machine has lost power is silent and still
 //! unfenced; if its leader were fenced before it, it would be elected and waited for. So each *peer* of a
 //! dead broker, one that shares an ISR or an ELR with it, must first show life, or be found dead too.
+//! A heartbeat or a fetch of the metadata log shows life. Until then the peer is *silent*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +27,9 @@ impl ControllerState {
 
     /// The unfenced brokers in other processes that share an ISR or an ELR with this one.
     fn peers_of(&self, broker_id: i32) -> BTreeSet<i32> {
-        let shared = self.partitions_where(|it| it.isr.contains(&broker_id) || it.elr.contains(&broker_id));
+        let shared = self.partitions_where(|partition| {
+            partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id)
+        });
         let mut peers = BTreeSet::new();
         peers.extend(shared.flat_map(|(_, _, partition)| partition.isr.iter().chain(&partition.elr)));
         peers.retain(|id: &i32| {
@@ -37,15 +40,20 @@ impl ControllerState {
     }
 
     /// Notes that a broker was found dead, with `has_refused` if its machine refused connections. Returns
-    /// true if its peers now have to show life. Nothing changes if the broker is connected.
+    /// true if the death is news, and the fencing of the broker now waits for peers to show life. Nothing
+    /// changes if the broker is connected.
     pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) -> bool {
+        let (broker_id, _) = broker;
         let death = Death {
             has_refused,
-            silent_peers: self.peers_of(broker.0),
+            silent_peers: self.peers_of(broker_id),
         };
         let is_unfenced = self.is_unfenced(broker);
-        let heartbeats = self.heartbeats.as_mut();
-        heartbeats.is_some_and(|heartbeats| heartbeats.note_death(broker, death)) && is_unfenced
+        let Some(heartbeats) = &mut self.heartbeats else {
+            return false;
+        };
+        let waits_for_peers = heartbeats.note_death(broker, death);
+        waits_for_peers && is_unfenced
     }
 
     fn is_unfenced(&self, (id, epoch): BrokerIdAndEpoch) -> bool {
@@ -63,14 +71,18 @@ impl ControllerState {
     /// was heard from later. If brokers 1 and 2 share an ISR and 1 fell silent first, then 1 goes before 2.
     pub(in crate::controller) fn next_dead_broker(&self) -> Option<BrokerIdAndEpoch> {
         let dead = self.unfenced_dead();
-        (0..dead.len()).find_map(|place| {
-            let (broker, death) = dead[place];
-            let is_settled = |peer: &i32| {
-                self.image().cluster.alive_broker(*peer).is_none()
-                    || dead[place..].iter().any(|((id, _), _)| id == peer)
-            };
-            death.silent_peers.iter().all(is_settled).then_some(broker)
-        })
+        for (place, (broker, death)) in dead.iter().enumerate() {
+            let is_fenced = |peer: i32| self.image().cluster.alive_broker(peer).is_none();
+            let has_died_later = |peer: i32| dead[place..].iter().any(|((id, _), _)| *id == peer);
+            if death
+                .silent_peers
+                .iter()
+                .all(|&peer| is_fenced(peer) || has_died_later(peer))
+            {
+                return Some(*broker);
+            }
+        }
+        None
     }
 
     /// The registration that the request could replace early, if its process turns out to be gone.
@@ -81,11 +93,10 @@ impl ControllerState {
         now_ms: i64,
         request: &BrokerRegistrationRequest,
     ) -> Option<&Arc<BrokerRegistration>> {
-        let (old, heartbeats) = (
-            self.image().cluster.broker(request.broker_id.0)?,
-            self.heartbeats.as_ref()?,
-        );
-        // The new process is a kavka, has a directory of the old one, and the old one is not connected.
+        let old = self.image().cluster.broker(request.broker_id.0)?;
+        let heartbeats = self.heartbeats.as_ref()?;
+        // The new process is a kavka (which signs its incarnation id), it has a directory of the old one, and
+        // the old one is not connected.
         let looks_like_restart = incarnation::is_signed(request.incarnation_id)
             && request.log_dirs.iter().any(|id| old.has_online_directory(*id))
             && !heartbeats.may_be_connected((old.id, old.epoch), now_ms);
@@ -99,19 +110,41 @@ impl ControllerState {
         old: &BrokerRegistration,
         request: &BrokerRegistrationRequest,
     ) -> bool {
-        if !old.fenced {
-            // The former process of this node is dead, and without peers there is no order to keep.
-            // Only if this node is a clone can the old registration still be connected.
-            let heartbeats = self.heartbeats.as_ref();
-            return self.is_own_broker(old.id, request.incarnation_id)
-                && !heartbeats.is_some_and(|it| it.is_connected((old.id, old.epoch)))
-                && self.peers_of(old.id).is_empty();
+        if old.fenced {
+            self.may_replace_fenced(now_ms, old, request)
+        } else {
+            self.may_replace_unfenced(old, request)
         }
-        // A fenced registration gives way if its process has shut down cleanly, if its ports refuse
-        // connections and the request looks like its restart, or if the same process registers again.
+    }
+
+    /// Only the broker in this controller's own process may do this. That process is running, so its
+    /// predecessor on this node is dead. And without peers there is no order of fencing to keep.
+    fn may_replace_unfenced(&self, old: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
+        if !self.is_own_broker(old.id, request.incarnation_id) {
+            return false;
+        }
+        // If the old process is still connected, this node is a clone of it and not its successor.
+        if let Some(heartbeats) = &self.heartbeats
+            && heartbeats.is_connected((old.id, old.epoch))
+        {
+            return false;
+        }
+        self.peers_of(old.id).is_empty()
+    }
+
+    /// A fenced registration gives way if its process has shut down cleanly, if its ports refuse connections
+    /// and the request looks like its restart, or if the same process registers again.
+    fn may_replace_fenced(
+        &self,
+        now_ms: i64,
+        old: &BrokerRegistration,
+        request: &BrokerRegistrationRequest,
+    ) -> bool {
         let mut dead = self.heartbeats.iter().flat_map(|heartbeats| heartbeats.dead());
         let has_refused = dead.any(|(broker, death)| broker == (old.id, old.epoch) && death.has_refused);
-        // A process writes its epoch into `.kafka_cleanshutdown` as its last act.
+        // A process writes its epoch into `.kafka_cleanshutdown` as its last act. A successor that can name
+        // that epoch thus shows that the old process has ended. Switching fast failover off forbids early
+        // registration, even after a clean shutdown.
         let has_shut_down =
             request.previous_broker_epoch == old.epoch && self.static_config().kavka_fast_failover_enable;
         has_shut_down

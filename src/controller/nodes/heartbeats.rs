@@ -12,8 +12,9 @@
 //!
 //! Unlike in Apache Kafka, a broker can be fenced before its session expires. It is *found dead* if it has no
 //! connection to this controller and its listeners accept none. Its *silent peers* are the brokers that share
-//! an ISR or an ELR with it and have shown no life since. Its fencing waits for them, or one that has died
-//! earlier could be elected in its place.
+//! an ISR or an ELR with it and have shown no life since it was found dead. The controller fences the dead
+//! broker only once each of those peers has shown life, is fenced, or is known to have died later. Otherwise
+//! a peer that has died even earlier could be elected in the dead broker's place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,8 @@ pub type BrokerIdAndEpoch = (i32, i64);
 
 /// How long a new active controller waits for a live broker before it lets another process take its place.
 const RECONNECT_GRACE_MS: i64 = 250;
+/// The metadata offset of a broker that has not reported one since it registered.
+const UNKNOWN_OFFSET: i64 = -1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SessionConnection {
@@ -95,12 +98,12 @@ impl Heartbeats {
         }
     }
 
-    /// Starts to track a broker, but gives it no session. Its offset is -1 until its next heartbeat, unless
-    /// it is known already and only its fencing changes.
+    /// Starts to track a broker, but gives it no session. Its metadata offset is unknown until its next
+    /// heartbeat. Only a broker that is tracked already, and whose fencing changes, keeps its offset.
     pub fn register(&mut self, broker_id: i32, fenced: bool) {
         let metadata_offset = match self.brokers.get(&broker_id) {
             Some(broker) if broker.fenced != fenced => broker.metadata_offset,
-            Some(_) | None => -1,
+            Some(_) | None => UNKNOWN_OFFSET,
         };
         self.touch(broker_id, fenced, metadata_offset);
     }
@@ -108,8 +111,10 @@ impl Heartbeats {
     /// Forgets a broker. Of its sessions, only those that were found dead end here. The others expire.
     pub fn remove(&mut self, broker_id: i32) {
         self.brokers.remove(&broker_id);
-        self.sessions
-            .retain(|(id, _), session| *id != broker_id || session.death.is_none());
+        self.sessions.retain(|(id, _), session| {
+            let ends = *id == broker_id && session.death.is_some();
+            !ends
+        });
     }
 
     /// Records the result of a heartbeat.
@@ -153,8 +158,8 @@ impl Heartbeats {
         self.note_life(broker_id);
     }
 
-    /// Counts a fetch of the metadata log as a sign of life. A fetch has no broker epoch, so it may come from
-    /// the next process of a broker whose heartbeats have stopped.
+    /// Counts a fetch of the metadata log as a sign of life, but only while the broker's latest session is
+    /// connected. A fetch has no broker epoch, so otherwise it might come from the broker's next process.
     pub(in crate::controller) fn note_fetch(&mut self, broker_id: i32) {
         let mut sessions = self.sessions.range((broker_id, i64::MIN)..=(broker_id, i64::MAX));
         let latest = sessions.next_back();
@@ -163,8 +168,13 @@ impl Heartbeats {
         }
     }
 
+    /// No dead broker has to wait for this one any longer.
     fn note_life(&mut self, broker_id: i32) {
-        for death in self.sessions.values_mut().filter_map(|it| it.death.as_mut()) {
+        for death in self
+            .sessions
+            .values_mut()
+            .filter_map(|session| session.death.as_mut())
+        {
             death.silent_peers.remove(&broker_id);
         }
     }
@@ -172,23 +182,29 @@ impl Heartbeats {
     /// Stores the death in the broker's session, unless the broker is connected. Returns true if the death is
     /// new and has silent peers to wait for.
     pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, death: Death) -> bool {
-        let session = self.sessions.get_mut(&broker);
-        match session.filter(|session| session.connection != SessionConnection::Open) {
-            Some(BrokerSession {
-                death: Some(known), ..
-            }) => known.has_refused |= death.has_refused,
-            Some(session) => return !session.death.insert(death).silent_peers.is_empty(),
-            None => {}
+        let Some(session) = self.sessions.get_mut(&broker) else {
+            return false;
+        };
+        if session.connection == SessionConnection::Open {
+            return false;
         }
-        false
+        if let Some(known) = &mut session.death {
+            known.has_refused |= death.has_refused;
+            return false;
+        }
+        let has_silent_peers = !death.silent_peers.is_empty();
+        session.death = Some(death);
+        has_silent_peers
     }
 
     /// The brokers that were found dead, in the order of their last contacts.
     pub(in crate::controller) fn dead(&self) -> impl Iterator<Item = (BrokerIdAndEpoch, &Death)> {
-        let sessions = self.sessions.iter();
-        let found =
-            sessions.filter_map(|(broker, it)| Some((it.last_contact_ms, *broker, it.death.as_ref()?)));
-        let mut dead: Vec<_> = found.collect();
+        let mut dead = Vec::new();
+        for (broker, session) in &self.sessions {
+            if let Some(death) = &session.death {
+                dead.push((session.last_contact_ms, *broker, death));
+            }
+        }
         dead.stable_sort_by_key(|(last_contact_ms, ..)| *last_contact_ms);
         dead.into_iter().map(|(_, broker, death)| (broker, death))
     }
@@ -249,18 +265,21 @@ impl Heartbeats {
     /// that was found dead but is still unfenced is passed over: it waits for a silent peer, which must be
     /// fenced first even if its last heartbeat happened to be the later one.
     pub fn first_expired(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
-        let is_unfenced = |id| self.brokers.get(id).is_some_and(|broker| !broker.fenced);
-        let all = self.sessions.iter();
-        let sessions = all.filter(|((id, _), session)| session.death.is_none() || !is_unfenced(id));
+        let is_unfenced = |id: i32| self.brokers.get(&id).is_some_and(|broker| !broker.fenced);
+        let sessions = self.sessions.iter().filter(|((id, _), session)| {
+            let waits_for_peers = session.death.is_some() && is_unfenced(*id);
+            !waits_for_peers
+        });
         let (&(id, epoch), _) = sessions.min_by_key(|(_, session)| session.last_contact_ms)?;
-        (!self.has_valid_session(id, epoch, now_ms)).then_some((id, epoch))
+        let has_expired = !self.has_valid_session(id, epoch, now_ms);
+        has_expired.then_some((id, epoch))
     }
 
     pub fn end_session(&mut self, broker: BrokerIdAndEpoch) {
         self.sessions.remove(&broker);
     }
 
-    /// The lowest offset that any active broker has read up to.
+    /// The lowest metadata offset among the *active* brokers, which are neither fenced nor shutting down.
     fn lowest_active_offset(&self) -> i64 {
         self.brokers
             .values()
@@ -290,13 +309,10 @@ impl Heartbeats {
     ) -> Option<(BrokerControlState, BrokerControlState)> {
         let broker = self.brokers.get(&broker_id)?;
         let current = Self::current_state(broker);
+        let has_caught_up = report.current_metadata_offset >= register_broker_record_offset;
         let next = match current {
             BrokerControlState::Fenced if report.want_shut_down => BrokerControlState::ShutdownNow,
-            BrokerControlState::Fenced
-                if !report.want_fence && report.current_metadata_offset >= register_broker_record_offset =>
-            {
-                BrokerControlState::Unfenced
-            }
+            BrokerControlState::Fenced if has_caught_up && !report.want_fence => BrokerControlState::Unfenced,
             BrokerControlState::Fenced => BrokerControlState::Fenced,
             BrokerControlState::Unfenced => match (report.want_fence, report.want_shut_down) {
                 (true, true) => BrokerControlState::ShutdownNow,
@@ -306,11 +322,11 @@ impl Heartbeats {
                 (false, false) => BrokerControlState::Unfenced,
             },
             BrokerControlState::ControlledShutdown => {
-                // All active brokers have read the records that moved this broker's leaderships.
-                let reached = broker
+                // True once all active brokers have read the records that moved this broker's leaderships.
+                let is_known_to_all = broker
                     .controlled_shutdown_offset
                     .is_some_and(|offset| offset <= self.lowest_active_offset());
-                if !has_leaderships && reached {
+                if !has_leaderships && is_known_to_all {
                     BrokerControlState::ShutdownNow
                 } else {
                     BrokerControlState::ControlledShutdown

@@ -7,9 +7,10 @@
 //! 2. None of its listeners accepts a connection at the address where it once did. Advertised addresses need
 //!    not be reachable from controllers, so every controller, also a standby, tries them when the broker is
 //!    unfenced. If none is reachable, only the session timeout applies.
-//! 3. Another node, if there is one, accepts a connection before and after that probe.
+//! 3. Another node (a *witness*), if there is one, accepts a connection before and after that probe.
 //!
-//! The registration of a new process takes the place of the third sign, if the old listeners refuse.
+//! No witness is needed if a new process wants to register with the broker's id, and all the old listeners
+//! refuse connections.
 //!
 //! A broker that is found dead may still be alive, and it leaves the ISR earlier than in Apache Kafka. That
 //! is safe only if the controller compares the replicas' logs when none is known to be complete. So the
@@ -40,9 +41,13 @@ use crate::protocol::messages::BrokerRegistrationRequest;
 use crate::raft::VoterSet;
 use crate::stable_sort::StableSort;
 
-/// Once one listener has accepted, the others are tried this often in all.
+/// After this many rounds of probes, the controller gives up on the listeners that have not accepted, as soon
+/// as another listener of the broker has.
 const LEARNING_ROUNDS: usize = 8;
-/// A witness is the other node of the third sign.
+/// The pauses between the rounds that learn addresses grow from 50 ms to a minute.
+const LEARNING_BACKOFF: Backoff = Backoff::new(50, 60_000);
+/// The pauses between the probes of a disconnected broker grow from 2 ms to 250 ms.
+const SUSPECT_BACKOFF: Backoff = Backoff::new(2, 250);
 const WITNESSES_MAX: usize = 3;
 /// A registration waits this long for the fencing of the old process. After that, the broker asks again.
 const FENCING_PATIENCE: Duration = Duration::from_millis(500);
@@ -55,7 +60,8 @@ pub struct HeartbeatConnection {
     pub(in crate::controller) events: mpsc::Sender<ControllerEvent>,
 }
 
-// The released type has this trait. The lock's value is only ever replaced whole, so a panic cannot tear it.
+// This trait is part of the type's public API, and the mutex would take it away. The value in the mutex is
+// only ever replaced whole, so a panic cannot leave it half changed.
 impl std::panic::RefUnwindSafe for HeartbeatConnection {}
 
 impl Drop for HeartbeatConnection {
@@ -69,6 +75,17 @@ impl Drop for HeartbeatConnection {
     }
 }
 
+/// What the probes of all listeners of a broker have shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ListenerFinding {
+    /// One has accepted or could not be probed, or there was no address to probe.
+    MayBeAlive,
+    /// All have refused, so the machine is up and the process is gone.
+    AllRefuse,
+    /// None has accepted, and at least one has not answered at all.
+    Unreachable,
+}
+
 pub(in crate::controller) struct Liveness {
     config: Arc<KafkaConfig>,
     connector: Connector,
@@ -77,14 +94,17 @@ pub(in crate::controller) struct Liveness {
     /// that none did in `LEARNING_ROUNDS` rounds, so a refusal says nothing. Without an entry, nothing is
     /// known yet.
     reached: Mutex<BTreeMap<BrokerIdAndEpoch, Vec<Address>>>,
-    /// This node closes the connections itself.
+    /// True once this node is stopping. It then closes connections itself, so a closed one is no evidence.
     is_stopping: AtomicBool,
 }
 
-/// Beside other listeners, one on `localhost` is meant for the clients of a published port. From here it
-/// would lead to this node instead.
+/// The advertised addresses to probe. Those on `localhost` are left out if the broker has others. They are
+/// meant for clients that come through a published port, and from here they would lead to this node instead.
 pub(super) fn listeners_of(broker: &BrokerRegistration) -> Vec<Address> {
-    let all = broker.listeners.iter().map(|it| Address::new(&*it.host, it.port));
+    let all = broker
+        .listeners
+        .iter()
+        .map(|listener| Address::new(&*listener.host, listener.port));
     let (local, others): (Vec<_>, Vec<_>) = all.partition(|Address { host, .. }| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     });
@@ -96,7 +116,7 @@ impl Liveness {
         let compares_logs = |id| {
             let registered = image.cluster.controllers.get(&id);
             id == self.config.node_id
-                || registered.is_some_and(|it| incarnation::is_signed(it.incarnation_id))
+                || registered.is_some_and(|voter| incarnation::is_signed(voter.incarnation_id))
         };
         self.config.kavka_fast_failover_enable
             && !self.is_stopping.load(Ordering::Acquire)
@@ -110,29 +130,36 @@ impl Liveness {
     /// Probes the broker's listeners while it is alive, and notes in `reached` those that accept.
     async fn learn_addresses(&self, broker: &BrokerRegistration) {
         let key = (broker.id, broker.epoch);
-        let mut untried = listeners_of(broker);
-        // An Apache Kafka broker opens its ports only after it has been unfenced.
-        let mut backoff = Backoff::new(50, 60_000);
+        let mut unreached = listeners_of(broker);
+        // An Apache Kafka broker opens its ports only after it has been unfenced, so one round is too few.
+        let mut backoff = LEARNING_BACKOFF;
         for round in 1.. {
-            for listener in std::mem::take(&mut untried) {
+            for listener in std::mem::take(&mut unreached) {
                 match self.connector.probe(&listener).await {
-                    Probe::Accepted(address) => {
-                        let mut reached = self.reached.lock();
-                        let known = reached.entry(key).or_default();
-                        known.retain(|other| *other != address);
-                        known.push(address);
-                    }
-                    Probe::Refused | Probe::Silent | Probe::Unknown => untried.push(listener),
+                    Probe::Accepted(address) => self.note_reached(key, address),
+                    Probe::Refused | Probe::Silent | Probe::Unknown => unreached.push(listener),
                 }
             }
-            // This also leaves the empty list in `reached` for a broker that is out of reach.
-            let has_tried_enough =
-                round >= LEARNING_ROUNDS && !self.reached.lock().entry(key).or_default().is_empty();
-            if untried.is_empty() || has_tried_enough {
+            if round >= LEARNING_ROUNDS {
+                let mut reached = self.reached.lock();
+                // A broker that is out of reach gets its empty list here, and is still probed further.
+                let known = reached.entry(key).or_default();
+                if !known.is_empty() {
+                    return;
+                }
+            }
+            if unreached.is_empty() {
                 return;
             }
             sleep(backoff.next_delay()).await;
         }
+    }
+
+    fn note_reached(&self, broker: BrokerIdAndEpoch, address: Address) {
+        let mut reached = self.reached.lock();
+        let known = reached.entry(broker).or_default();
+        known.retain(|other| *other != address);
+        known.push(address);
     }
 
     /// The addresses of the nodes that are probed to see whether this node's network works. Other brokers are
@@ -141,7 +168,7 @@ impl Liveness {
         let brokers = status.image.cluster.brokers.values();
         let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
         let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
-        // Connected brokers come first.
+        // Connected brokers come first, because `false` sorts before `true`.
         others.stable_sort_by_key(|key| status.disconnected_brokers.contains(key));
         let of_brokers = others
             .into_iter()
@@ -155,7 +182,9 @@ impl Liveness {
             .ids()
             .filter(|id| ![suspect, self.config.node_id].contains(id));
         let endpoints = others.filter_map(|id| voters.endpoints(id).first());
-        endpoints.map(|it| Address::new(&*it.host, it.port)).collect()
+        endpoints
+            .map(|endpoint| Address::new(&*endpoint.host, endpoint.port))
+            .collect()
     }
 
     fn probe_all(&self, addresses: Vec<Address>) -> JoinSet<Probe> {
@@ -166,6 +195,7 @@ impl Liveness {
         probes.collect()
     }
 
+    /// True if a witness accepts a connection, or if there is no witness to ask.
     async fn does_network_work(&self, witnesses: &[Address]) -> bool {
         let mut probes = self.probe_all(witnesses.to_vec());
         while let Some(probe) = probes.join_next().await {
@@ -176,21 +206,25 @@ impl Liveness {
         witnesses.is_empty()
     }
 
-    /// Returns `None` unless all addresses fail, and otherwise whether all of them have refused.
-    async fn do_all_fail(&self, addresses: Vec<Address>) -> Option<bool> {
-        let mut have_refused = (!addresses.is_empty()).then_some(true)?;
+    async fn probe_listeners(&self, addresses: Vec<Address>) -> ListenerFinding {
+        if addresses.is_empty() {
+            return ListenerFinding::MayBeAlive;
+        }
+        let mut finding = ListenerFinding::AllRefuse;
         let mut probes = self.probe_all(addresses);
         while let Some(probe) = probes.join_next().await {
-            match probe.ok()? {
-                Probe::Refused => {}
-                Probe::Silent => have_refused = false,
-                Probe::Accepted(_) | Probe::Unknown => return None,
+            match probe {
+                Ok(Probe::Refused) => {}
+                Ok(Probe::Silent) => finding = ListenerFinding::Unreachable,
+                Ok(Probe::Accepted(_) | Probe::Unknown) | Err(_) => return ListenerFinding::MayBeAlive,
             }
         }
-        Some(have_refused)
+        finding
     }
 
-    /// Returns `None` unless the broker is dead, and otherwise whether its listeners have refused.
+    /// Checks the conditions 2 and 3 at the top of this file. Returns `None` if the broker may be alive, and
+    /// `Some(has_refused)` if it is dead. `has_refused` is true if all its listeners have refused, and false
+    /// if one has not answered at all.
     pub(in crate::controller) async fn find_dead(
         &self,
         broker: BrokerIdAndEpoch,
@@ -200,8 +234,11 @@ impl Liveness {
         if addresses.is_empty() || !self.does_network_work(witnesses).await {
             return None;
         }
-        let has_refused = self.do_all_fail(addresses).await?;
-        self.does_network_work(witnesses).await.then_some(has_refused)
+        let finding = self.probe_listeners(addresses).await;
+        if finding == ListenerFinding::MayBeAlive || !self.does_network_work(witnesses).await {
+            return None;
+        }
+        Some(finding == ListenerFinding::AllRefuse)
     }
 }
 
@@ -223,6 +260,7 @@ impl ControllerService {
                 is_stopping: AtomicBool::new(false),
             })
         }));
+        // This makes the loop begin with the present status.
         self.status.mark_changed();
         async move {
             let mut tasks = JoinSet::new();
@@ -232,13 +270,17 @@ impl ControllerService {
                 // A broker that is still unfenced keeps its watcher. Those left in `previous` are stopped.
                 let mut previous = std::mem::take(&mut watchers);
                 let brokers = cluster.brokers.values();
-                for broker in brokers.filter(|broker| !broker.fenced && broker.id != liveness.config.node_id)
-                {
+                let watched = brokers.filter(|broker| !broker.fenced && broker.id != liveness.config.node_id);
+                for broker in watched {
                     let key = (broker.id, broker.epoch);
-                    let start = || tasks.spawn(self.clone().watch_broker(liveness.clone(), broker.clone()));
-                    watchers.insert(key, previous.remove(&key).unwrap_or_else(start));
+                    let watcher = match previous.remove(&key) {
+                        Some(running) => running,
+                        None => tasks.spawn(self.clone().watch_broker(liveness.clone(), broker.clone())),
+                    };
+                    watchers.insert(key, watcher);
                 }
                 previous.values().for_each(AbortHandle::abort);
+                // The tasks that have ended are freed, and so are the addresses of past registrations.
                 while tasks.try_join_next().is_some() {}
                 let mut reached = liveness.reached.lock();
                 reached.retain(|(id, epoch), _| cluster.broker_epoch(*id) == Some(*epoch));
@@ -253,6 +295,7 @@ impl ControllerService {
         }
     }
 
+    /// Learns the addresses of one broker, and probes them for as long as it is disconnected.
     async fn watch_broker(mut self, liveness: Arc<Liveness>, broker: Arc<BrokerRegistration>) {
         let key = (broker.id, broker.epoch);
         let is_suspect =
@@ -260,8 +303,12 @@ impl ControllerService {
         let watching = async {
             while self.status.wait_for(is_suspect).await.is_ok() {
                 // A dying process closes its sockets one by one, so the first attempt may still succeed.
-                let mut backoff = Backoff::new(2, 250);
-                while let Some(status) = Some(self.current_status()).filter(is_suspect) {
+                let mut backoff = SUSPECT_BACKOFF;
+                loop {
+                    let status = self.current_status();
+                    if !is_suspect(&status) {
+                        break;
+                    }
                     let witnesses = liveness.witnesses(broker.id, &status);
                     if liveness.may_fence_early(&status.image)
                         && let Some(has_refused) = liveness.find_dead(key, &witnesses).await
@@ -281,12 +328,15 @@ impl ControllerService {
 
     /// Tries to end the session that keeps a restarted broker from registering. Returns true if it may have.
     pub(in crate::controller) async fn end_session_for(&self, request: &BrokerRegistrationRequest) -> bool {
-        let liveness = self.liveness.get();
-        let Some(liveness) = liveness.filter(|it| it.may_fence_early(&self.current_status().image)) else {
+        let Some(liveness) = self.liveness.get() else {
             return false;
         };
+        if !liveness.may_fence_early(&self.current_status().image) {
+            return false;
+        }
         let (request, context) = (request.clone(), ControllerContext::internal());
-        // This decision writes nothing. It only looks up the old registration.
+        // This runs in the controller's task, but writes no record. It only looks up the old registration,
+        // and whether the new process is the one that this controller runs in.
         let found = self.submit(&context, move |state, inputs| {
             let is_own = state.is_own_broker(request.broker_id.0, request.incarnation_id);
             let old = state.restarted_broker(inputs.now_ms, &request);
@@ -299,15 +349,16 @@ impl ControllerService {
             return false;
         };
         let key = (old.id, old.epoch);
-        // After a restart of the whole cluster, no controller has ever reached the old process.
+        // After a restart of the whole cluster, no controller has ever reached the old process. Its
+        // advertised addresses are probed then.
         let reached = liveness.reached.lock().get(&key).cloned();
         let addresses = reached.unwrap_or_else(|| listeners_of(&old));
         // Every old address must refuse. The former process of this very node needs no probe.
-        if !is_own && liveness.do_all_fail(addresses).await != Some(true) {
+        if !is_own && liveness.probe_listeners(addresses).await != ListenerFinding::AllRefuse {
             return false;
         }
-        // `true` says that its listeners have refused, and were not merely silent.
-        self.tell(move |worker| worker.note_death(key, true)).await;
+        let has_refused = true;
+        self.tell(move |worker| worker.note_death(key, has_refused)).await;
         let mut status = self.status.clone();
         let fenced = status.wait_for(|status| status.image.cluster.alive_broker(old.id).is_none());
         timeout(FENCING_PATIENCE, fenced).await.is_ok()

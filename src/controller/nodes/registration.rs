@@ -10,6 +10,8 @@ use crate::controller::runtime::service::ControllerService;
 use crate::protocol::ApiKey;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const BACKOFF_MIN_MS: i64 = 100;
+const BACKOFF_MAX_MS: i64 = 5000;
 
 impl ControllerService {
     /// Sends the registration whenever the metadata log lacks it, until the controller shuts down.
@@ -17,7 +19,7 @@ impl ControllerService {
         let Some(request) = self.own_registration.clone() else {
             return;
         };
-        let mut backoff = Backoff::new(100, 5000);
+        let mut backoff = Backoff::new(BACKOFF_MIN_MS, BACKOFF_MAX_MS);
         // `has_changed` fails only when the controller's task has ended.
         while self.status.has_changed().is_ok() {
             if !needs_registration(&self.status.borrow_and_update().image, &request) {
@@ -28,9 +30,10 @@ impl ControllerService {
             let active = channel.active_controller().borrow().clone();
             if active.is_some_and(|node| node.id != request.controller_id) {
                 let response = channel.send(REQUEST_TIMEOUT, |_| (*request).clone()).await;
-                let error_code = response
-                    .map(|response| response.error_code)
-                    .inspect(|code| warn_if_denied(ApiKey::ControllerRegistration, *code));
+                let error_code = response.map(|response| response.error_code);
+                if let Ok(code) = &error_code {
+                    warn_if_denied(ApiKey::ControllerRegistration, *code);
+                }
                 tracing::debug!(?error_code, "controller: sent this node's registration");
             }
             tokio::time::sleep(backoff.next_delay()).await;

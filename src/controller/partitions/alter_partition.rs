@@ -25,18 +25,21 @@ impl ControllerState {
             .check_broker_epoch(request.broker_id.0, request.broker_epoch)?
             .id;
         let mut records = Vec::new();
+        // A request may name a partition twice. The second change must then see the first.
         let mut changed = PendingChanges::default();
         let mut response = AlterPartitionResponse::default();
         for requested in &request.topics {
             let topic = self.image().topics.by_id(requested.topic_id);
             let mut results = TopicData::default().with_topic_id(requested.topic_id);
             for proposal in &requested.partitions {
-                let altered = topic
-                    .ok_or(ErrorCode::UnknownTopicId)
-                    .and_then(|topic| self.alter_isr(leader, topic, proposal, &mut changed, &mut records));
+                let altered = match topic {
+                    Some(topic) => self.alter_isr(leader, topic, proposal, &mut changed, &mut records),
+                    None => Err(ErrorCode::UnknownTopicId),
+                };
                 let result = match altered {
                     Ok(result) => result,
-                    // Kafka fails the whole request if a recovery state has an unknown value.
+                    // This code means that a recovery state has an unknown value. Kafka then fails the whole
+                    // request.
                     Err(code @ ErrorCode::UnknownServerError) => return Err(code.into()),
                     Err(code) => PartitionData::default().with_error_code(code.code()),
                 };
@@ -128,21 +131,22 @@ impl ControllerState {
         {
             return Err(ErrorCode::InvalidRequest);
         }
-        // With another broker epoch, it was an earlier process that caught up. The present one may have lost
-        // records (KIP-903).
-        let is_eligible = |(id, epoch): (i32, i64)| {
-            let broker = self.image().cluster.broker(id);
-            broker.is_some_and(|broker| {
-                broker.is_active() && [UNKNOWN_BROKER_EPOCH, broker.epoch].contains(&epoch)
-            })
-        };
         // Unlike Kafka, a replica whose directory is lost may not join: it may be about to truncate its log.
         let joins_while_lost =
             |id: &i32| !partition.isr.contains(id) && partition.directory_of(*id) == Some(directory_id::LOST);
-        if !members.all(is_eligible) || isr.iter().any(joins_while_lost) {
+        if !members.all(|(id, epoch)| self.may_be_in_isr(id, epoch)) || isr.iter().any(joins_while_lost) {
             return Err(ErrorCode::IneligibleReplica);
         }
         Ok((isr, recovery_state))
+    }
+
+    /// The broker must be neither fenced nor shutting down, and must still have the broker epoch under which
+    /// the leader saw it catch up. Otherwise it has restarted since, and may have lost records (KIP-903).
+    fn may_be_in_isr(&self, broker_id: i32, seen_epoch: i64) -> bool {
+        let Some(broker) = self.image().cluster.broker(broker_id) else {
+            return false;
+        };
+        broker.is_active() && (seen_epoch == UNKNOWN_BROKER_EPOCH || seen_epoch == broker.epoch)
     }
 }
 

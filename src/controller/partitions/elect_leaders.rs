@@ -25,21 +25,10 @@ impl ControllerState {
                 ));
             }
         };
-        let requested: Vec<(&str, Vec<i32>)> = match &request.topic_partitions {
-            Some(topics) => topics
-                .iter()
-                .map(|topic| (topic.topic.as_str(), topic.partitions.clone()))
-                .collect(),
-            None => {
-                let topics = self.image().topics.sorted_by_name().into_iter();
-                topics
-                    .map(|topic| (&*topic.name, topic.partitions.keys().copied().collect()))
-                    .collect()
-            }
-        };
+        let is_for_all = request.topic_partitions.is_none();
         let mut records = Vec::new();
         let mut response = ElectLeadersResponse::default();
-        for (name, indexes) in requested {
+        for (name, indexes) in self.partitions_to_elect(request) {
             let mut results = ReplicaElectionResult::default().with_topic(TopicName(text(name)));
             for index in indexes {
                 let mut result = PartitionResult::default()
@@ -48,12 +37,7 @@ impl ControllerState {
                 match self.elect_leader(name, index, election) {
                     Ok(record) => records.push(record),
                     // A request for all partitions leaves out those that need no election.
-                    Err(error)
-                        if error.code == ErrorCode::ElectionNotNeeded
-                            && request.topic_partitions.is_none() =>
-                    {
-                        continue;
-                    }
+                    Err(error) if is_for_all && error.code == ErrorCode::ElectionNotNeeded => continue,
                     Err(error) => {
                         result.error_code = error.code.code();
                         result.error_message = error.message.map(text);
@@ -65,6 +49,22 @@ impl ControllerState {
             response.replica_election_results.push(results);
         }
         Ok(ControllerResult::of(records, response))
+    }
+
+    /// The topics that the request names, or else all, each with the indexes of its partitions.
+    fn partitions_to_elect<'a>(&'a self, request: &'a ElectLeadersRequest) -> Vec<(&'a str, Vec<i32>)> {
+        match &request.topic_partitions {
+            Some(topics) => topics
+                .iter()
+                .map(|topic| (topic.topic.as_str(), topic.partitions.clone()))
+                .collect(),
+            None => {
+                let topics = self.image().topics.sorted_by_name().into_iter();
+                topics
+                    .map(|topic| (&*topic.name, topic.partitions.keys().copied().collect()))
+                    .collect()
+            }
+        }
     }
 
     fn elect_leader(&self, name: &str, index: i32, election: Election) -> Result<VersionedRecord, ApiError> {
@@ -94,5 +94,9 @@ impl ControllerState {
 
 /// Cuts off a name that is too long to be a topic's, because the response repeats it for every partition.
 pub(super) fn name_in_message(name: &str) -> &str {
-    name.char_indices().nth(256).map_or(name, |(end, _)| &name[..end])
+    const CHARS_MAX: usize = 256;
+    match name.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => &name[..end],
+        None => name,
+    }
 }

@@ -18,6 +18,11 @@ use crate::protocol::records::metadata::{
 };
 use crate::raft::VersionedRecord;
 
+/// Values of the fields of a BrokerRegistrationChangeRecord, in which 0 changes nothing.
+const FENCE: i8 = 1;
+const UNFENCE: i8 = -1;
+const ENTER_CONTROLLED_SHUTDOWN: i8 = 1;
+
 /// A topic, the index of one of its partitions, and that partition's state.
 pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistration);
 
@@ -25,40 +30,44 @@ pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistrati
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::controller) enum BrokerChange {
     None,
-    /// No broker changes, and an unclean election goes by the reports of logs that have arrived so far. This
-    /// is for ElectLeaders and the periodic elections.
+    /// No broker changes, but the election is *forced*: an unclean one does not wait for further reports of
+    /// logs, and goes by those that have arrived. This is for ElectLeaders and the periodic elections.
     NoneAndForced,
     /// The broker may lead again.
     Returns(i32),
-    /// The broker leaves the ISR, but stays an eligible leader.
+    /// The broker leaves the ISR, but may stay an eligible leader replica (ELR).
     Leaves(i32),
     /// The broker may have lost records, so it is not an eligible leader either.
     LeavesUncleanly(i32),
 }
 
 /// The partitions that a decision has already changed. A second change must build on the first.
+/// The key is the topic id and the partition index.
 #[derive(Default)]
 pub(super) struct PendingChanges(BTreeMap<(Uuid, i32), PartitionRegistration>);
 
 impl PendingChanges {
+    fn get(&self, topic: &TopicImage, index: i32) -> Option<&PartitionRegistration> {
+        self.0.get(&(topic.id, index))
+    }
+
+    /// The partition with its pending changes, if it has any, and otherwise as the image has it.
     pub fn current<'a>(&'a self, topic: &'a TopicImage, index: i32) -> Option<&'a PartitionRegistration> {
-        self.0
-            .get(&(topic.id, index))
+        self.get(topic, index)
             .or_else(|| topic.partitions.get(&index).map(|partition| &**partition))
     }
 
     pub fn apply(&mut self, topic: &TopicImage, record: &PartitionChangeRecord) {
         // A record that cannot be merged fails the whole decision when its batch is prepared.
-        if let Some(Ok(merged)) = self
-            .current(topic, record.partition_id)
-            .map(|current| current.merge(record))
+        if let Some(current) = self.current(topic, record.partition_id)
+            && let Ok(merged) = current.merge(record)
         {
             self.0.insert((topic.id, record.partition_id), merged);
         }
     }
 }
 
-/// A record that changes nothing yet.
+/// A record for this registration that changes nothing yet. The caller sets the fields that it changes.
 pub(in crate::controller) fn registration_change(
     broker: &BrokerRegistration,
 ) -> BrokerRegistrationChangeRecord {
@@ -105,13 +114,15 @@ impl ControllerState {
         edit: impl FnOnce(PartitionChangeBuilder<'_>) -> PartitionChangeBuilder<'_>,
     ) -> Option<(PartitionChangeRecord, i16)> {
         let is_acceptable_leader = |id: i32| {
-            let replica = self.image().cluster.broker(id).zip(partition.directory_of(id));
-            replica.is_some_and(|(broker, directory)| {
-                change != BrokerChange::Leaves(id)
-                    && change != BrokerChange::LeavesUncleanly(id)
-                    && (broker.is_active() || change == BrokerChange::Returns(id))
-                    && broker.may_serve_from(directory)
-            })
+            let (Some(broker), Some(directory)) =
+                (self.image().cluster.broker(id), partition.directory_of(id))
+            else {
+                return false;
+            };
+            let is_leaving =
+                change == BrokerChange::Leaves(id) || change == BrokerChange::LeavesUncleanly(id);
+            let will_be_active = broker.is_active() || change == BrokerChange::Returns(id);
+            !is_leaving && will_be_active && broker.may_serve_from(directory)
         };
         let context = PartitionChangeContext {
             is_acceptable_leader: &is_acceptable_leader,
@@ -123,7 +134,8 @@ impl ControllerState {
         let is_forced = change == BrokerChange::NoneAndForced;
         // The brokers' reports of their logs decide if no replica is known to have all committed records.
         let verdict = self.log_verdict((topic, index, partition), &is_acceptable_leader, is_forced);
-        edit(PartitionChangeBuilder::new(partition, topic.id, index, context).log_verdict(verdict)).build()
+        let builder = PartitionChangeBuilder::new(partition, topic.id, index, context).log_verdict(verdict);
+        edit(builder).build()
     }
 
     pub(in crate::controller) fn partitions_where(
@@ -136,6 +148,18 @@ impl ControllerState {
             .filter(move |(_, _, partition)| is_wanted(partition))
     }
 
+    fn changes_in(&self, records: &[VersionedRecord]) -> PendingChanges {
+        let mut changed = PendingChanges::default();
+        for (record, _) in records {
+            if let MetadataRecord::PartitionChange(record) = record
+                && let Some(topic) = self.image().topics.by_id(record.topic_id)
+            {
+                changed.apply(topic, record);
+            }
+        }
+        changed
+    }
+
     /// Appends what `change` does to `partitions`, on top of the changes that are already in `records`.
     pub(in crate::controller) fn leader_and_isr_updates<'a>(
         &self,
@@ -143,14 +167,7 @@ impl ControllerState {
         partitions: impl IntoIterator<Item = PartitionRef<'a>>,
         records: &mut Vec<VersionedRecord>,
     ) {
-        let mut changed = PendingChanges::default();
-        for (record, _) in records.iter() {
-            if let MetadataRecord::PartitionChange(record) = record
-                && let Some(topic) = self.image().topics.by_id(record.topic_id)
-            {
-                changed.apply(topic, record);
-            }
-        }
+        let changed = self.changes_in(records);
         // These are the broker that leaves the ISR, and the one that must not be in the ELR either.
         let (leaving, unclean) = match change {
             BrokerChange::None | BrokerChange::NoneAndForced | BrokerChange::Returns(_) => (None, None),
@@ -158,7 +175,7 @@ impl ControllerState {
             BrokerChange::LeavesUncleanly(id) => (Some(id), Some(id)),
         };
         for (topic, index, partition) in partitions {
-            let partition = changed.0.get(&(topic.id, index)).unwrap_or(partition);
+            let partition = changed.get(topic, index).unwrap_or(partition);
             let isr = partition.isr.iter().copied().filter(|id| Some(*id) != leaving);
             let built = self.change_partition((topic, index, partition), change, |builder| {
                 builder
@@ -177,8 +194,7 @@ impl ControllerState {
     ) {
         self.remove_from_isrs(broker.id, records);
         let mut record = registration_change(broker);
-        // In this field, 1 fences, -1 unfences and 0 changes nothing.
-        record.fenced = 1;
+        record.fenced = FENCE;
         records.push((record.into(), 0));
     }
 
@@ -188,7 +204,7 @@ impl ControllerState {
         records: &mut Vec<VersionedRecord>,
     ) {
         let mut record = registration_change(broker);
-        record.fenced = -1;
+        record.fenced = UNFENCE;
         records.push((record.into(), 0));
         let leaderless = self.partitions_where(|partition| !partition.has_leader());
         self.leader_and_isr_updates(BrokerChange::Returns(broker.id), leaderless, records);
@@ -201,7 +217,7 @@ impl ControllerState {
     ) {
         if !broker.in_controlled_shutdown {
             let mut record = registration_change(broker);
-            record.in_controlled_shutdown = 1;
+            record.in_controlled_shutdown = ENTER_CONTROLLED_SHUTDOWN;
             // Version 1 of the record is the first with this field.
             records.push((record.into(), 1));
         }

@@ -1,9 +1,11 @@
 //! Finds the log that holds all acknowledged records, among those of a partition without a leader. Pure.
 //!
-//! The last leader had every committed record, and a power loss or a new disk leaves a prefix of its log. So
-//! only a log that continues that prefix can be right. Among those, the best one has the highest epoch of the
-//! last record, and then the highest end offset. If any log could win, a former leader's uncommitted records
-//! would beat older ones that were committed after it.
+//! The last leader had every committed record. After a power loss or with a new disk, a prefix of its log is
+//! left. So only a log that continues that prefix can be right. Among those, the best one has the highest
+//! leader epoch in its last record, and then the highest end offset.
+//!
+//! The highest epoch alone would not do. A former leader may hold uncommitted records of epoch 4, while a
+//! later leader has committed records of epoch 3 at the same offsets.
 
 use crate::io::switches::{Rule, is_off};
 use crate::metadata::lifecycle::log_report::LogReport;
@@ -11,18 +13,22 @@ use crate::metadata::lifecycle::log_report::LogReport;
 /// Returns the brokers whose logs are equally best, in the order of `logs`. An unknown log of the last leader
 /// counts as empty.
 pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>) -> Vec<i32> {
-    // Only a simulation ever switches a rule off.
-    let prefix = of_last_leader.filter(|_| !is_off(Rule::ContinueLastLeader));
     let mut candidates = logs.to_vec();
-    candidates.retain(|log| prefix.is_none_or(|prefix| continues(log, prefix)));
+    // Only a simulation ever switches a rule off.
+    if let Some(prefix) = of_last_leader
+        && !is_off(Rule::ContinueLastLeader)
+    {
+        candidates.retain(|log| continues(log, prefix));
+    }
     // A log whose records were all deleted may not know its epoch, and would then rank last. But it is ahead
-    // of all logs that end before it, so those drop out. Without such a log, `reached` is `None` and all
-    // stay.
+    // of all logs that end before it, so those drop out.
     let emptied = candidates
         .iter()
         .filter(|log| log.is_empty() && log.epochs.is_empty());
-    let reached = emptied.map(|log| log.log_end_offset).max();
-    candidates.retain(|log| Some(log.log_end_offset) >= reached);
+    let emptied_end = emptied.map(|log| log.log_end_offset).max();
+    if let Some(emptied_end) = emptied_end {
+        candidates.retain(|log| log.log_end_offset >= emptied_end);
+    }
     // The highest log start decides a tie, so that deleted records do not return. A damaged log reports the
     // start -1, and so loses it.
     let rank = |log: &LogReport| (last_epoch(log), log.log_end_offset, log.log_start_offset);

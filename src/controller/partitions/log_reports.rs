@@ -5,8 +5,9 @@
 //! record, so the comparison waits for all of them, unless the last leader is intact, which means that its
 //! log has lost nothing.
 //!
-//! Reports are not in the metadata log. One counts only for the leader epoch and the broker epoch that it
-//! names, and is dropped when its broker is fenced, which may have lost power since.
+//! Reports are not in the metadata log. A report counts only for the leader epoch and the broker epoch that
+//! it names. It is dropped when its broker is fenced, because that broker may have lost power, and with it
+//! records, since it reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +27,7 @@ use crate::stable_sort::CollectByInsert;
 #[derive(Debug)]
 struct ReceivedReport {
     report: LogReport,
+    /// When it first arrived. A broker repeats its report with its heartbeats.
     since_ms: i64,
     /// Its broker has repeated it for a whole session timeout. Live brokers that have not reported by then
     /// are taken to be unable to.
@@ -37,6 +39,26 @@ struct ReceivedReport {
 pub(in crate::controller) struct LogReports(BTreeMap<i32, BTreeMap<(Uuid, i32), ReceivedReport>>);
 
 impl LogReports {
+    fn get(&self, broker_id: i32, topic_id: Uuid, index: i32) -> Option<&ReceivedReport> {
+        self.0.get(&broker_id)?.get(&(topic_id, index))
+    }
+
+    /// Replaces an earlier report of the same log. If that still counts, its time of arrival is kept.
+    fn store(&mut self, image: &MetadataImage, report: LogReport, now_ms: i64, session_ms: i64) {
+        let key = (report.topic_id, report.partition);
+        let of_broker = self.0.entry(report.broker_id).or_default();
+        let since_ms = match of_broker.get(&key) {
+            Some(earlier) if is_current(image, &earlier.report) => earlier.since_ms,
+            _ => now_ms,
+        };
+        let received = ReceivedReport {
+            report,
+            since_ms,
+            is_old: now_ms - since_ms >= session_ms,
+        };
+        of_broker.insert(key, received);
+    }
+
     pub fn forget_broker(&mut self, broker_id: i32) {
         self.0.remove(&broker_id);
     }
@@ -63,17 +85,19 @@ struct PresentLogs<'a> {
 
 impl PresentLogs<'_> {
     fn contains(&self, broker_id: i32) -> bool {
-        self.received.iter().any(|it| it.report.broker_id == broker_id)
+        self.received
+            .iter()
+            .any(|received| received.report.broker_id == broker_id)
     }
 
     /// The brokers with the best logs. The last leader comes first among equals, as in Apache Kafka.
     fn best(&self, is_considered: impl Fn(i32) -> bool) -> Vec<i32> {
-        let all = self.of_last_leader.iter().chain(&self.received);
-        let logs = all
-            .map(|it| &it.report)
-            .filter(|log| is_considered(log.broker_id));
-        let of_last_leader = self.of_last_leader.map(|it| &it.report);
-        best_logs(&logs.collect::<Vec<_>>(), of_last_leader)
+        let of_last_leader = self.of_last_leader.map(|received| &received.report);
+        // This lists the last leader twice, which does no harm: the callers take the first that suits them.
+        let mut logs = Vec::from_iter(of_last_leader);
+        logs.extend(self.received.iter().map(|received| &received.report));
+        logs.retain(|log| is_considered(log.broker_id));
+        best_logs(&logs, of_last_leader)
     }
 }
 
@@ -84,25 +108,29 @@ fn reports_itself(image: &MetadataImage, broker_id: i32) -> bool {
     broker.is_some_and(|broker| broker.is_signed())
 }
 
-/// True if the logs of this partition can be compared. Otherwise Apache Kafka's rules apply. It takes two
-/// replicas, and one that reports itself, because that one also asks the silent brokers for their logs and
-/// reports those. Only a simulation ever switches a `Rule` off.
+/// True if the logs of this partition can be compared. Otherwise Apache Kafka's rules apply.
+///
+/// There must be at least two replicas, and one of them must be on a kavka broker. That is enough, because a
+/// kavka broker also asks the Apache Kafka brokers about their logs, and reports for them.
 pub(in crate::controller) fn is_comparable(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     partition.replicas.len() > 1
         && partition.replicas.iter().any(|id| reports_itself(image, *id))
+        // Only a simulation ever switches a rule off.
         && !is_off(Rule::CompareLogs)
 }
 
 /// True while the partition has no leader and the broker is an unfenced replica of it, and both still have
 /// the epochs that the report names.
 fn is_current(image: &MetadataImage, report: &LogReport) -> bool {
-    let partition = image.topics.partition(report.topic_id, report.partition);
-    let broker = image.cluster.alive_broker(report.broker_id);
-    partition.is_some_and(|partition| {
-        !partition.has_leader()
-            && partition.leader_epoch == report.leader_epoch
-            && partition.replicas.contains(&report.broker_id)
-    }) && broker.is_some_and(|broker| broker.epoch == report.broker_epoch)
+    let Some(partition) = image.topics.partition(report.topic_id, report.partition) else {
+        return false;
+    };
+    let Some(broker) = image.cluster.alive_broker(report.broker_id) else {
+        return false;
+    };
+    let has_same_epochs =
+        partition.leader_epoch == report.leader_epoch && broker.epoch == report.broker_epoch;
+    has_same_epochs && !partition.has_leader() && partition.replicas.contains(&report.broker_id)
 }
 
 impl ControllerState {
@@ -124,20 +152,12 @@ impl ControllerState {
             if !self.is_active() || !is_current(&image, &report) {
                 continue;
             }
-            let key = (report.topic_id, report.partition);
-            let of_broker = self.log_reports.0.entry(report.broker_id).or_default();
-            let earlier = of_broker.get(&key).filter(|it| is_current(&image, &it.report));
-            let since_ms = earlier.map_or(now_ms, |it| it.since_ms);
-            let received = ReceivedReport {
-                report,
-                since_ms,
-                is_old: now_ms - since_ms >= session_ms,
-            };
-            of_broker.insert(key, received);
-            if let Some(topic) = image.topics.by_id(key.0)
-                && let Some(partition) = topic.partitions.get(&key.1)
+            let (topic_id, index) = (report.topic_id, report.partition);
+            self.log_reports.store(&image, report, now_ms, session_ms);
+            if let Some(topic) = image.topics.by_id(topic_id)
+                && let Some(partition) = topic.partitions.get(&index)
             {
-                reported.insert(key, (&**topic, key.1, &**partition));
+                reported.insert((topic_id, index), (&**topic, index, &**partition));
             }
         }
         let mut records = Vec::new();
@@ -153,9 +173,9 @@ impl ControllerState {
         });
     }
 
-    /// A ClearElr record also makes partitions forget their last leader. Without that, a log that had
-    /// diverged earlier could win a comparison. Returns the records that note the last leaders again after
-    /// `records`, as far as they fit into the same batch.
+    /// A ClearElr record also clears `last_known_elr`, where a leaderless partition keeps its last leader.
+    /// But a comparison needs that, or a log that had diverged earlier could win. So this returns the
+    /// records that set it again after `records`, as far as they fit into the same batch.
     pub(in crate::controller) fn restore_last_leaders(
         &self,
         records: &[VersionedRecord],
@@ -170,8 +190,9 @@ impl ControllerState {
         if cleared.is_empty() {
             return Vec::new();
         }
-        let waiting =
-            self.partitions_where(|it| it.last_leader().is_some() && is_comparable(self.image(), it));
+        let waiting = self.partitions_where(|partition| {
+            partition.last_leader().is_some() && is_comparable(self.image(), partition)
+        });
         // In a ClearElr record, an empty name stands for all topics.
         let affected = waiting.filter(|(topic, ..)| cleared.contains("") || cleared.contains(&*topic.name));
         let restore = |(topic, index, partition): PartitionRef<'_>| {
@@ -189,14 +210,19 @@ impl ControllerState {
 
     /// True if the broker is unfenced and its replica's directory is online.
     fn is_replica_online(&self, partition: &PartitionRegistration, broker_id: i32) -> bool {
-        let broker = self.image().cluster.alive_broker(broker_id);
-        let replica = broker.zip(partition.directory_of(broker_id));
-        replica.is_some_and(|(broker, directory)| broker.may_serve_from(directory))
+        match (
+            self.image().cluster.alive_broker(broker_id),
+            partition.directory_of(broker_id),
+        ) {
+            (Some(broker), Some(directory)) => broker.may_serve_from(directory),
+            _ => false,
+        }
     }
 
     fn present_logs(&self, (topic, index, partition): PartitionRef<'_>) -> PresentLogs<'_> {
         let of_broker = |id: i32| {
-            let received = self.log_reports.0.get(&id)?.get(&(topic.id, index))?;
+            let received = self.log_reports.get(id, topic.id, index)?;
+            // `partition` may have changes that the image, against which `is_current` checks, lacks so far.
             let counts = received.report.leader_epoch == partition.leader_epoch
                 && is_current(self.image(), &received.report)
                 && self.is_replica_online(partition, id);
@@ -223,10 +249,11 @@ impl ControllerState {
         found @ (_, _, partition): PartitionRef<'_>,
     ) -> Vec<i32> {
         let present = self.present_logs(found);
-        let intact = present
+        // A simulation can switch the rule off, and then every last leader that reports counts as intact.
+        let of_intact_last_leader = present
             .of_last_leader
-            .filter(|it| it.report.is_intact || is_off(Rule::AwaitAllReplicas));
-        let is_awaited = |id: i32| match intact {
+            .filter(|received| received.report.is_intact || is_off(Rule::AwaitAllReplicas));
+        let is_awaited = |id: i32| match of_intact_last_leader {
             // The others are compared only in case the last leader is wrong about being intact. So only those
             // that can report are awaited, and only for one session timeout.
             Some(intact) => {
@@ -241,8 +268,9 @@ impl ControllerState {
             .collect()
     }
 
-    /// Returns `None` if Apache Kafka's rules apply to the partition. Unless `is_forced`, an unclean election
-    /// among several live replicas waits for their reports, which follow at once.
+    /// Returns `None` if Apache Kafka's rules apply to the partition. A replica is *live* if it
+    /// `is_acceptable_leader`. The verdict has no `best_present` while a live kavka replica has not reported,
+    /// unless the election `is_forced`, only one replica is live, or the wait has lasted a session timeout.
     pub(super) fn log_verdict(
         &self,
         found @ (_, _, partition): PartitionRef<'_>,
@@ -259,19 +287,16 @@ impl ControllerState {
             verdict.winner = best.into_iter().find(|id| is_acceptable_leader(*id));
         }
         let replicas = partition.replicas.iter().copied();
-        let live = replicas.filter(|id| is_acceptable_leader(*id));
-        // An unclean election need not wait if there is no choice, if the wait has lasted a session timeout,
-        // or if every live replica that can report has done so.
-        let has_heard_enough = is_forced
-            || live.clone().count() == 1
-            || present.received.iter().any(|it| it.is_old)
-            || live
-                .clone()
-                .all(|id| present.contains(id) || !reports_itself(self.image(), id));
+        let mut live = replicas.filter(|id| is_acceptable_leader(*id));
+        let has_no_choice = || live.clone().count() == 1;
+        let has_waited_a_session = || present.received.iter().any(|received| received.is_old);
+        let is_report_missing = |id: i32| !present.contains(id) && reports_itself(self.image(), id);
+        let has_heard_enough =
+            is_forced || has_no_choice() || has_waited_a_session() || !live.clone().any(is_report_missing);
         if has_heard_enough {
             let best = present.best(is_acceptable_leader);
             // If no report qualifies, the first live replica leads.
-            verdict.best_present = best.into_iter().chain(live).next();
+            verdict.best_present = best.first().copied().or_else(|| live.next());
         }
         Some(verdict)
     }

@@ -3,12 +3,15 @@
 //! Pure. The caller sets the ISR, replicas or recovery state that it wants. The builder then completes a
 //! reassignment that is due, updates the eligible leader replicas (ELR, KIP-966) and elects a leader.
 //!
-//! The high watermark stands still while the ISR is below its minimum. A replica that leaves the ISR then
-//! still has all committed records, so it joins the ELR and may be elected once the ISR is empty. While a
-//! partition has no leader, `last_known_elr` holds its last one. When the ELR is empty too, no replica is
-//! known to be complete. The controller then *compares* the logs that the brokers report (`log_reports.rs`),
-//! and its `LogVerdict` names the `winner`, which has all records that are left, and the `best_present`,
-//! which leads if records may be lost.
+//! The high watermark stands still while the ISR is below its minimum. A replica that leaves the ISR in that
+//! time still has all committed records, so it joins the ELR and may be elected once the ISR is empty.
+//!
+//! If the ISR and the ELR are both empty, no replica is known to be complete. The controller then *compares*
+//! the logs that the brokers report (`log_reports.rs`). The result is a `LogVerdict`:
+//! - `winner` is a replica that has all records that are left.
+//! - `best_present` is the live replica with the best log. It leads only with `Election::Unclean`.
+//!
+//! Despite its name, `last_known_elr` holds one broker: the last leader of a partition that has no leader.
 
 use std::collections::BTreeSet;
 
@@ -145,10 +148,13 @@ impl<'a> PartitionChangeBuilder<'a> {
             record.leader_recovery_state = self.target_leader_recovery_state.value();
         }
         self.assert_sound(&record);
-        (!is_no_op(&record)).then(|| (record, self.context.metadata_version.partition_record_version()))
+        if is_no_op(&record) {
+            return None;
+        }
+        Some((record, self.context.metadata_version.partition_record_version()))
     }
 
-    /// It checks only what the record itself sets, because another controller may have written the rest.
+    /// Checks only the fields that the record sets, because another controller may have written the rest.
     fn assert_sound(&self, record: &PartitionChangeRecord) {
         let old = self.partition;
         let isr = record.isr.as_ref().unwrap_or(&old.isr);
@@ -161,8 +167,11 @@ impl<'a> PartitionChangeBuilder<'a> {
             );
             check(isr.contains(&leader), "a new leader must be in the ISR");
             let elr = record.eligible_leader_replicas.as_ref().unwrap_or(&old.elr);
+            // An unclean election writes the ISR into the record, but leaves `target_isr` as it was.
+            let is_clean = self.target_isr.contains(&leader);
+            let is_leader_alone = isr.len() == 1 && elr.is_empty();
             check(
-                self.target_isr.contains(&leader) || isr.len() == 1 && elr.is_empty(),
+                is_clean || is_leader_alone,
                 "after an unclean election only the leader may count as complete",
             );
         }
@@ -179,20 +188,25 @@ impl<'a> PartitionChangeBuilder<'a> {
                 "each replica must have one directory",
             );
         }
+        let empties_isr = record.isr.as_ref().is_some_and(Vec::is_empty);
         check(
-            self.context.elr_enabled || !record.isr.as_ref().is_some_and(Vec::is_empty),
+            self.context.elr_enabled || !empties_isr,
             "without the ELR feature the last member must stay in the ISR",
         );
     }
 
-    /// If this is true, even a member that is left in the ISR may lack records.
+    /// True if the partition has no leader, and only the comparison of logs can find one. Even a member that
+    /// is left in the ISR may then lack records.
     fn awaits_comparison(&self) -> bool {
         self.log_verdict.is_some() && self.partition.needs_comparison()
     }
 
     fn complete_reassignment_if_due(&mut self) {
+        if self.target_removing.is_empty() && self.target_adding.is_empty() {
+            return;
+        }
         // A replica that is removed deletes its log, which may be the one that the comparison would choose.
-        if (self.target_removing.is_empty() && self.target_adding.is_empty()) || self.awaits_comparison() {
+        if self.awaits_comparison() {
             return;
         }
         let without_removing = |ids: &[i32]| -> Vec<i32> {
@@ -203,12 +217,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let isr = without_removing(&self.target_isr);
         let replicas = without_removing(&self.target_replicas);
-        let contains_all = |wanted: &[i32]| wanted.iter().all(|id| isr.contains(id));
+        let are_in_sync = |wanted: &[i32]| wanted.iter().all(|id| isr.contains(id));
         let would_be_empty = !self.target_removing.is_empty() && (isr.is_empty() || replicas.is_empty());
         // If the replication factor falls, all replicas that stay must be in sync, not only the added ones.
         let shrinks_too_early =
-            self.target_adding.len() < self.target_removing.len() && !contains_all(&replicas);
-        if would_be_empty || !contains_all(&self.target_adding) || shrinks_too_early {
+            self.target_adding.len() < self.target_removing.len() && !are_in_sync(&replicas);
+        if would_be_empty || !are_in_sync(&self.target_adding) || shrinks_too_early {
             return;
         }
         self.target_isr = isr;
@@ -217,6 +231,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         self.target_adding.clear();
     }
 
+    /// The ELR is empty while the ISR has its minimum size. Below that, it gains those that leave the ISR.
     fn populate_target_elr(&mut self) {
         if !self.context.elr_enabled || self.awaits_comparison() {
             return;
@@ -239,8 +254,8 @@ impl<'a> PartitionChangeBuilder<'a> {
             .collect();
     }
 
-    /// Without the ELR feature the ISR never becomes empty, so RECOVERING marks the unclean return of its
-    /// last member.
+    /// Without the ELR feature, the last member stays in the ISR even if it may have lost records in a crash.
+    /// The state RECOVERING then says that the ISR cannot be trusted, so that the logs are compared.
     fn distrust_last_isr_member(&mut self) {
         if self.log_verdict.is_some()
             && !self.context.elr_enabled
@@ -255,20 +270,22 @@ impl<'a> PartitionChangeBuilder<'a> {
             return false;
         }
         let is_eligible = self.target_isr.contains(&replica)
-            || self.target_isr.is_empty() && self.target_elr.contains(&replica);
+            || (self.target_isr.is_empty() && self.target_elr.contains(&replica));
         is_eligible && (self.context.is_acceptable_leader)(replica)
     }
 
     /// Apache Kafka lets the last leader return if the ISR and the ELR are empty. That election is unclean.
     fn last_known_leader(&self) -> Option<i32> {
-        // A sole replica has no rival, even if a change of configs or features has cleared the lists.
+        // A sole replica has no rival. So it returns even if a change of configs or features has
+        // cleared `last_known_elr`.
         if let [sole] = self.partition.replicas[..]
             && self.partition.isr.is_empty()
             && self.target_replicas == [sole]
         {
             return (self.context.is_acceptable_leader)(sole).then_some(sole);
         }
-        if !self.context.elr_enabled || !self.target_elr.is_empty() || !self.target_isr.is_empty() {
+        let has_complete_replica = !self.target_elr.is_empty() || !self.target_isr.is_empty();
+        if !self.context.elr_enabled || has_complete_replica {
             return None;
         }
         match self.partition.last_known_elr.as_slice() {
@@ -277,46 +294,54 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// The leader and whether the election was unclean.
-    fn elect(&self) -> (i32, bool) {
-        // A clean election tries the preferred replica if it is asked for, then the leader, then the others.
-        let preferred = (self.election == Election::Preferred)
-            .then(|| self.target_replicas.first().copied())
-            .flatten();
-        let clean = preferred
-            .into_iter()
-            .chain([self.partition.leader])
-            .chain(self.target_replicas.iter().copied())
-            .find(|id| self.is_valid_new_leader(*id));
-        if let Some(leader) = clean {
-            return (leader, false);
+    /// Tries the preferred replica if it is asked for, then the present leader, then the other replicas.
+    fn clean_leader(&self) -> Option<i32> {
+        if self.election == Election::Preferred
+            && let Some(&preferred) = self.target_replicas.first()
+            && self.is_valid_new_leader(preferred)
+        {
+            return Some(preferred);
         }
-        // All that follows counts as unclean. Where logs are compared, only their verdict can elect.
-        if let Some(verdict) = self.log_verdict {
-            let unclean = verdict
-                .best_present
-                .filter(|_| self.election == Election::Unclean);
-            let mut choices = verdict.winner.into_iter().chain(unclean);
-            let leader = choices.find(|id| self.target_replicas.contains(id));
-            return leader.map_or((NO_LEADER, false), |leader| (leader, true));
+        if self.is_valid_new_leader(self.partition.leader) {
+            return Some(self.partition.leader);
         }
-        if let Some(leader) = self.last_known_leader() {
-            return (leader, true);
-        }
-        if self.election == Election::Unclean {
-            let alive = self
-                .target_replicas
-                .iter()
-                .find(|id| (self.context.is_acceptable_leader)(**id));
-            if let Some(leader) = alive {
-                return (*leader, true);
-            }
-        }
-        (NO_LEADER, false)
+        let mut replicas = self.target_replicas.iter().copied();
+        replicas.find(|id| self.is_valid_new_leader(*id))
     }
 
+    /// A leader that is not known to have all committed records. The winner of a comparison and the last
+    /// known leader may lead in any kind of election. Other replicas need `Election::Unclean`.
+    fn unclean_leader(&self) -> Option<i32> {
+        let may_lose_records = self.election == Election::Unclean;
+        // Where logs are compared, only their verdict can elect.
+        if let Some(verdict) = self.log_verdict {
+            let is_replica = |id: &i32| self.target_replicas.contains(id);
+            return match verdict.winner.filter(is_replica) {
+                Some(winner) => Some(winner),
+                None if may_lose_records => verdict.best_present.filter(is_replica),
+                None => None,
+            };
+        }
+        if let Some(leader) = self.last_known_leader() {
+            return Some(leader);
+        }
+        if !may_lose_records {
+            return None;
+        }
+        let mut replicas = self.target_replicas.iter().copied();
+        replicas.find(|id| (self.context.is_acceptable_leader)(*id))
+    }
+
+    /// Writes the leader into the record if it changes. An unclean election also writes the ISR and the
+    /// recovery state.
     fn try_election(&mut self, record: &mut PartitionChangeRecord) {
-        let (leader, is_unclean) = self.elect();
+        let (leader, is_unclean) = if let Some(leader) = self.clean_leader() {
+            (leader, false)
+        } else if let Some(leader) = self.unclean_leader() {
+            (leader, true)
+        } else {
+            (NO_LEADER, false)
+        };
         if leader == self.partition.leader {
             return;
         }
@@ -349,12 +374,9 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Needed below metadata.version 3.6 only (KAFKA-15021).
     fn bump_leader_epoch_if_isr_shrank(&self, record: &mut PartitionChangeRecord) {
-        if !self
-            .context
-            .metadata_version
-            .is_leader_epoch_bump_on_isr_shrink_needed()
-            || record.leader != NO_LEADER_CHANGE
-        {
+        let version = &self.context.metadata_version;
+        let is_bumped_already = record.leader != NO_LEADER_CHANGE;
+        if !version.is_leader_epoch_bump_on_isr_shrink_needed() || is_bumped_already {
             return;
         }
         if let Some(isr) = &record.isr
@@ -376,6 +398,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn set_isr(&self, record: &mut PartitionChangeRecord) {
+        // Without the ELR feature, the last member stays in the ISR.
         let may_be_set = !self.target_isr.is_empty() || self.context.elr_enabled;
         if record.isr.is_none() && may_be_set && self.target_isr != self.partition.isr {
             record.isr = Some(self.target_isr.clone());
@@ -386,33 +409,40 @@ impl<'a> PartitionChangeBuilder<'a> {
         if !self.context.elr_enabled {
             return;
         }
-        // A record that names a leader clears the list, and one that takes the leader away notes that leader.
-        // What the partition has noted may be from before the feature was switched off and on again.
-        let last_known = match record.leader {
-            0.. => Vec::new(),
-            NO_LEADER if self.partition.has_leader() => vec![self.partition.leader],
-            _ if self.partition.has_leader() => return,
-            _ => Vec::from_iter(self.partition.last_leader()),
+        let last_known = if record.leader >= 0 {
+            // The record names a leader, so no last one is needed.
+            Vec::new()
+        } else if !self.partition.has_leader() {
+            // The partition stays without a leader. Its list may be from before the ELR feature was switched
+            // off and on again. `last_leader` prefers the one member that has stayed in the ISR meanwhile.
+            Vec::from_iter(self.partition.last_leader())
+        } else if record.leader == NO_LEADER {
+            // The record takes the leader away.
+            vec![self.partition.leader]
+        } else {
+            // The leader stays.
+            return;
         };
         if last_known != self.partition.last_known_elr {
             record.last_known_elr = Some(last_known);
         }
     }
 
+    fn directory_for(&self, replica: i32) -> Uuid {
+        if let Some((moved_replica, directory)) = self.target_directory
+            && moved_replica == replica
+        {
+            return directory;
+        }
+        let current = self.partition.directory_of(replica);
+        current.unwrap_or_else(|| (self.context.default_directory)(replica))
+    }
+
     fn set_assignment(&self, record: &mut PartitionChangeRecord) {
         if !self.target_replicas.is_empty() {
             if self.context.metadata_version.is_directory_assignment_supported() {
-                let directories: Vec<Uuid> = self
-                    .target_replicas
-                    .iter()
-                    .map(|id| {
-                        let wanted = self.target_directory.filter(|(replica, _)| replica == id);
-                        wanted
-                            .map(|(_, directory)| directory)
-                            .or_else(|| self.partition.directory_of(*id))
-                            .unwrap_or_else(|| (self.context.default_directory)(*id))
-                    })
-                    .collect();
+                let replicas = self.target_replicas.iter();
+                let directories: Vec<Uuid> = replicas.map(|id| self.directory_for(*id)).collect();
                 if directories != self.partition.directories {
                     record.directories = Some(directories);
                 }

@@ -22,6 +22,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::records::metadata::PartitionChangeRecord;
 use crate::protocol::{ApiError, ErrorCode};
+use crate::raft::VersionedRecord;
 
 /// The record and its version, or `None` if the partition is already as requested.
 type Reassigned = Result<Option<(PartitionChangeRecord, i16)>, ApiError>;
@@ -35,46 +36,54 @@ impl ControllerState {
         let mut records = Vec::new();
         // A request may name a partition twice, so each change must see those before it.
         let mut changed = PendingChanges::default();
-        // Starts or cancels the move of one partition. A null list of replicas cancels.
-        let mut alter = |name: &str, requested: &ReassignablePartition| {
-            let index = requested.partition_index;
-            let unknown = |message: String| Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
-            let Some(topic) = self.image().topics.by_name(name) else {
-                return unknown(format!("Unable to find a topic named {}.", name_in_message(name)));
-            };
-            let Some(partition) = changed.current(topic, index) else {
-                return unknown(format!("Unable to find partition {name}:{index}."));
-            };
-            let built = match &requested.replicas {
-                Some(target) => self.reassign((topic, index, partition), target, may_change_factor)?,
-                None => self.cancel_reassignment((topic, index, partition))?,
-            };
-            if let Some((record, version)) = built {
-                if records.len() == MAX_RECORDS_PER_BATCH {
-                    return Err(batch_too_large());
-                }
-                changed.apply(topic, &record);
-                records.push((record.into(), version));
+        let mut topics = Vec::new();
+        for topic in &request.topics {
+            let name = topic.name.as_str();
+            let mut partitions = Vec::new();
+            for requested in &topic.partitions {
+                let result =
+                    self.start_or_cancel_move(name, requested, may_change_factor, &mut changed, &mut records);
+                partitions.push(partition_response(requested.partition_index, result.err()));
             }
-            Ok(())
-        };
-        let topics = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|requested| {
-                let error = alter(topic.name.as_str(), requested).err();
-                ReassignablePartitionResponse::default()
-                    .with_partition_index(requested.partition_index)
-                    .with_error_code(error.as_ref().map_or(0, |error| error.code.code()))
-                    .with_error_message(error.and_then(|error| error.message).map(text))
-            });
-            ReassignableTopicResponse::default()
-                .with_name(topic.name.clone())
-                .with_partitions(partitions.collect())
-        });
+            let response = ReassignableTopicResponse::default().with_name(topic.name.clone());
+            topics.push(response.with_partitions(partitions));
+        }
         let response = AlterPartitionReassignmentsResponse::default()
             .with_error_message(None)
             .with_allow_replication_factor_change(may_change_factor)
-            .with_responses(topics.collect());
+            .with_responses(topics);
         ControllerResult::atomic(records, response)
+    }
+
+    /// Adds the change of one partition to `changed` and `records`. A null list of replicas cancels the move.
+    fn start_or_cancel_move(
+        &self,
+        name: &str,
+        requested: &ReassignablePartition,
+        may_change_factor: bool,
+        changed: &mut PendingChanges,
+        records: &mut Vec<VersionedRecord>,
+    ) -> Result<(), ApiError> {
+        let index = requested.partition_index;
+        let unknown = |message: String| Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
+        let Some(topic) = self.image().topics.by_name(name) else {
+            return unknown(format!("Unable to find a topic named {}.", name_in_message(name)));
+        };
+        let Some(partition) = changed.current(topic, index) else {
+            return unknown(format!("Unable to find partition {name}:{index}."));
+        };
+        let built = match &requested.replicas {
+            Some(target) => self.reassign((topic, index, partition), target, may_change_factor)?,
+            None => self.cancel_reassignment((topic, index, partition))?,
+        };
+        if let Some((record, version)) = built {
+            if records.len() == MAX_RECORDS_PER_BATCH {
+                return Err(batch_too_large());
+            }
+            changed.apply(topic, &record);
+            records.push((record.into(), version));
+        }
+        Ok(())
     }
 
     fn reassign(
@@ -85,6 +94,7 @@ impl ControllerState {
     ) -> Reassigned {
         let target: Vec<i32> = target.iter().map(|id| id.0).collect();
         self.check_manual_assignment(&target, None)?;
+        // During a move, the replication factor is that of the move's target.
         let factor = without(&partition.replicas, &partition.removing_replicas).len();
         if !may_change_factor && factor != target.len() {
             let message = format!(
@@ -96,9 +106,9 @@ impl ControllerState {
         let mut removing = without(&partition.replicas, &target);
         let mut adding = without(&target, &partition.replicas);
         if adding.is_empty() {
-            // The target adds no broker, but it may replace that of a move in progress, whose new replicas
-            // still have to catch up. Those that the new target removes are not waited for. Kafka does wait
-            // for them, and then never finishes.
+            // The target adds no broker, but an earlier move may still be in progress, and its new replicas
+            // must still catch up. A new replica that this target removes is not waited for. Kafka does wait
+            // for such a replica, and then never finishes the move.
             adding = without(&partition.adding_replicas, &removing);
         }
         removing.sort_unstable();
@@ -130,6 +140,7 @@ impl ControllerState {
                     topic.name
                 ));
             }
+            // No old replica is in sync, so the first one is declared to be. That can lose records.
             isr.push(*first);
         }
         Ok(
@@ -168,6 +179,13 @@ impl ControllerState {
     }
 }
 
+fn partition_response(index: i32, error: Option<ApiError>) -> ReassignablePartitionResponse {
+    ReassignablePartitionResponse::default()
+        .with_partition_index(index)
+        .with_error_code(error.as_ref().map_or(0, |error| error.code.code()))
+        .with_error_message(error.and_then(|error| error.message).map(text))
+}
+
 fn ongoing_reassignments<'a>(
     topic: &TopicImage,
     indexes: impl Iterator<Item = &'a i32>,
@@ -184,11 +202,11 @@ fn ongoing_reassignments<'a>(
                 .with_removing_replicas(broker_ids(&partition.removing_replicas))
         })
         .collect();
-    (!partitions.is_empty()).then(|| {
-        OngoingTopicReassignment::default()
-            .with_name(TopicName(text(&*topic.name)))
-            .with_partitions(partitions)
-    })
+    if partitions.is_empty() {
+        return None;
+    }
+    let ongoing = OngoingTopicReassignment::default().with_name(TopicName(text(&*topic.name)));
+    Some(ongoing.with_partitions(partitions))
 }
 
 fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {

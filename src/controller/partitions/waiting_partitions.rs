@@ -8,13 +8,13 @@ use crate::common::node_report::{Partition, TroubleKind};
 use crate::controller::state::ControllerState;
 use crate::metadata::{MetadataImage, PartitionRegistration};
 
-/// A wait is named again after this long, and whenever the missing brokers change.
+/// A warning is repeated after this long, and whenever the missing brokers change.
 const REPEAT_MS: i64 = 60_000;
 
 /// True if a partition without a leader waits in one of two ways. Either no replica is known to have all
 /// committed records, so the brokers must report their logs for a comparison. Or a replica runs, but only an
-/// absent one is eligible. A partition whose replicas cannot report (`is_comparable`) follows Apache Kafka's
-/// rules and is left out.
+/// absent one is eligible. A partition whose logs cannot be compared, for example because all its replicas
+/// run Apache Kafka, follows Kafka's rules and is left out.
 pub(in crate::controller) fn is_waiting(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     let has_live_replica = || partition.replicas.iter().any(|id| image.cluster.is_active(*id));
     !partition.has_leader()
@@ -24,26 +24,25 @@ pub(in crate::controller) fn is_waiting(image: &MetadataImage, partition: &Parti
 
 impl ControllerState {
     /// The brokers that a waiting partition waits for.
-    fn missing_brokers(&self, found @ (_, _, partition): PartitionRef<'_>) -> Vec<i32> {
-        match partition.needs_comparison() {
-            true => self.awaited_replicas(found),
-            false => partition.isr.iter().chain(&partition.elr).copied().collect(),
+    fn missing_brokers(&self, waiting: PartitionRef<'_>) -> Vec<i32> {
+        let (_, _, partition) = waiting;
+        if partition.needs_comparison() {
+            self.awaited_replicas(waiting)
+        } else {
+            partition.isr.iter().chain(&partition.elr).copied().collect()
         }
     }
 
     /// Each wait, with the monotonic time of the first report of a log, if there is one.
     pub(in crate::controller) fn waits(&self) -> Vec<(Option<i64>, TroubleKind)> {
         let mut waits = Vec::new();
-        for found @ (topic, index, _) in
-            self.partitions_where(|partition| is_waiting(self.image(), partition))
-        {
-            let (partition, brokers) = (
-                Partition(topic.name.to_string(), index),
-                self.missing_brokers(found),
-            );
+        for waiting in self.partitions_where(|partition| is_waiting(self.image(), partition)) {
+            let (topic, index, _) = waiting;
+            let brokers = self.missing_brokers(waiting);
             if !brokers.is_empty() {
+                let partition = Partition(topic.name.to_string(), index);
                 let kind = TroubleKind::AwaitsReplicas { partition, brokers };
-                waits.push((self.first_report_ms(found), kind));
+                waits.push((self.first_report_ms(waiting), kind));
             }
         }
         waits
@@ -52,26 +51,32 @@ impl ControllerState {
 
 #[derive(Debug, Default)]
 pub(in crate::controller) struct WaitWarnings {
+    /// The brokers that were missing at the last check.
     missing: BTreeSet<i32>,
     repeat_at_ms: i64,
 }
 
 impl WaitWarnings {
-    /// Returns the warning that is due. There is none until some broker has reported a log: while all
-    /// replicas are down, the cause is plain.
+    /// Returns the warning that is due, and notes that it was given. There is none until some broker has
+    /// reported a log: while all replicas are down, the cause is plain.
     pub fn next(&mut self, now_ms: i64, state: &ControllerState) -> Option<String> {
         let (mut missing, mut count, mut example) = (BTreeSet::new(), 0, None);
         if !state.log_reports.is_empty() {
-            for found @ (topic, index, _) in state.partitions_where(|it| is_waiting(state.image(), it)) {
-                missing.extend(state.missing_brokers(found));
+            for waiting in state.partitions_where(|partition| is_waiting(state.image(), partition)) {
+                missing.extend(state.missing_brokers(waiting));
                 count += 1;
-                example.get_or_insert_with(|| format!("{}-{index}", topic.name));
+                if example.is_none() {
+                    let (topic, index, _) = waiting;
+                    example = Some(format!("{}-{index}", topic.name));
+                }
             }
         }
-        // There is a warning only if some broker is missing, and that is news or due to be repeated.
         let is_due = missing != self.missing || now_ms >= self.repeat_at_ms;
         self.missing = missing;
-        let example = example.filter(|_| is_due && !self.missing.is_empty())?;
+        if !is_due || self.missing.is_empty() {
+            return None;
+        }
+        let example = example?;
         self.repeat_at_ms = now_ms + REPEAT_MS;
         let missing = Vec::from_iter(self.missing.iter().copied());
         let is_running = |id: &&i32| state.image().cluster.alive_broker(**id).is_some();

@@ -1,7 +1,7 @@
 //! The records that a controller writes when it becomes active.
 //!
 //! Pure. An empty log gets the bootstrap records in one metadata transaction. A transaction that the previous
-//! controller left open is aborted.
+//! controller left open is aborted. The number beside a record is its version.
 
 use crate::controller::state::{ControllerResult, ControllerState};
 use crate::metadata::metadata_version::{
@@ -47,6 +47,7 @@ impl ControllerState {
         ))
     }
 
+    /// Returns the record that aborts the open metadata transaction, or no record if none is open.
     fn abort_open_transaction(
         &self,
         version: MetadataVersion,
@@ -94,7 +95,7 @@ impl ControllerState {
         if elr_level > 0 {
             // Eligible leader replicas are only safe if all brokers use the same minimum. So it becomes a
             // default of the cluster, for which the empty name stands.
-            let minimum = self.config.config.min_insync_replicas.to_string();
+            let minimum = self.static_config().min_insync_replicas.to_string();
             let record = ConfigRecord {
                 resource_type: ConfigResourceType::Broker.id(),
                 resource_name: StrBytes::new(),
@@ -115,8 +116,9 @@ impl ControllerState {
     }
 }
 
+/// The level that the last record about the feature `name` sets, or 0 if there is no such record.
 fn level_in(records: &[VersionedRecord], name: &str) -> i16 {
-    let level_of = |record: &VersionedRecord| match &record.0 {
+    let level_of = |(record, _): &VersionedRecord| match record {
         MetadataRecord::FeatureLevel(record) if record.name.as_str() == name => Some(record.feature_level),
         _ => None,
     };

@@ -26,7 +26,7 @@ impl ControllerContext {
         }
     }
 
-    /// Fails if the client must wait before it may create or delete further partitions.
+    /// Counts created or deleted partitions against the client's quota. Fails if the client must wait first.
     pub(in crate::controller) fn charge_partitions(&self, count: usize) -> Result<(), ApiError> {
         self.mutation_quota
             .as_ref()

@@ -6,10 +6,13 @@ use super::service::ControllerService;
 use crate::controller::partitions::log_reports::is_comparable;
 use crate::controller::partitions::waiting_partitions::is_waiting;
 use crate::controller::state::ControllerState;
-use crate::metadata::{BrokerRegistration, PartitionRegistration};
+use crate::metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
 use crate::metrics::{Histogram, Page};
-use crate::protocol::records::metadata::MetadataRecord;
+use crate::protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::raft::VersionedRecord;
+
+/// The labels of a metric that has none besides its name.
+const NO_LABELS: &[(&str, &str)] = &[];
 
 #[derive(Debug, Default)]
 pub(super) struct EventTimes {
@@ -27,7 +30,7 @@ impl EventTimes {
         ] {
             page.histogram(
                 ("kafka.controller", "ControllerEventManager", name),
-                [(&[][..], times)],
+                [(NO_LABELS, times)],
             );
         }
     }
@@ -55,46 +58,63 @@ impl ControllerCounters {
         ] {
             page.counter(
                 ("kafka.controller", "ControllerStats", name),
-                [(&[][..], value as f64)],
+                [(NO_LABELS, value as f64)],
             );
         }
     }
 
-    /// Counts the leaders that `records` elect from outside the ISR. `state` is that before them.
+    /// Counts the leaders that `records` elect from outside the ISR, and logs a warning if such a leader may
+    /// lack records. `state` is the state before `records`.
     pub fn count_elections(&mut self, state: &ControllerState, records: &[VersionedRecord]) {
-        let image = state.image();
         for (record, _) in records {
-            if let MetadataRecord::PartitionChange(change) = record
-                && change.leader >= 0
-                && let Some(topic) = image.topics.by_id(change.topic_id)
-                && let Some(before) = topic.partitions.get(&change.partition_id)
-                && !before.isr.contains(&change.leader)
-            {
-                // A new replica can join the ISR and take over in the record that completes a reassignment.
-                let completes_move =
-                    before.has_leader() && before.is_reassigning() && change.replicas.is_some();
-                if before.elr.contains(&change.leader) {
-                    self.elections_from_elr += 1;
-                } else if !completes_move {
-                    self.unclean_elections += 1;
-                    // Two cases get no warning. A sole replica is elected this way after every crash, and no
-                    // other could have more records. And if the controller has compared the logs that the
-                    // replicas report, and waits for none, the new leader has all records that are left.
-                    let was_compared = before.needs_comparison()
-                        && is_comparable(image, before)
-                        && state
-                            .awaited_replicas((topic, change.partition_id, before))
-                            .is_empty();
-                    if before.replicas.len() > 1 && !was_compared {
-                        tracing::warn!(
-                            topic = &*topic.name,
-                            partition = change.partition_id,
-                            leader = change.leader,
-                            "controller: unclean leader election; the new leader may lack records"
-                        );
-                    }
-                }
+            let MetadataRecord::PartitionChange(change) = record else {
+                continue;
+            };
+            let names_leader = change.leader >= 0;
+            if names_leader && let Some(topic) = state.image().topics.by_id(change.topic_id) {
+                self.count_election(state, topic, change);
             }
+        }
+    }
+
+    fn count_election(
+        &mut self,
+        state: &ControllerState,
+        topic: &TopicImage,
+        change: &PartitionChangeRecord,
+    ) {
+        let Some(before) = topic.partitions.get(&change.partition_id) else {
+            return;
+        };
+        if before.isr.contains(&change.leader) {
+            return;
+        }
+        if before.elr.contains(&change.leader) {
+            self.elections_from_elr += 1;
+            return;
+        }
+        // A new replica can join the ISR and take over in the record that completes a reassignment.
+        let completes_move = before.has_leader() && before.is_reassigning() && change.replicas.is_some();
+        if completes_move {
+            return;
+        }
+        self.unclean_elections += 1;
+        // A sole replica is elected this way after every crash, and no other could have more records.
+        let has_other_replicas = before.replicas.len() > 1;
+        // If the controller has compared the logs that the replicas report, and waits for none, the new
+        // leader has all records that are left.
+        let was_compared = before.needs_comparison()
+            && is_comparable(state.image(), before)
+            && state
+                .awaited_replicas((topic, change.partition_id, before))
+                .is_empty();
+        if has_other_replicas && !was_compared {
+            tracing::warn!(
+                topic = &*topic.name,
+                partition = change.partition_id,
+                leader = change.leader,
+                "controller: unclean leader election; the new leader may lack records"
+            );
         }
     }
 }
@@ -150,15 +170,16 @@ impl ControllerService {
         ] {
             page.gauge(
                 ("kafka.controller", "KafkaController", name),
-                [(&[][..], value as f64)],
+                [(NO_LABELS, value as f64)],
             );
         }
-        // These have no leader, and wait for an absent replica or for the comparison of their replicas' logs.
+        // A waiting partition has no leader. It waits for an absent replica, or for the comparison of its
+        // replicas' logs.
         let all = image.topics.partitions();
         let waiting = all.filter(|(_, _, partition)| is_waiting(image, partition));
         page.gauge(
             ("kavka.controller", "Partitions", "AwaitingLogs"),
-            [(&[][..], waiting.count() as f64)],
+            [(NO_LABELS, waiting.count() as f64)],
         );
         counters.collect_elections(page);
     }

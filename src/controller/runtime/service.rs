@@ -1,6 +1,9 @@
 //! The handle through which requests reach the controller, and the task that feeds its worker.
 //!
 //! The task takes raft's events first, then timers, then requests. Handling one of them is a *turn*.
+//!
+//! A request is handled by a *decision*: a function that reads the controller's state, and returns the
+//! records to write and the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -98,6 +101,7 @@ pub struct ControllerService {
     pub(in crate::controller) clock: Arc<dyn Clock>,
     pub(in crate::controller) status: watch::Receiver<ControllerStatus>,
     pub(in crate::controller) own_registration: Option<Arc<ControllerRegistrationRequest>>,
+    /// Probes the listeners of brokers, to find dead ones before their sessions expire.
     pub(in crate::controller) liveness: Arc<OnceLock<Arc<Liveness>>>,
     contacts: Arc<Mutex<Contacts>>,
     pub(super) event_times: Arc<EventTimes>,
@@ -119,8 +123,8 @@ pub(in crate::controller) struct ControllerStatus {
     pub image: Arc<MetadataImage>,
     /// The brokers that have a session, but no connection to this controller.
     pub disconnected_brokers: Vec<BrokerIdAndEpoch>,
-    /// True while a broker was found dead but is not fenced yet. Its fencing waits until other brokers show
-    /// by a heartbeat or a fetch that they live.
+    /// True while a broker was found dead, because its connection and its listeners are gone, but is not
+    /// fenced yet. Its fencing waits until other brokers show by a heartbeat or a fetch that they live.
     pub awaits_life: bool,
     pub latest_offset: i64,
     pub committed_offset: i64,
@@ -136,6 +140,16 @@ struct ControllerTask {
     active_epoch: watch::Sender<Option<i32>>,
 }
 
+/// With `None`, this never returns.
+async fn sleep_for(wait_ms: Option<i64>) {
+    match wait_ms {
+        // A sleep of zero is not ready at once, and a stream of requests would starve it.
+        Some(0) => {}
+        Some(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await,
+        None => std::future::pending().await,
+    }
+}
+
 impl ControllerTask {
     /// Runs until raft shuts down.
     async fn run(
@@ -146,29 +160,15 @@ impl ControllerTask {
         let mut deadline_ms: Option<i64> = None;
         loop {
             let wait_ms = deadline_ms.map(|at_ms| (at_ms - self.clock.monotonic_ms()).max(0));
-            let timer = async {
-                match wait_ms {
-                    // A sleep of zero is not ready at once, and a stream of requests would starve it.
-                    Some(0) => {}
-                    Some(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await,
-                    None => std::future::pending().await,
-                }
-            };
             let event = tokio::select! {
                 biased;
                 event = raft_events.recv() => event,
-                () = timer => Some(ControllerEvent::Tick),
+                () = sleep_for(wait_ms) => Some(ControllerEvent::Tick),
                 Some(event) = requests.recv() => Some(event),
             };
             let Some(event) = event else { break };
             let began = Instant::now();
-            let contacts = std::mem::take(&mut *self.contacts.lock());
-            for (broker, at_ms) in contacts.heartbeat_times {
-                self.worker.note_heartbeat(broker, at_ms);
-            }
-            for broker_id in contacts.metadata_fetchers {
-                self.worker.note_fetch(broker_id);
-            }
+            self.hand_contacts_to_worker();
             deadline_ms = match catch_unwind(AssertUnwindSafe(|| self.worker.turn(event))) {
                 Ok(deadline_ms) => deadline_ms,
                 // Raft would lead on without a controller, and no other node could take over.
@@ -177,10 +177,20 @@ impl ControllerTask {
             self.publish();
             self.event_times.processing.record(began.elapsed());
         }
-        // Raft has shut down. As a standby, the worker fails the requests that still wait.
+        // Raft has shut down. An unknown leader makes the worker a standby, which fails the waiting requests.
         self.worker
             .turn(ControllerEvent::LeaderChange(LeaderAndEpoch::UNKNOWN));
         self.publish();
+    }
+
+    fn hand_contacts_to_worker(&mut self) {
+        let contacts = std::mem::take(&mut *self.contacts.lock());
+        for (broker, at_ms) in contacts.heartbeat_times {
+            self.worker.note_heartbeat(broker, at_ms);
+        }
+        for broker_id in contacts.metadata_fetchers {
+            self.worker.note_fetch(broker_id);
+        }
     }
 
     fn publish(&self) {
@@ -252,7 +262,8 @@ impl ControllerService {
             active_epoch: active_sender,
         };
         let task = task.run(event_queue, request_queue);
-        (service, Box::new(ControllerListener(Some(events))), task)
+        let listener = ControllerListener { events: Some(events) };
+        (service, Box::new(listener), task)
     }
 
     pub fn is_active(&self) -> bool {
@@ -274,8 +285,8 @@ impl ControllerService {
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
         let (event_times, queued) = (self.event_times.clone(), Instant::now());
-        // A decision only reads the state, so its panic need only fail its request. If it ended the node, the
-        // client's retries would end one controller after the other.
+        // A decision only reads the state, so a panic in it fails only its own request. If the panic stopped
+        // the node, the client's retries would stop one controller after the other.
         let decide = move |state: &ControllerState, inputs: &mut Inputs<'_>| {
             event_times.in_queue.record(queued.elapsed());
             catch_unwind(AssertUnwindSafe(move || decide(state, inputs)))
@@ -305,8 +316,10 @@ impl ControllerService {
     /// Adds the partitions that wait for replicas. Unlike a request, this waits for no commit.
     pub(crate) async fn add_troubles(&self, list: &mut TroubleList) {
         let (sender, receiver) = oneshot::channel();
-        self.tell(move |worker| drop(sender.send(worker.state().waits())))
-            .await;
+        self.tell(move |worker| {
+            let _ = sender.send(worker.state().waits());
+        })
+        .await;
         for (since_ms, kind) in receiver.await.unwrap_or_default() {
             list.add(since_ms, kind);
         }
@@ -369,10 +382,14 @@ impl ControllerService {
         // A restarted broker is refused while its old session lasts. If the old process is provably gone,
         // that session is ended early and the registration is tried again.
         let is_duplicate = |error: &ApiError| error.code == ErrorCode::DuplicateBrokerRegistration;
-        if response.as_ref().is_err_and(is_duplicate) && self.end_session_for(&request).await {
-            return self.try_to_register_broker(context, request).await;
+        if !response.as_ref().is_err_and(is_duplicate) {
+            return response;
         }
-        response
+        let is_session_ended = self.end_session_for(&request).await;
+        if !is_session_ended {
+            return response;
+        }
+        self.try_to_register_broker(context, request).await
     }
 
     async fn try_to_register_broker(
@@ -402,8 +419,10 @@ impl ControllerService {
         connection: &OnceLock<HeartbeatConnection>,
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         let now_ms = self.clock.monotonic_ms();
-        let broker = (request.broker_id.0, request.broker_epoch);
-        // The closing of this connection is a sign that the broker has died, so it remembers whose it is.
+        let broker_id = request.broker_id.0;
+        let broker = (broker_id, request.broker_epoch);
+        // If the connection closes, the broker may have died. So the connection remembers its last heartbeat,
+        // and tells the task of it when it is dropped.
         let connection = connection.get_or_init(|| HeartbeatConnection {
             last_heartbeat: Mutex::default(),
             events: self.requests.clone(),
@@ -420,13 +439,13 @@ impl ControllerService {
         let response = self
             .submit(context, move |state, _| state.broker_heartbeat(&request))
             .await?;
-        // The reports come second, because the heartbeat may unfence their broker.
+        // Only the reports of an unfenced broker count. So they follow the heartbeat, which may unfence it.
         match reports.map(LogReport::decode_all) {
             Some(Ok(reports)) => {
                 self.tell(move |worker| worker.take_log_reports(broker, reports))
                     .await
             }
-            Some(Err(error)) => tracing::warn!("controller: broker {} is not understood: {error}", broker.0),
+            Some(Err(error)) => tracing::warn!("controller: broker {broker_id} is not understood: {error}"),
             None => {}
         }
         Ok(response)
@@ -497,12 +516,15 @@ impl ControllerService {
     }
 }
 
-/// Dropping the sender ends the task.
-struct ControllerListener(Option<mpsc::Sender<ControllerEvent>>);
+/// Passes raft's events on to the task.
+struct ControllerListener {
+    /// `None` once raft shuts down. Dropping the sender ends the task.
+    events: Option<mpsc::Sender<ControllerEvent>>,
+}
 
 impl ControllerListener {
     fn hand_over(&self, event: ControllerEvent) {
-        let Some(events) = &self.0 else { return };
+        let Some(events) = &self.events else { return };
         match events.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             // This runs on raft's own thread, which may block.
@@ -515,7 +537,7 @@ impl ControllerListener {
 
 impl RaftListener for ControllerListener {
     fn backlog(&self) -> usize {
-        self.0
+        self.events
             .as_ref()
             .map_or(0, |events| RAFT_EVENTS_MAX - events.capacity())
     }
@@ -537,7 +559,7 @@ impl RaftListener for ControllerListener {
     }
 
     fn begin_shutdown(&mut self) {
-        self.0 = None;
+        self.events = None;
     }
 }
 

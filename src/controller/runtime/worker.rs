@@ -6,7 +6,9 @@
 //! active  --another epoch----> standby    answers NOT_CONTROLLER to all that wait, drops uncommitted state
 //! ```
 //!
-//! A response waits until every record that its decision could see is committed, even if it wrote none.
+//! A request is handled by a *decision*, which reads the state and returns records and a response. The state
+//! includes records that are not committed yet. So the response waits until all of them are committed, even
+//! if the decision wrote none itself.
 //!
 //! A broker is fenced when its session expires, or earlier if it is *found dead*: it has no connection, and
 //! its listeners are gone. A record to write is paired with its version, as in `(NoOpRecord, 0)`.
@@ -33,6 +35,8 @@ use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents, V
 const ELECTIONS_PER_ROUND_MAX: usize = 1000;
 const ELECTION_ROUND_PAUSE_MS: i64 = 10;
 const WAIT_CHECK_INTERVAL_MS: i64 = 5_000;
+/// The interval of a periodic task that is switched off.
+const NEVER_MS: i64 = i64::MAX;
 
 pub enum ControllerEvent {
     Commit(Vec<CommittedBatch>),
@@ -53,8 +57,11 @@ pub enum ControllerEvent {
 
 /// Sends a response that was already decided, or the error that kept its records from being committed.
 type Respond = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
-/// Makes a decision, or is given the error that prevents one. It returns `None` if it has responded already,
-/// which it does after any error.
+/// A request that waits for its decision. The worker calls the closure in one of two ways:
+///
+/// - With the state, to decide. The closure returns the records, and the `Respond` to call later. If the
+///   decision fails, the closure responds with the error at once and returns `None`.
+/// - With an error, to [`refuse`] the request. The closure responds with that error and returns `None`.
 type Decide = Box<
     dyn FnOnce(Result<(&ControllerState, &mut Inputs<'_>), ApiError>) -> Option<ControllerResult<Respond>>
         + Send,
@@ -84,20 +91,27 @@ impl ControllerOperation {
         + 'static,
         respond: impl FnOnce(Result<T, ApiError>) + Send + 'static,
     ) -> Self {
-        let decide: Decide =
-            Box::new(
-                move |state| match state.and_then(|(state, inputs)| decide(state, inputs)) {
-                    Ok(outcome) => Some(outcome.map(|response| -> Respond {
-                        Box::new(move |committed| respond(committed.map(|()| response)))
-                    })),
-                    Err(error) => {
-                        respond(Err(error));
-                        None
-                    }
-                },
-            );
+        let decide: Decide = Box::new(move |state_and_inputs| {
+            let decided = state_and_inputs.and_then(|(state, inputs)| decide(state, inputs));
+            let outcome = match decided {
+                Ok(outcome) => outcome,
+                Err(error) => {
+                    respond(Err(error));
+                    return None;
+                }
+            };
+            // The response is held back in a `Respond`, which also hides its type from the worker.
+            Some(outcome.map(|response| -> Respond {
+                Box::new(move |committed| respond(committed.map(|()| response)))
+            }))
+        });
         Self(Work::Request { deadline_ms, decide })
     }
+}
+
+/// Answers a request with an error, without making its decision.
+fn refuse(decide: Decide, error: ApiError) {
+    decide(Err(error));
 }
 
 /// What the active controller does without being asked.
@@ -108,7 +122,8 @@ enum PeriodicTask {
     UncleanElections,
     PreferredElections,
     RemoveExpiredTokens,
-    /// Warns of the partitions that stay without a leader because they wait for a replica.
+    /// Warns of the partitions that stay without a leader because they wait for a replica. Before that, it
+    /// forgets the outdated reports about the replicas' logs.
     WarnOfWaits,
 }
 
@@ -171,7 +186,8 @@ impl ControllerWorker {
         self.epoch
     }
 
-    /// Extends a session. The caller reports each heartbeat here when it arrives, apart from its request.
+    /// Extends a broker's session. The caller calls this for each heartbeat that arrives, and also submits
+    /// the heartbeat as a request.
     pub fn note_heartbeat(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, at_ms: i64) {
         self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
     }
@@ -186,9 +202,11 @@ impl ControllerWorker {
     /// Notes that a broker was found dead. `has_refused` means that its machine refuses connections, so the
     /// process is gone and not just out of reach.
     pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) {
-        if self.state.note_death(broker, has_refused) {
-            // The brokers that share an ISR or an ELR with it must show life before it is fenced. Any record
-            // answers their waiting fetches, and a live broker then sends its next one.
+        let awaits_peers = self.state.note_death(broker, has_refused);
+        if awaits_peers {
+            // The dead broker is fenced only when the brokers that share an ISR or an ELR with it have shown
+            // that they live. A new record answers their waiting fetches of the metadata log, and a live
+            // broker then shows itself by its next fetch.
             let _ = self.write(ControllerResult::of(vec![(NoOpRecord::default().into(), 0)], ()));
         }
     }
@@ -216,7 +234,7 @@ impl ControllerWorker {
             ControllerEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
             ControllerEvent::LeaderChange(leader) => self.change_leader(leader),
             ControllerEvent::Fatal(reason) => self.fail(&reason),
-            ControllerEvent::Request(operation) => match operation.0 {
+            ControllerEvent::Request(ControllerOperation(work)) => match work {
                 Work::Request { deadline_ms, decide } => self.handle_request(deadline_ms, decide),
                 Work::News(tell) => tell(self),
             },
@@ -228,14 +246,24 @@ impl ControllerWorker {
                     heartbeats.note_closed_connection(broker, last_heartbeat_ms);
                 }
             }
-            ControllerEvent::BrokerUnreachable(broker) => self.note_death(broker, false),
+            ControllerEvent::BrokerUnreachable(broker) => {
+                let has_refused = false;
+                self.note_death(broker, has_refused);
+            }
             ControllerEvent::Tick => self.run_due_task(),
         }
-        // Any event may have ended the wait of a broker that was found dead and is not fenced yet.
-        while let Some(broker) = self.state.next_dead_broker()
-            && self.fence(broker, FencingReason::FoundDead)
-        {}
+        self.fence_dead_brokers();
         self.timers.iter().map(|(due_ms, _)| *due_ms).min()
+    }
+
+    /// Fences the dead brokers that wait for no other broker any more. Any event may have ended such a wait.
+    fn fence_dead_brokers(&mut self) {
+        while let Some(broker) = self.state.next_dead_broker() {
+            let is_written = self.fence(broker, FencingReason::FoundDead);
+            if !is_written {
+                break;
+            }
+        }
     }
 
     fn fail(&mut self, reason: &str) {
@@ -245,7 +273,8 @@ impl ControllerWorker {
 
     /// Does not touch the state, so it is safe after a panic.
     pub(super) fn stop_node(&mut self, reason: &str) {
-        if !std::mem::replace(&mut self.has_failed, true) {
+        if !self.has_failed {
+            self.has_failed = true;
             tracing::error!("controller: {reason}");
             (self.config.on_fatal)(reason);
         }
@@ -259,25 +288,27 @@ impl ControllerWorker {
     }
 
     fn handle_commit(&mut self, batches: &[CommittedBatch]) {
-        // The active controller has applied its own batches already, and only releases their responses. On a
-        // standby all batches are foreign, and are replayed.
-        let own_count = batches.partition_point(|batch| self.epoch.is_some_and(|epoch| batch.epoch <= epoch));
+        // The active controller has applied its own batches already, and only sends their responses. Batches
+        // of a later epoch are foreign, and are replayed. On a standby all batches are foreign.
+        let own_count = match self.epoch {
+            Some(epoch) => batches.partition_point(|batch| batch.epoch <= epoch),
+            None => 0,
+        };
         let (own, foreign) = batches.split_at(own_count);
         for batch in own {
             let offset = batch.last_offset;
+            // A batch without metadata records is one of raft's own, which the state does not know yet.
             if !batch.records.is_empty() && offset > self.state.latest_offset() {
                 return self.fail(&format!(
                     "the active controller did not write committed offset {offset}"
                 ));
             }
             self.state.commit(offset);
-            let count = self.deferred.partition_point(|(awaited, _)| *awaited <= offset);
-            for (_, respond) in self.deferred.drain(..count) {
-                respond(Ok(()));
-            }
+            self.respond_up_to(offset);
         }
         if let Some(first) = foreign.first() {
-            // A batch of a later epoch may have the offsets of records that this node wrote and lost.
+            // A batch of a later epoch may take the place of records that this node wrote but never
+            // committed. Deactivating drops those records first.
             self.deactivate();
             if let Err(error) = self.state.replay_committed(foreign) {
                 let offset = first.base_offset;
@@ -288,6 +319,15 @@ impl ControllerWorker {
         }
         if let Some(last) = batches.last() {
             self.counters.last_record_timestamp = last.append_timestamp;
+        }
+    }
+
+    fn respond_up_to(&mut self, committed_offset: i64) {
+        let count = self
+            .deferred
+            .partition_point(|(awaited, _)| *awaited <= committed_offset);
+        for (_, respond) in self.deferred.drain(..count) {
+            respond(Ok(()));
         }
     }
 
@@ -310,10 +350,13 @@ impl ControllerWorker {
     }
 
     fn change_leader(&mut self, leader: LeaderAndEpoch) {
-        if std::mem::replace(&mut self.leader, leader) == leader {
+        if self.leader == leader {
             return;
         }
-        self.counters.new_active_controllers += i64::from(leader.leader_id.is_some());
+        self.leader = leader;
+        if leader.leader_id.is_some() {
+            self.counters.new_active_controllers += 1;
+        }
         self.deactivate();
         if leader.is_leader(self.state.node_id()) && !self.has_failed {
             self.activate(leader.epoch);
@@ -361,7 +404,8 @@ impl ControllerWorker {
             && let Ok(outcome) = self.state.register_controller(registration)
         {
             // If the append is refused, it is tried again after the next request.
-            let _ = self.write(outcome.map(drop));
+            let (outcome, _response) = outcome.split();
+            let _ = self.write(outcome);
         }
     }
 
@@ -391,13 +435,11 @@ impl ControllerWorker {
         let now_ms = self.clock.monotonic_ms();
         if deadline_ms.is_some_and(|deadline_ms| deadline_ms < now_ms) {
             self.counters.operations_timed_out += 1;
-            decide(Err(ErrorCode::RequestTimedOut.into()));
-            return;
+            return refuse(decide, ErrorCode::RequestTimedOut.into());
         }
         self.counters.operations_started += 1;
         let Some(epoch) = self.epoch else {
-            decide(Err(self.not_controller()));
-            return;
+            return refuse(decide, self.not_controller());
         };
         let mut inputs = Inputs {
             now_ms,
@@ -416,20 +458,24 @@ impl ControllerWorker {
             Ok(()) if self.state.has_uncommitted_records() => {
                 self.deferred.push_back((self.state.latest_offset(), respond))
             }
-            result => respond(result),
+            Ok(()) => respond(Ok(())),
+            Err(error) => respond(Err(error)),
         }
         // The request may have raised metadata.version to a level with controller registrations.
         self.register_self();
     }
 
-    /// Raft also writes control records of its own, which the state learns of only when they are committed.
+    /// The log can be ahead of the state, because raft also writes control records of its own. The state
+    /// learns of those only when they are committed.
     fn next_write_offset(&self) -> i64 {
         self.log.log_end_offset().max(self.state.latest_offset() + 1)
     }
 
-    /// Appends the records of a decision and applies its effects. An error may have ended the leadership.
+    /// Appends the records of a decision and applies its effects on the brokers' sessions. After an error,
+    /// this node may no longer be the active controller.
     fn write(&mut self, outcome: ControllerResult<()>) -> Result<(), ApiError> {
         let batch_size = if outcome.is_atomic {
+            // No limit: all records go into one batch.
             usize::MAX
         } else {
             MAX_RECORDS_PER_BATCH
@@ -454,16 +500,18 @@ impl ControllerWorker {
         };
         let expected_offset = self.next_write_offset();
         let mut prepared = prepare(&self.state, expected_offset)?;
-        let appended = self.log.append(epoch, records.to_vec());
-        // Raft returns the offset of the last record.
-        let base_offset =
-            appended.map_err(|error| self.handle_append_error(&error))? + 1 - records.len() as i64;
+        let last_offset = match self.log.append(epoch, records.to_vec()) {
+            Ok(last_offset) => last_offset,
+            Err(error) => return Err(self.handle_append_error(&error)),
+        };
+        let base_offset = last_offset + 1 - records.len() as i64;
         assert!(
             base_offset > self.state.latest_offset(),
             "offset {base_offset} of the metadata log is used twice"
         );
         if base_offset != expected_offset {
-            // A control record came in between. Whether records apply does not depend on their offsets.
+            // A control record of raft came in between, so the state is computed again with the real offsets.
+            // That cannot fail, because whether records apply does not depend on their offsets.
             prepared = prepare(&self.state, base_offset)?;
         }
         self.counters.count_elections(&self.state, records);
@@ -478,25 +526,26 @@ impl ControllerWorker {
         }
         tracing::error!("controller: cannot append to the metadata log: {error}");
         match error {
-            // No other controller could write it either. Kafka gives the same answer, but resigns.
-            RaftError::RecordBatchTooLarge { .. } => return ErrorCode::UnknownServerError.into(),
-            // The disk is full or slow. The client retries.
-            RaftError::BufferFull { .. } => {}
-            _ => self.resign(),
+            // No other controller could write the batch either. Kafka gives the same answer, but resigns.
+            RaftError::RecordBatchTooLarge { .. } => ErrorCode::UnknownServerError.into(),
+            // The disk is full or slow. This node stays active, and NOT_CONTROLLER makes the client retry.
+            RaftError::BufferFull { .. } => self.not_controller(),
+            _ => {
+                self.resign();
+                self.not_controller()
+            }
         }
-        self.not_controller()
     }
 
-    /// The interval of a task that is switched off is `i64::MAX`.
     fn interval_ms(&self, task: PeriodicTask) -> i64 {
         let config = &self.config.config;
         match task {
-            PeriodicTask::WriteNoOp if config.metadata_max_idle_interval_ms == 0 => i64::MAX,
+            PeriodicTask::WriteNoOp if config.metadata_max_idle_interval_ms == 0 => NEVER_MS,
             PeriodicTask::WriteNoOp => config.metadata_max_idle_interval_ms.into(),
             // A broker is then fenced at most an eighth of the session timeout late.
             PeriodicTask::FenceExpiredBrokers => i64::from(config.broker_session_timeout_ms / 8).max(1),
             PeriodicTask::UncleanElections => config.unclean_leader_election_interval_ms,
-            PeriodicTask::PreferredElections if !config.auto_leader_rebalance_enable => i64::MAX,
+            PeriodicTask::PreferredElections if !config.auto_leader_rebalance_enable => NEVER_MS,
             PeriodicTask::PreferredElections => config
                 .leader_imbalance_check_interval_seconds
                 .saturating_mul(1000),
@@ -509,45 +558,58 @@ impl ControllerWorker {
     fn run_due_task(&mut self) {
         let now_ms = self.clock.monotonic_ms();
         self.timers.sort_by_key(|(due_ms, _)| *due_ms);
-        let Some(&(_, task)) = self.timers.first().filter(|(due_ms, _)| *due_ms <= now_ms) else {
-            return;
+        let task = match self.timers.first() {
+            Some(&(due_ms, task)) if due_ms <= now_ms => task,
+            _ => return,
         };
-        let mut delay_ms = self.interval_ms(task);
-        let mut records = Vec::new();
-        match task {
-            PeriodicTask::WriteNoOp if self.state.has_uncommitted_records() => {}
-            PeriodicTask::WriteNoOp => records.push((NoOpRecord::default().into(), 0)),
+        let delay_ms = self.run_task(task, now_ms);
+        // The first timer is this task's. There is none if the task's write has ended the leadership.
+        if let Some((due_ms, _)) = self.timers.first_mut() {
+            *due_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
+        }
+    }
+
+    /// Returns the delay until the task's next run.
+    fn run_task(&mut self, task: PeriodicTask, now_ms: i64) -> i64 {
+        let interval_ms = self.interval_ms(task);
+        let records: Vec<VersionedRecord> = match task {
+            PeriodicTask::WriteNoOp if self.state.has_uncommitted_records() => return interval_ms,
+            PeriodicTask::WriteNoOp => vec![(NoOpRecord::default().into(), 0)],
             PeriodicTask::FenceExpiredBrokers => {
-                if let Some(broker) = self.state.expired_broker(now_ms)
-                    && self.fence(broker, FencingReason::SessionExpired)
-                {
-                    // Further sessions may have expired.
-                    delay_ms = 0;
-                }
+                let Some(broker) = self.state.expired_broker(now_ms) else {
+                    return interval_ms;
+                };
+                let is_written = self.fence(broker, FencingReason::SessionExpired);
+                // Further sessions may have expired, so the task runs again at once.
+                return if is_written { 0 } else { interval_ms };
             }
-            PeriodicTask::UncleanElections => {
-                records.extend(self.state.unclean_elections().take(ELECTIONS_PER_ROUND_MAX))
-            }
-            PeriodicTask::PreferredElections => {
-                records.extend(self.state.preferred_elections().take(ELECTIONS_PER_ROUND_MAX))
-            }
+            PeriodicTask::UncleanElections => self
+                .state
+                .unclean_elections()
+                .take(ELECTIONS_PER_ROUND_MAX)
+                .collect(),
+            PeriodicTask::PreferredElections => self
+                .state
+                .preferred_elections()
+                .take(ELECTIONS_PER_ROUND_MAX)
+                .collect(),
             PeriodicTask::RemoveExpiredTokens => {
-                records.extend(self.state.expired_token_removals(self.clock.now_ms()))
+                self.state.expired_token_removals(self.clock.now_ms()).collect()
             }
             PeriodicTask::WarnOfWaits => {
                 self.state.forget_outdated_log_reports();
                 if let Some(warning) = self.wait_warnings.next(now_ms, &self.state) {
                     tracing::warn!("controller: {warning}");
                 }
+                return interval_ms;
             }
-        }
+        };
+        // After a full round, more elections may be due. Token removals have no rounds, but if their number
+        // happens to be the same, the early next run does no harm.
         let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
-        if self.write(ControllerResult::of(records, ())).is_ok() && is_full_round {
-            delay_ms = ELECTION_ROUND_PAUSE_MS;
-        }
-        // The first timer is this task's. There is none if the write has ended the leadership.
-        if let Some((due_ms, _)) = self.timers.first_mut() {
-            *due_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
+        match self.write(ControllerResult::of(records, ())) {
+            Ok(()) if is_full_round => ELECTION_ROUND_PAUSE_MS,
+            _ => interval_ms,
         }
     }
 

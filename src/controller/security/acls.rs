@@ -1,6 +1,6 @@
 //! CreateAcls and DeleteAcls (Kafka's `AclControlManager`).
 //!
-//! Pure. The order of the checks and their messages are Kafka's.
+//! Pure. The order of the checks and their messages are Kafka's. The number beside a record is its version.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ impl ControllerState {
         inputs: &mut Inputs<'_>,
         request: &CreateAclsRequest,
     ) -> Result<ControllerResult<CreateAclsResponse>, ApiError> {
-        // One such creation fails the whole request.
+        // A single creation with ANY or MATCH fails the whole request.
         if request.creations.iter().any(has_code_of_a_filter) {
             return Err(ErrorCode::UnknownServerError.into());
         }
@@ -60,7 +60,9 @@ impl ControllerState {
                 ..Default::default()
             };
             let entry = entry_of(&record);
-            if !self.image().acls.index.contains(&entry) && created.insert(entry) {
+            let exists = self.image().acls.index.contains(&entry) || created.contains(&entry);
+            if !exists {
+                created.insert(entry);
                 records.push((record.into(), 0));
                 check_batch_size(&records)?;
             }
@@ -97,11 +99,14 @@ impl ControllerState {
                 "Cannot remove more than {MAX_RECORDS_PER_BATCH} acls in a single delete operation."
             ))
         };
-        // All valid filters are matched in one pass. `matches` then has one list for each, in their order.
+        // All valid filters are matched in one pass, which gives one list of ACLs for each valid filter.
+        // The loop below goes through all filters, and takes the next list whenever it meets a valid one.
         let filters = request.filters.iter().map(checked_filter);
-        let valid: Vec<AclFilter<'_>> = filters.clone().flatten().collect();
-        let matches = self.image().acls.index.matching_each(&valid, MATCHES_MAX);
-        let mut matches = matches.ok_or_else(too_many)?.into_iter();
+        let valid: Vec<AclFilter<'_>> = filters.clone().filter_map(Result::ok).collect();
+        let Some(matches) = self.image().acls.index.matching_each(&valid, MATCHES_MAX) else {
+            return Err(too_many());
+        };
+        let mut matches = matches.into_iter();
         let (mut response, mut ids) = (DeleteAclsResponse::default(), BTreeSet::new());
         for filter in filters {
             if let Err(error) = filter {

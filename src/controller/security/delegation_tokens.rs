@@ -47,7 +47,7 @@ impl ControllerState {
         // Apache Kafka could not read a record with a longer string.
         if token
             .principals()
-            .any(|principal| i16::try_from(principal.len()).is_err())
+            .any(|principal| principal.len() > i16::MAX as usize)
         {
             return Err(ErrorCode::UnknownServerError.into());
         }
@@ -123,11 +123,12 @@ impl ControllerState {
 
 /// A period that is not positive asks for the longest one.
 fn end_of_period(now_ms: i64, period_ms: i64, period_max_ms: i64) -> i64 {
-    now_ms.saturating_add(if period_ms > 0 {
+    let granted_ms = if period_ms > 0 {
         period_ms.min(period_max_ms)
     } else {
         period_max_ms
-    })
+    };
+    now_ms.saturating_add(granted_ms)
 }
 
 fn check_not_expired(token: &DelegationToken, now_ms: i64) -> Result<(), ErrorCode> {
@@ -157,5 +158,6 @@ fn removal(token_id: &str) -> VersionedRecord {
         token_id: token_id.to_owned().into(),
         ..Default::default()
     };
-    (record.into(), 0)
+    let record_version = 0;
+    (record.into(), record_version)
 }

@@ -1,4 +1,6 @@
 //! AlterUserScramCredentials: decides which SCRAM credentials are stored or removed. Pure.
+//!
+//! The number beside a record is its version.
 
 use indexmap::IndexMap;
 
@@ -44,10 +46,9 @@ impl ControllerState {
         let mut changes: Vec<_> = by_user.into_iter().collect();
         sort_as_java_hash_map(&mut changes, |(name, _)| name.as_str());
         changes.stable_sort_by_key(|(_, change)| {
-            (
-                change.is_err(),
-                matches!(change, Ok(MetadataRecord::UserScramCredential(_))),
-            )
+            let is_upsertion = matches!(change, Ok(MetadataRecord::UserScramCredential(_)));
+            // `false` sorts first.
+            (change.is_err(), is_upsertion)
         });
         let (mut records, mut response) = (Vec::new(), AlterUserScramCredentialsResponse::default());
         for (name, change) in changes {
@@ -97,7 +98,7 @@ impl ControllerState {
                 "Too many iterations",
             ));
         }
-        // Java refuses an empty key for an HMAC.
+        // The salted password is the key of an HMAC, and Java refuses an empty key.
         if upsertion.salted_password.is_empty() {
             return Err(ErrorCode::UnknownServerError.into());
         }

@@ -1,4 +1,7 @@
 //! AlterClientQuotas. Pure. The order of the checks and their messages are Kafka's.
+//!
+//! An entity maps each of its types to a name, as in `user=alice`. The name `None` stands for the default. A
+//! change maps a quota's key to its new value, or to `None` to remove it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +18,10 @@ use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasRespo
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::VersionedRecord;
 use crate::stable_sort::CollectByInsert;
+
+const QUOTA_RECORD_VERSION: i16 = 0;
+/// A value whose fraction is no larger than this counts as a whole number.
+const FRACTION_TOLERANCE: f64 = 1e-6;
 
 impl ControllerState {
     /// `unknown_hosts` are the names of `ip` entities that have no address.
@@ -39,11 +46,13 @@ impl ControllerState {
             let changes: BTreeMap<&str, Option<f64>> = operations
                 .map(|change| (change.key.as_str(), (!change.remove).then_some(change.value)))
                 .collect_by_insert();
-            // As in Kafka, the first mention of an entity takes effect although the second is reported.
-            // An entry that repeats a key, so that `changes` is shorter, is refused with the same message.
-            let outcome = match changes.len() < entry.ops.len() || outcomes.contains_key(&entity) {
-                true => invalid(format!("Ignoring duplicate entity {}", java_text(&entity))),
-                false => validate(&entity, &changes, unknown_hosts),
+            let repeats_key = changes.len() < entry.ops.len();
+            // As in Kafka, an entity that is named twice gets an error, but its first entry takes effect.
+            let repeats_entity = outcomes.contains_key(&entity);
+            let outcome = if repeats_key || repeats_entity {
+                invalid(format!("Ignoring duplicate entity {}", java_text(&entity)))
+            } else {
+                validate(&entity, &changes, unknown_hosts)
             };
             if outcome.is_ok() {
                 self.push_quota_records(&entity, &changes, &mut records);
@@ -70,7 +79,7 @@ impl ControllerState {
         let current = self.image().client_quotas.by_entity.get(entity);
         for (&key, &value) in changes {
             if current.and_then(|values| values.get(key).copied()) != value {
-                records.push((quota_record(entity, key, value).into(), 0));
+                records.push((quota_record(entity, key, value).into(), QUOTA_RECORD_VERSION));
             }
         }
     }
@@ -96,18 +105,24 @@ fn validate(
             return invalid(format!("Empty {kind} not supported"));
         }
     }
-    match entity.get(IP) {
+    let is_ip_entity = entity.contains_key(IP);
+    if is_ip_entity && entity.len() > 1 {
         // Kafka's message lacks a space.
-        Some(_) if entity.len() > 1 => {
-            invalid("Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId")
-        }
-        Some(Some(host)) if unknown_hosts.contains(host) => {
-            invalid(format!("{host} is not a valid IP or resolvable host."))
-        }
-        address => changes.iter().try_for_each(|(key, value)| {
-            value.map_or(Ok(()), |value| validate_value(address.is_some(), key, value))
-        }),
+        return invalid(
+            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
+        );
     }
+    if let Some(Some(host)) = entity.get(IP)
+        && unknown_hosts.contains(host)
+    {
+        return invalid(format!("{host} is not a valid IP or resolvable host."));
+    }
+    for (key, value) in changes {
+        if let Some(value) = value {
+            validate_value(is_ip_entity, key, *value)?;
+        }
+    }
+    Ok(())
 }
 
 fn validate_value(is_ip_entity: bool, key: &str, value: f64) -> Result<(), ApiError> {
@@ -118,15 +133,21 @@ fn validate_value(is_ip_entity: bool, key: &str, value: f64) -> Result<(), ApiEr
         (false, REQUEST_PERCENTAGE | CONTROLLER_MUTATION_RATE) => None,
         _ => return invalid(format!("Invalid configuration key {key}")),
     };
-    match integer_type {
-        _ if !value.is_finite() => invalid(format!("Quota {key} must be a finite number")),
-        _ if value <= 0.0 => invalid(format!("Quota {key} must be greater than 0")),
-        Some((max, name)) if value > max => {
-            invalid(format!("Proposed value for {key} is too large for {name}."))
-        }
-        Some(_) if value.fract() > 1e-6 => invalid(format!("{key} cannot be a fractional value.")),
-        _ => Ok(()),
+    if !value.is_finite() {
+        return invalid(format!("Quota {key} must be a finite number"));
     }
+    if value <= 0.0 {
+        return invalid(format!("Quota {key} must be greater than 0"));
+    }
+    if let Some((max, name)) = integer_type {
+        if value > max {
+            return invalid(format!("Proposed value for {key} is too large for {name}."));
+        }
+        if value.fract() > FRACTION_TOLERANCE {
+            return invalid(format!("{key} cannot be a fractional value."));
+        }
+    }
+    Ok(())
 }
 
 fn java_text(entity: &ClientQuotaEntity) -> String {

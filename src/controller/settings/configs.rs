@@ -1,7 +1,8 @@
 //! AlterConfigs and IncrementalAlterConfigs for topics, nodes, groups and client metrics subscriptions.
 //!
-//! Pure. Each resource succeeds or fails on its own, and the changes of one request form one batch. The
-//! broker that received the request has already checked a node's configs against its own configuration.
+//! Pure. Each resource succeeds or fails on its own, and the changes of one request form one batch. A
+//! broker that forwards a request has already checked the changes of its own configs (see `RequestRoute`).
+//! In a pair such as `(record, 0)`, the number is the record's version.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -77,11 +78,13 @@ pub enum ResourceChanges {
 pub(crate) enum RequestRoute {
     /// A broker has checked the changes of its own configs.
     Forwarded,
+    /// No broker has checked the request.
     Direct,
 }
 
 struct Change {
     name: String,
+    /// `None` deletes the key.
     value: Option<String>,
 }
 
@@ -104,14 +107,19 @@ impl ControllerState {
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut answers = Vec::with_capacity(alterations.len());
         for alteration in alterations {
-            let altered = self.alter_resource(route, alteration);
-            answers.push(altered.map(|changes| {
-                let record = |change| (config_record(&alteration.resource, change).into(), 0);
-                records.extend(changes.into_iter().map(record));
-            }));
+            match self.alter_resource(route, alteration) {
+                Ok(changes) => {
+                    for change in changes {
+                        records.push((config_record(&alteration.resource, change).into(), 0));
+                    }
+                    answers.push(Ok(()));
+                }
+                Err(error) => answers.push(Err(error)),
+            }
         }
         records.extend(self.clear_elr(&records));
-        // ClearElr also erases the last leader of a leaderless partition, which its election still needs.
+        // A ClearElr record also makes a leaderless partition forget its last leader. The election still
+        // needs to know that leader, so further records set the last leader again.
         records.extend(self.restore_last_leaders(&records));
         check_batch_size(&records)?;
         let outcome = ControllerResult::atomic(records, answers);
@@ -126,6 +134,7 @@ impl ControllerState {
         settings.map(|settings| (**settings).clone()).unwrap_or_default()
     }
 
+    /// Returns the checked changes that must be written for one resource.
     fn alter_resource(
         &self,
         route: RequestRoute,
@@ -134,27 +143,28 @@ impl ControllerState {
         let resource = &alteration.resource;
         let existing = self.settings_of(resource);
         // A node's configs are written even if unchanged, so that it reloads the files that they name.
-        let is_written = |change: &Change| {
+        let must_be_written = |change: &Change| {
             existing.get(&change.name) != change.value.as_ref()
                 || resource.resource_type == ConfigResourceType::Broker
         };
         let mut changes = Vec::new();
         match &alteration.changes {
-            ResourceChanges::Incremental(asked) => {
-                for asked in asked {
+            ResourceChanges::Incremental(operations) => {
+                for asked in operations {
                     changes.push(Change {
                         name: asked.name.clone(),
                         value: altered_value(resource.resource_type, existing.get(&asked.name), asked)?,
                     });
                 }
-                changes.retain(is_written);
+                changes.retain(must_be_written);
             }
             ResourceChanges::Complete(asked) => {
                 for (name, value) in asked {
                     let (name, value) = (name.clone(), value.clone());
                     changes.push(Change { name, value });
                 }
-                changes.retain(is_written);
+                changes.retain(must_be_written);
+                // The keys that the request leaves out are deleted.
                 for name in existing.keys().filter(|name| !asked.contains_key(*name)) {
                     let (name, value) = (name.clone(), None);
                     changes.push(Change { name, value });
@@ -172,7 +182,7 @@ impl ControllerState {
         existing: &BTreeMap<String, String>,
         changes: &[Change],
     ) -> Result<(), ApiError> {
-        let mut all = existing.clone();
+        let mut altered = existing.clone();
         for change in changes {
             self.check_node_key(resource, change)?;
             if route == RequestRoute::Direct && resource.resource_type == ConfigResourceType::Broker {
@@ -180,7 +190,7 @@ impl ControllerState {
             }
             match &change.value {
                 None => {
-                    all.remove(&change.name);
+                    altered.remove(&change.name);
                 }
                 Some(value) if value.encode_utf16().count() > VALUE_LENGTH_MAX => {
                     return Err(invalid_config(
@@ -188,11 +198,11 @@ impl ControllerState {
                     ));
                 }
                 Some(value) => {
-                    all.insert(change.name.clone(), value.clone());
+                    altered.insert(change.name.clone(), value.clone());
                 }
             }
         }
-        self.check_resource(resource, existing, &all)
+        self.check_resource(resource, existing, &altered)
     }
 
     /// Refuses changes of a node's configs that the finalized features do not allow.
@@ -201,7 +211,8 @@ impl ControllerState {
             return Ok(());
         }
         if change.name == MIN_INSYNC_REPLICAS && self.image().features.is_elr_enabled() {
-            if !resource.name.is_empty() {
+            let is_single_broker = !resource.name.is_empty();
+            if is_single_broker {
                 return Err(invalid_config(
                     "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
                 ));
@@ -224,7 +235,7 @@ impl ControllerState {
         &self,
         resource: &ConfigResource,
         existing: &BTreeMap<String, String>,
-        all: &BTreeMap<String, String>,
+        altered: &BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
         let name = &*resource.name;
         let config = self.effective_config();
@@ -236,18 +247,19 @@ impl ControllerState {
                 }
                 topic_name::validate(name)
                     .map_err(|message| ApiError::new(ErrorCode::InvalidTopicException, message))?;
-                validate_topic_config(config, existing, all).map_err(invalid)?;
+                validate_topic_config(config, existing, altered).map_err(invalid)?;
                 if self.image().topics.by_name(name).is_none() {
                     return Err(ApiError::new(
                         ErrorCode::UnknownTopicOrPartition,
                         format!("The topic '{name}' does not exist."),
                     ));
                 }
-                self.check_configs_keep_metadata(name, existing, all)
+                // The internal topic of tiered storage must not lose records that other topics need.
+                self.check_configs_keep_metadata(name, existing, altered)
             }
             ConfigResourceType::Broker => self.check_node(name),
             ConfigResourceType::ClientMetrics => {
-                validate_client_metrics_config(name, all).map_err(|error| match error {
+                validate_client_metrics_config(name, altered).map_err(|error| match error {
                     ClientMetricsError::InvalidRequest(message) => invalid_request(message),
                     ClientMetricsError::InvalidConfig(error) => invalid(error),
                 })
@@ -255,7 +267,7 @@ impl ControllerState {
             ConfigResourceType::Group if name.is_empty() => {
                 Err(invalid_request("Default group resources are not allowed."))
             }
-            ConfigResourceType::Group => validate_group_config(config, all).map_err(invalid),
+            ConfigResourceType::Group => validate_group_config(config, altered).map_err(invalid),
             ConfigResourceType::BrokerLogger => Err(invalid_request("Unknown resource type BROKER_LOGGER")),
             ConfigResourceType::Unknown => Err(invalid_request("Unknown resource type UNKNOWN")),
         }
@@ -286,12 +298,13 @@ impl ControllerState {
         }
     }
 
-    /// A change of `min.insync.replicas` invalidates the eligible leader replicas (KIP-966).
+    /// Returns a ClearElr record for each change of `min.insync.replicas` in `records`, because such a change
+    /// invalidates the eligible leader replicas (KIP-966).
     fn clear_elr(&self, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
         if !self.image().features.is_elr_enabled() {
             return Vec::new();
         }
-        let clear = |record: &VersionedRecord| match &record.0 {
+        let clear = |(record, _): &VersionedRecord| match record {
             MetadataRecord::Config(record) if *record.name == *MIN_INSYNC_REPLICAS => {
                 let is_topic = record.resource_type == ConfigResourceType::Topic.id();
                 // An empty name clears the ELRs of all topics.
@@ -387,23 +400,35 @@ fn altered_value(
     let mut entries: Vec<&str> = current.split(',').filter(|entry| !entry.is_empty()).collect();
     let asked = java_split(asked.value.as_deref().unwrap_or_default());
     if is_append {
-        let mut known: HashSet<&str> = entries.iter().copied().collect();
-        entries.extend(asked.into_iter().filter(|entry| known.insert(*entry)));
+        append_missing(&mut entries, asked);
     } else {
-        // Each subtracted item removes only its first occurrence.
-        let mut to_remove: HashMap<&str, usize> = HashMap::new();
-        for entry in asked {
-            *to_remove.entry(entry).or_default() += 1;
-        }
-        entries.retain(|entry| match to_remove.get_mut(entry) {
-            Some(left) if *left > 0 => {
-                *left -= 1;
-                false
-            }
-            _ => true,
-        });
+        subtract(&mut entries, asked);
     }
     Ok(Some(entries.join(",")))
+}
+
+fn append_missing<'a>(entries: &mut Vec<&'a str>, asked: Vec<&'a str>) {
+    let mut known: HashSet<&str> = entries.iter().copied().collect();
+    for entry in asked {
+        let is_new = known.insert(entry);
+        if is_new {
+            entries.push(entry);
+        }
+    }
+}
+
+/// Each of `asked` removes only one occurrence, the first: `a,b,a` minus `a` is `b,a`.
+fn subtract<'a>(entries: &mut Vec<&'a str>, asked: Vec<&'a str>) {
+    let mut to_remove: HashMap<&str, usize> = HashMap::new();
+    for entry in asked {
+        *to_remove.entry(entry).or_default() += 1;
+    }
+    for entry in std::mem::take(entries) {
+        match to_remove.get_mut(entry) {
+            Some(left) if *left > 0 => *left -= 1,
+            _ => entries.push(entry),
+        }
+    }
 }
 
 /// Java's `split(",")`: empty entries at the end are dropped, but an empty text is one empty entry.

@@ -37,11 +37,38 @@ impl UpgradeType {
     }
 }
 
+#[derive(Clone, Copy)]
+struct RequestedLevel<'a> {
+    feature: &'a str,
+    level: i16,
+    upgrade_type: UpgradeType,
+}
+
+/// Only the first refusal is reported, so the updates are put into the order in which Kafka checks them. If a
+/// feature is named twice, the last update wins.
+fn requested_levels(request: &UpdateFeaturesRequest) -> Vec<RequestedLevel<'_>> {
+    let mut by_name: HashMap<&str, RequestedLevel<'_>> = HashMap::new();
+    for update in &request.feature_updates {
+        let requested = RequestedLevel {
+            feature: update.feature.as_str(),
+            level: update.max_version_level,
+            upgrade_type: UpgradeType::from_code(update.upgrade_type),
+        };
+        by_name.insert(requested.feature, requested);
+    }
+    let mut updates: Vec<RequestedLevel<'_>> = by_name.into_values().collect();
+    sort_as_java_hash_map(&mut updates, |update| update.feature);
+    updates
+}
+
 /// The range of a feature that a node's registration omits.
 const DISABLED: VersionRange = VersionRange { min: 0, max: 0 };
 
 /// From this request version on, the response has no result for each feature.
 const FIRST_VERSION_WITHOUT_RESULTS: i16 = 2;
+
+const CONFIG_RECORD_VERSION: i16 = 0;
+const NO_OP_RECORD_VERSION: i16 = 0;
 
 impl ControllerState {
     pub fn update_features(
@@ -50,55 +77,41 @@ impl ControllerState {
         api_version: i16,
         request: &UpdateFeaturesRequest,
     ) -> ControllerResult<UpdateFeaturesResponse> {
-        let mut by_name: HashMap<&str, (i16, UpgradeType)> = HashMap::new();
-        for update in &request.feature_updates {
-            let asked = (
-                update.max_version_level,
-                UpgradeType::from_code(update.upgrade_type),
-            );
-            // If a feature is named twice, the last update wins.
-            by_name.insert(&update.feature, asked);
-        }
-        let mut updates: Vec<(&str, (i16, UpgradeType))> = by_name.into_iter().collect();
-        // Only the first refusal is reported, so the order must be Kafka's.
-        sort_as_java_hash_map(&mut updates, |(name, _)| name);
+        let updates = requested_levels(request);
         let proposed: BTreeMap<&str, i16> = updates
             .iter()
-            .map(|(name, (level, _))| (*name, *level))
+            .map(|update| (update.feature, update.level))
             .collect_by_insert();
         let mut records = Vec::new();
-        for (name, (level, upgrade_type)) in &updates {
-            let decided = self.update_feature(inputs, name, *level, *upgrade_type, &proposed);
-            match decided {
+        for update in updates {
+            match self.update_feature(
+                inputs,
+                update.feature,
+                update.level,
+                update.upgrade_type,
+                &proposed,
+            ) {
                 Ok(decided) => records.extend(decided),
                 Err(message) => return ControllerResult::atomic(Vec::new(), refusal(&message)),
             }
         }
-        // Raft writes its records at once, so this comes after every other check.
+        // Raft writes the new `kraft.version` at once, so it is asked only when all other checks have passed.
         if let Some(&level) = proposed.get(KRAFT_VERSION)
             && level > inputs.kraft_version
-            && let Err(error) = (inputs.upgrade_kraft_version)(level, request.validate_only)
         {
-            let response = refusal(error.message_or_default()).with_error_code(error.code.code());
-            return ControllerResult::atomic(Vec::new(), response);
+            let upgraded = (inputs.upgrade_kraft_version)(level, request.validate_only);
+            if let Err(error) = upgraded {
+                let response = refusal(error.message_or_default()).with_error_code(error.code.code());
+                return ControllerResult::atomic(Vec::new(), response);
+            }
         }
-        let mut response = UpdateFeaturesResponse::default();
-        response.error_message = None;
-        if api_version < FIRST_VERSION_WITHOUT_RESULTS {
-            let results = request.feature_updates.iter().map(|update| {
-                UpdatableFeatureResult::default()
-                    .with_feature(update.feature.clone())
-                    .with_error_message(Some(StrBytes::from_static_str("NONE")))
-            });
-            response.results = results.collect();
-        }
+        let response = success_response(api_version, request);
         if request.validate_only {
             return ControllerResult::atomic(Vec::new(), response);
         }
-        if proposed
-            .get(ELIGIBLE_LEADER_REPLICAS_VERSION)
-            .is_some_and(|level| *level > 0)
-        {
+        let elr_level = proposed.get(ELIGIBLE_LEADER_REPLICAS_VERSION);
+        if elr_level.is_some_and(|level| *level > 0) {
+            // The config records go before the feature levels.
             records.splice(0..0, self.unify_min_insync_replicas());
         }
         ControllerResult::atomic(records, response)
@@ -142,18 +155,21 @@ impl ControllerState {
         if level > current && upgrade_type != UpgradeType::Upgrade {
             return invalid("Can't downgrade to a newer version.");
         }
-        match name {
-            MetadataVersion::FEATURE_NAME => check_metadata_downgrade(current, level, upgrade_type)?,
-            KRAFT_VERSION => return update_kraft_version(current, level, upgrade_type),
-            // A finalized feature that kavka does not know gets here with level 0, to be switched off.
-            _ if Feature::find(name).is_none() && !self.image().features.finalized.contains_key(name) => {
-                return invalid(&format!("Feature {name} not found."));
-            }
-            _ => {}
+        if name == KRAFT_VERSION {
+            return update_kraft_version(current, level, upgrade_type);
+        }
+        if name == MetadataVersion::FEATURE_NAME {
+            check_metadata_downgrade(current, level, upgrade_type)?;
+        } else if Feature::find(name).is_none() && !self.image().features.finalized.contains_key(name) {
+            // A feature that kavka does not know has passed the checks above only with level 0. That is
+            // accepted if the feature is finalized, so that it can be switched off.
+            return invalid(&format!("Feature {name} not found."));
         }
         if name == ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0 {
-            let metadata_version = proposed.get(MetadataVersion::FEATURE_NAME).copied();
-            let metadata_version = metadata_version.map_or(self.metadata_version(), MetadataVersion);
+            let metadata_version = match proposed.get(MetadataVersion::FEATURE_NAME) {
+                Some(proposed_level) => MetadataVersion(*proposed_level),
+                None => self.metadata_version(),
+            };
             if !metadata_version.is_elr_supported() {
                 return invalid(&format!(
                     "{name} could not be set to {level} because it depends on metadata.version level {}",
@@ -164,6 +180,7 @@ impl ControllerState {
         Ok(vec![image_records::feature_level_record(name, level)])
     }
 
+    /// Returns `None` if this controller, all brokers and all other controllers support the level.
     fn reason_not_supported(&self, name: &str, level: i16) -> Option<String> {
         let own_id = self.node_id();
         let own = SUPPORTED_FEATURES.iter().find(|(known, _)| *known == name);
@@ -180,6 +197,7 @@ impl ControllerState {
                 return Some(reason);
             }
         }
+        // At an older metadata.version no controller registers, so what the others support cannot be known.
         if !self.metadata_version().is_controller_registration_supported() {
             return None;
         }
@@ -213,7 +231,7 @@ impl ControllerState {
                 value: value.map(StrBytes::from_string),
                 ..ConfigRecord::default()
             };
-            (record.into(), 0)
+            (record.into(), CONFIG_RECORD_VERSION)
         };
         let configs = &self.image().configs;
         let whole_cluster = ConfigResource::broker_default();
@@ -233,6 +251,21 @@ impl ControllerState {
         records.extend(of_brokers.map(|(resource, _)| record(resource, None)));
         records
     }
+}
+
+fn success_response(api_version: i16, request: &UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+    let mut response = UpdateFeaturesResponse::default();
+    response.error_message = None;
+    if api_version < FIRST_VERSION_WITHOUT_RESULTS {
+        // The message of a result without an error is the name of the error code NONE.
+        let results = request.feature_updates.iter().map(|update| {
+            UpdatableFeatureResult::default()
+                .with_feature(update.feature.clone())
+                .with_error_message(Some(StrBytes::from_static_str("NONE")))
+        });
+        response.results = results.collect();
+    }
+    response
 }
 
 fn refusal(message: &str) -> UpdateFeaturesResponse {
@@ -277,14 +310,17 @@ fn update_kraft_version(
     level: i16,
     upgrade_type: UpgradeType,
 ) -> Result<Vec<VersionedRecord>, String> {
-    match upgrade_type {
-        // Kafka writes a record so that the answer waits for what raft has written.
-        UpgradeType::Upgrade => Ok(vec![(NoOpRecord::default().into(), 0)]),
-        _ if level == current => Ok(Vec::new()),
-        _ => Err(format!(
-            "Invalid update version {level} for feature {KRAFT_VERSION}. Can't downgrade the version of this feature."
-        )),
+    if upgrade_type == UpgradeType::Upgrade {
+        // Raft writes the level itself. As in Kafka, a NoOp record follows it, so that the response waits
+        // until both are committed.
+        return Ok(vec![(NoOpRecord::default().into(), NO_OP_RECORD_VERSION)]);
     }
+    if level == current {
+        return Ok(Vec::new());
+    }
+    Err(format!(
+        "Invalid update version {level} for feature {KRAFT_VERSION}. Can't downgrade the version of this feature."
+    ))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::metadata::shared_map::SharedMap;
 use crate::metadata::{MetadataDelta, MetadataImage};
 
-/// The names that contain `.` or `_`, keyed by the name with every `.` replaced.
+/// The names that contain `.` or `_`, keyed by the name with every `.` replaced by `_`.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct CollidingNames(SharedMap<String, BTreeSet<Arc<str>>>);
 
@@ -17,30 +17,32 @@ impl CollidingNames {
     pub fn of(image: &MetadataImage) -> Self {
         let mut names = Self::default();
         for topic in image.topics.iter() {
-            names.set(&topic.name, true);
+            names.set_exists(&topic.name, true);
         }
         names
     }
 
     pub fn update(&mut self, delta: &MetadataDelta) {
         for topic in delta.topics_delta().deleted_topics() {
-            self.set(&topic.name, false);
+            self.set_exists(&topic.name, false);
         }
         for topic in delta.topics_delta().changed_topics() {
             if delta.previous().topics.by_id(topic.id).is_none() {
-                self.set(&topic.name, true);
+                self.set_exists(&topic.name, true);
             }
         }
     }
 
-    fn set(&mut self, name: &Arc<str>, exists: bool) {
+    fn set_exists(&mut self, name: &Arc<str>, exists: bool) {
         if !name.contains(['_', '.']) {
             return;
         }
         let key = name.replace('.', "_");
         let mut names = self.0.remove(&key).unwrap_or_default();
         names.remove(name);
-        names.extend(exists.then(|| name.clone()));
+        if exists {
+            names.insert(name.clone());
+        }
         if !names.is_empty() {
             self.0.insert(key, names);
         }

@@ -11,6 +11,24 @@ use crate::protocol::{ApiError, ErrorCode};
 
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
+/// Says why the topic `name` may have remote segments, or returns `None` if it has none.
+fn reason_to_keep_metadata(name: &str, overrides: &BTreeMap<String, String>) -> Option<String> {
+    if is_tiered(overrides) {
+        return Some(format!(
+            "{name} is tiered, because remote segments cannot be read without it"
+        ));
+    }
+    // With this config, tiering may have been switched off. Only brokers know when the segments are gone.
+    let delete_on_disable = overrides.get(DELETE_ON_DISABLE)?;
+    if !delete_on_disable.trim().eq_ignore_ascii_case("true") {
+        return None;
+    }
+    Some(format!(
+        "{name} has {DELETE_ON_DISABLE}=true, because its replicas may still need remote segments. \
+         Remove that config when the topic's objects are gone"
+    ))
+}
+
 impl ControllerState {
     /// Fails if `topic` is `__remote_log_metadata` and another topic may have remote segments. `harm`
     /// completes the sentence "The topic cannot ...".
@@ -18,30 +36,15 @@ impl ControllerState {
         if topic != REMOTE_LOG_METADATA_TOPIC {
             return Ok(());
         }
-        let mut configs = self.image().configs.iter();
-        let reason = configs.find_map(|(resource, overrides)| {
-            let name = &resource.name;
-            if resource.resource_type != ConfigResourceType::Topic || **name == *topic {
-                return None;
+        for (resource, overrides) in self.image().configs.iter() {
+            let is_other_topic =
+                resource.resource_type == ConfigResourceType::Topic && *resource.name != *topic;
+            if is_other_topic && let Some(reason) = reason_to_keep_metadata(&resource.name, overrides) {
+                let message = format!("The topic {topic} cannot {harm} while {reason}.");
+                return Err(ApiError::new(code, message));
             }
-            if is_tiered(overrides) {
-                return Some(format!("{name} is tiered, because remote segments cannot be read without it"));
-            }
-            // Tiering was switched off. Only brokers know when its segments are gone.
-            let is_true = |text: &String| text.trim().eq_ignore_ascii_case("true");
-            overrides.get(DELETE_ON_DISABLE).is_some_and(is_true).then(|| {
-                format!(
-                    "{name} has {DELETE_ON_DISABLE}=true, because its replicas may still need remote segments. \
-                     Remove that config when the topic's objects are gone"
-                )
-            })
-        });
-        reason.map_or(Ok(()), |reason| {
-            Err(ApiError::new(
-                code,
-                format!("The topic {topic} cannot {harm} while {reason}."),
-            ))
-        })
+        }
+        Ok(())
     }
 
     /// Fails if the topic must not be deleted.

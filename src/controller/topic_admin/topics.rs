@@ -14,12 +14,12 @@ use crate::config::{KafkaConfig, topic_config};
 use crate::controller::runtime::context::ControllerContext;
 use crate::controller::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use crate::metadata::partition::directory_id;
-use crate::metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration};
+use crate::metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, TopicImage};
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::protocol::messages::TopicName;
 use crate::protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use crate::protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use crate::protocol::messages::create_topics_request::CreatableTopic;
 use crate::protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use crate::protocol::messages::delete_topics_response::DeletableTopicResult;
 use crate::protocol::messages::{
@@ -33,6 +33,12 @@ use crate::stable_sort::{CollectByInsert, StableSort};
 
 const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 
+/// A request asks for the default number of partitions, or the default replication factor, with this value.
+const USE_DEFAULT: i32 = -1;
+
+/// Older versions of DeleteTopics do not know the error TOPIC_DELETION_DISABLED.
+const FIRST_VERSION_WITH_DELETION_DISABLED: i16 = 3;
+
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub(in crate::controller) fn text(text: impl Into<String>) -> StrBytes {
@@ -41,6 +47,10 @@ pub(in crate::controller) fn text(text: impl Into<String>) -> StrBytes {
 
 pub(in crate::controller) fn with_default_message(code: ErrorCode) -> ApiError {
     ApiError::new(code, code.message())
+}
+
+fn invalid_request(message: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 fn excessive(what: &str) -> ApiError {
@@ -76,7 +86,7 @@ impl ControllerState {
             response.topics.push(result);
         }
         for name in names.more_than_once {
-            let error = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+            let error = invalid_request("Duplicate topic name.");
             response.topics.push(topic_error(TopicName(text(name)), &error));
         }
         if names.once.contains(CLUSTER_METADATA_TOPIC_NAME) {
@@ -99,11 +109,12 @@ impl ControllerState {
     fn check_total_partitions(&self, topics: &[&CreatableTopic]) -> Result<(), ApiError> {
         let mut total: i64 = 0;
         for topic in topics {
-            // Without a manual assignment, the count -1 asks for the default.
-            total += match (topic.assignments.len(), topic.num_partitions) {
-                (0, -1) => i64::from(self.config.config.num_partitions),
-                (0, count) => i64::from(count.max(0)),
-                (assignments, _) => assignments as i64,
+            total += if !topic.assignments.is_empty() {
+                topic.assignments.len() as i64
+            } else if topic.num_partitions == USE_DEFAULT {
+                i64::from(self.static_config().num_partitions)
+            } else {
+                i64::from(topic.num_partitions.max(0))
             };
             if total > MAX_PARTITIONS_PER_REQUEST {
                 return Err(excessive("partitions"));
@@ -112,6 +123,7 @@ impl ControllerState {
         Ok(())
     }
 
+    /// Adds the topic's records to `records`. After an error, it has added none.
     fn create_topic(
         &self,
         inputs: &mut Inputs<'_>,
@@ -129,23 +141,15 @@ impl ControllerState {
         let described = self.effective_topic_configs(&configs)?;
         context.charge_partitions(partitions.len())?;
         let topic_id = new_topic_id(inputs.random);
-        records.push((
-            TopicRecord {
-                name: topic.name.0.clone(),
-                topic_id,
-                ..TopicRecord::default()
-            }
-            .into(),
-            0,
-        ));
+        let record = TopicRecord {
+            name: topic.name.0.clone(),
+            topic_id,
+            ..TopicRecord::default()
+        };
+        records.push((record.into(), 0));
         self.push_config_records(topic, &configs, records);
-        let metadata_version = self.metadata_version();
-        let elr_enabled = self.image().features.is_elr_enabled();
+        self.push_new_partition_records(topic_id, 0, &partitions, records);
         let replication_factor = partitions.first().map_or(0, |partition| partition.replicas.len());
-        for (index, partition) in (0..).zip(&partitions) {
-            let (record, version) = partition.to_record(topic_id, index, metadata_version, elr_enabled);
-            records.push((record.into(), version));
-        }
         let mut result = CreatableTopicResult::default();
         result.name = topic.name.clone();
         result.topic_id = topic_id;
@@ -189,13 +193,29 @@ impl ControllerState {
             };
             records.push((record.into(), 0));
         }
-        // Kafka writes this record with every change of the minimum, even for a new topic.
+        // Kafka clears the eligible leader replicas whenever `min.insync.replicas` is set, even for a new
+        // topic, which has none.
         if self.image().features.is_elr_enabled() && configs.contains_key(MIN_INSYNC_REPLICAS) {
             let record = ClearElrRecord {
                 topic_name: topic.name.0.clone(),
                 ..ClearElrRecord::default()
             };
             records.push((record.into(), 0));
+        }
+    }
+
+    fn push_new_partition_records(
+        &self,
+        topic_id: Uuid,
+        first_index: i32,
+        partitions: &[PartitionRegistration],
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        let metadata_version = self.metadata_version();
+        let elr_enabled = self.image().features.is_elr_enabled();
+        for (index, partition) in (first_index..).zip(partitions) {
+            let (record, version) = partition.to_record(topic_id, index, metadata_version, elr_enabled);
+            records.push((record.into(), version));
         }
     }
 
@@ -209,7 +229,11 @@ impl ControllerState {
         let shape = |entry: DescribedConfig| {
             let mut out = CreatableTopicConfigs::default();
             out.name = text(entry.name);
-            out.value = entry.value.filter(|_| !entry.is_sensitive).map(text);
+            out.value = if entry.is_sensitive {
+                None
+            } else {
+                entry.value.map(text)
+            };
             out.read_only = entry.read_only;
             out.config_source = entry.source as i8;
             out.is_sensitive = entry.is_sensitive;
@@ -223,7 +247,7 @@ impl ControllerState {
             (i32::from(topic.replication_factor), "replication factor"),
             (topic.num_partitions, "numPartitions"),
         ] {
-            if value != -1 {
+            if value != USE_DEFAULT {
                 return Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     format!("A manual partition assignment was specified, but {name} was not set to -1."),
@@ -233,25 +257,22 @@ impl ControllerState {
         let invalid = |message: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
         let mut partitions: BTreeMap<i32, PartitionRegistration> = BTreeMap::new();
         let mut replication_factor = None;
-        for CreatableReplicaAssignment {
-            partition_index,
-            broker_ids,
-            ..
-        } in &topic.assignments
-        {
-            if partitions.contains_key(partition_index) {
+        for assignment in &topic.assignments {
+            let partition_index = assignment.partition_index;
+            if partitions.contains_key(&partition_index) {
                 return Err(invalid(format!(
                     "Found multiple manual partition assignments for partition {partition_index}"
                 )));
             }
-            let replicas: Vec<i32> = broker_ids.iter().map(|id| id.0).collect();
+            let replicas: Vec<i32> = assignment.broker_ids.iter().map(|id| id.0).collect();
             self.check_manual_assignment(&replicas, replication_factor)?;
             replication_factor = Some(replicas.len());
             let registration = self.new_partition(replicas);
-            let registration = registration.ok_or_else(|| all_fenced_in_assignment(*partition_index))?;
-            partitions.insert(*partition_index, registration);
+            let registration = registration.ok_or_else(|| all_fenced_in_assignment(partition_index))?;
+            partitions.insert(partition_index, registration);
         }
-        if !partitions.keys().copied().eq(0..partitions.len() as i32) {
+        let is_numbered_from_zero = partitions.keys().copied().eq(0..partitions.len() as i32);
+        if !is_numbered_from_zero {
             return Err(invalid(
                 "partitions should be a consecutive 0-based integer sequence".to_owned(),
             ));
@@ -264,20 +285,21 @@ impl ControllerState {
         random: &mut dyn ControllerRandom,
         topic: &CreatableTopic,
     ) -> Result<Vec<PartitionRegistration>, ApiError> {
-        if topic.replication_factor < -1 || topic.replication_factor == 0 {
+        let is_valid = |asked: i32| asked > 0 || asked == USE_DEFAULT;
+        if !is_valid(i32::from(topic.replication_factor)) {
             return Err(ApiError::new(
                 ErrorCode::InvalidReplicationFactor,
                 "Replication factor must be larger than 0, or -1 to use the default value.",
             ));
         }
-        if topic.num_partitions < -1 || topic.num_partitions == 0 {
+        if !is_valid(topic.num_partitions) {
             return Err(ApiError::new(
                 ErrorCode::InvalidPartitions,
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
-        let or_default = |asked: i32, default: i32| if asked == -1 { default } else { asked };
-        let config = &self.config.config;
+        let or_default = |asked: i32, default: i32| if asked == USE_DEFAULT { default } else { asked };
+        let config = self.static_config();
         let count = or_default(topic.num_partitions, config.num_partitions);
         let replication_factor = or_default(
             i32::from(topic.replication_factor),
@@ -333,6 +355,7 @@ impl ControllerState {
             return directory_id::UNASSIGNED;
         };
         match broker.directories.as_slice() {
+            // The broker's registration names no directories.
             [] => directory_id::MIGRATING,
             [only] => *only,
             _ => directory_id::UNASSIGNED,
@@ -356,6 +379,7 @@ impl ControllerState {
             .collect()
     }
 
+    /// Checks the replicas of one partition. If `replication_factor` is given, they must be that many.
     pub(in crate::controller) fn check_manual_assignment(
         &self,
         replicas: &[i32],
@@ -404,8 +428,8 @@ impl ControllerState {
         context: &ControllerContext,
         request: &DeleteTopicsRequest,
     ) -> Result<ControllerResult<DeleteTopicsResponse>, ApiError> {
-        if !self.config.config.delete_topic_enable {
-            return Err(if context.api_version < 3 {
+        if !self.static_config().delete_topic_enable {
+            return Err(if context.api_version < FIRST_VERSION_WITH_DELETION_DISABLED {
                 ApiError::new(ErrorCode::InvalidRequest, "Topic deletion is disabled.")
             } else {
                 ErrorCode::TopicDeletionDisabled.into()
@@ -415,12 +439,8 @@ impl ControllerState {
         let to_remove = self.topics_to_delete(request, &mut responses);
         let mut records = Vec::new();
         for (topic_id, name) in to_remove {
-            let topic = self.image().topics.by_id(topic_id);
-            let charge = |()| context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len()));
-            // The topic with the metadata of tiered storage must stay while another topic needs it.
-            let deletable = topic.map_or(Ok(()), |topic| self.check_topic_may_be_deleted(&topic.name));
-            if let Err(error) = deletable.and_then(charge) {
-                responses.push(deletion_result(name, topic_id, Some(&error)));
+            if let Err(error) = self.check_and_charge_deletion(context, topic_id) {
+                responses.push(deletion_result(Some(name), topic_id, Some(&error)));
                 continue;
             }
             let record = RemoveTopicRecord {
@@ -428,7 +448,7 @@ impl ControllerState {
                 ..RemoveTopicRecord::default()
             };
             records.push((record.into(), 0));
-            responses.push(deletion_result(name, topic_id, None));
+            responses.push(deletion_result(Some(name), topic_id, None));
         }
         check_batch_size(&records)?;
         let mut response = DeleteTopicsResponse::default();
@@ -436,51 +456,28 @@ impl ControllerState {
         Ok(ControllerResult::atomic(records, response))
     }
 
-    /// Returns the topics to delete, and adds an error to `responses` for each invalid entry.
+    fn check_and_charge_deletion(&self, context: &ControllerContext, topic_id: Uuid) -> Result<(), ApiError> {
+        let mut partition_count = 0;
+        if let Some(topic) = self.image().topics.by_id(topic_id) {
+            // The topic with the metadata of tiered storage must stay while another topic needs it.
+            self.check_topic_may_be_deleted(&topic.name)?;
+            partition_count = topic.partitions.len();
+        }
+        context.charge_partitions(partition_count)
+    }
+
+    /// Returns the id and name of each topic to delete. Each invalid entry gets an error in `responses`.
     fn topics_to_delete(
         &self,
         request: &DeleteTopicsRequest,
         responses: &mut Vec<DeletableTopicResult>,
-    ) -> BTreeMap<Uuid, Option<String>> {
-        let invalid = |message: &str| ApiError::new(ErrorCode::InvalidRequest, message);
-        let mut names: Vec<&str> = request.topic_names.iter().map(|name| name.as_str()).collect();
-        let mut ids = Vec::new();
-        for topic in &request.topics {
-            match &topic.name {
-                None if topic.topic_id.is_nil() => {
-                    let error = invalid("Neither topic name nor id were specified.");
-                    responses.push(deletion_result(None, Uuid::nil(), Some(&error)));
-                }
-                None => ids.push(topic.topic_id),
-                Some(name) if topic.topic_id.is_nil() => names.push(name.as_str()),
-                Some(name) => {
-                    let error = invalid("You may not specify both topic name and topic id.");
-                    responses.push(deletion_result(
-                        Some(name.to_string()),
-                        topic.topic_id,
-                        Some(&error),
-                    ));
-                }
-            }
-        }
-        let names = Deduplicated::of(names.into_iter());
-        let ids = Deduplicated::of(ids.into_iter());
-        for name in &names.more_than_once {
-            let error = invalid("Duplicate topic name.");
-            responses.push(deletion_result(
-                Some((*name).to_owned()),
-                Uuid::nil(),
-                Some(&error),
-            ));
-        }
-        for id in &ids.more_than_once {
-            responses.push(deletion_result(None, *id, Some(&invalid("Duplicate topic id."))));
-        }
+    ) -> BTreeMap<Uuid, String> {
+        let (names, ids) = requested_deletions(request, responses);
         let mut to_remove = BTreeMap::new();
         for id in ids.once {
             match self.image().topics.by_id(id) {
                 Some(topic) => {
-                    to_remove.insert(id, Some(topic.name.to_string()));
+                    to_remove.insert(id, topic.name.to_string());
                 }
                 None => {
                     let error = with_default_message(ErrorCode::UnknownTopicId);
@@ -499,10 +496,11 @@ impl ControllerState {
             if repeated_ids.contains(&id) || to_remove.contains_key(&id) {
                 repeated_ids.insert(id);
                 to_remove.remove(&id);
-                let error = invalid("The provided topic name maps to an ID that was already supplied.");
+                let error =
+                    invalid_request("The provided topic name maps to an ID that was already supplied.");
                 responses.push(deletion_result(Some(name.to_owned()), id, Some(&error)));
             } else {
-                to_remove.insert(id, Some(name.to_owned()));
+                to_remove.insert(id, name.to_owned());
             }
         }
         to_remove
@@ -524,7 +522,7 @@ impl ControllerState {
         let mut records = Vec::new();
         let mut results = Vec::new();
         for name in names.more_than_once {
-            let error = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+            let error = invalid_request("Duplicate topic name.");
             results.push(growth_result(TopicName(text(name)), Some(&error)));
         }
         for topic in topics {
@@ -559,6 +557,7 @@ impl ControllerState {
         Ok(())
     }
 
+    /// Adds the records of the new partitions to `records`. After an error, it has added none.
     fn add_partitions(
         &self,
         random: &mut dyn ControllerRandom,
@@ -569,41 +568,14 @@ impl ControllerState {
         let Some(topic) = self.image().topics.by_name(request.name.as_str()) else {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         };
-        let invalid = |message: String| ApiError::new(ErrorCode::InvalidPartitions, message);
-        if *topic.name == *REMOTE_LOG_METADATA_TOPIC {
-            let reason =
-                "With more partitions in this topic, brokers would no longer find their remote segments.";
-            return Err(invalid(reason.to_owned()));
-        }
         let existing = topic.partitions.len();
-        let wanted = usize::try_from(request.count).unwrap_or(0);
-        if request.count >= 0 && wanted == existing {
-            return Err(invalid(format!("Topic already has {existing} partition(s).")));
-        }
-        if wanted < existing {
-            return Err(invalid(format!(
-                "The topic {} currently has {existing} partition(s); {} would not be an increase.",
-                topic.name, request.count
-            )));
-        }
-        let additional = wanted - existing;
-        if let Some(assignments) = &request.assignments
-            && assignments.len() != additional
-        {
-            return Err(ApiError::new(
-                ErrorCode::InvalidReplicaAssignment,
-                format!(
-                    "Attempted to add {additional} additional partition(s), but only {} assignment(s) were \
-                     specified.",
-                    assignments.len()
-                ),
-            ));
-        }
+        let additional = checked_additional_count(topic, request)?;
         context.charge_partitions(additional)?;
         let Some(first) = topic.partitions.values().next() else {
             return Err(ErrorCode::UnknownServerError.into());
         };
-        // During a move the list has both the old and the new replicas. The topic will keep the new ones.
+        // The new partitions get as many replicas as the first one. If that one is being reassigned, its list
+        // also has the replicas that are being removed, and those do not count.
         let staying = first
             .replicas
             .iter()
@@ -618,12 +590,7 @@ impl ControllerState {
             }
             None => self.added_by_placement(random, additional, replication_factor as i16)?,
         };
-        let elr_enabled = self.image().features.is_elr_enabled();
-        for (index, partition) in (existing as i32..).zip(&new) {
-            let (record, version) =
-                partition.to_record(topic.id, index, self.metadata_version(), elr_enabled);
-            records.push((record.into(), version));
-        }
+        self.push_new_partition_records(topic.id, existing as i32, &new, records);
         Ok(())
     }
 
@@ -688,6 +655,89 @@ impl<T: Ord> Deduplicated<T> {
     }
 }
 
+/// Returns the names and the ids in the request. Adds an error to `responses` for each malformed entry and
+/// for each duplicate.
+fn requested_deletions<'a>(
+    request: &'a DeleteTopicsRequest,
+    responses: &mut Vec<DeletableTopicResult>,
+) -> (Deduplicated<&'a str>, Deduplicated<Uuid>) {
+    // Older versions of the request fill `topic_names`, and newer ones `topics`.
+    let mut names: Vec<&str> = request.topic_names.iter().map(|name| name.as_str()).collect();
+    let mut ids = Vec::new();
+    for topic in &request.topics {
+        match &topic.name {
+            None if topic.topic_id.is_nil() => {
+                let error = invalid_request("Neither topic name nor id were specified.");
+                responses.push(deletion_result(None, Uuid::nil(), Some(&error)));
+            }
+            None => ids.push(topic.topic_id),
+            Some(name) if topic.topic_id.is_nil() => names.push(name.as_str()),
+            Some(name) => {
+                let error = invalid_request("You may not specify both topic name and topic id.");
+                responses.push(deletion_result(
+                    Some(name.to_string()),
+                    topic.topic_id,
+                    Some(&error),
+                ));
+            }
+        }
+    }
+    let names = Deduplicated::of(names.into_iter());
+    let ids = Deduplicated::of(ids.into_iter());
+    for name in &names.more_than_once {
+        let error = invalid_request("Duplicate topic name.");
+        responses.push(deletion_result(
+            Some((*name).to_owned()),
+            Uuid::nil(),
+            Some(&error),
+        ));
+    }
+    for id in &ids.more_than_once {
+        responses.push(deletion_result(
+            None,
+            *id,
+            Some(&invalid_request("Duplicate topic id.")),
+        ));
+    }
+    (names, ids)
+}
+
+/// Returns how many partitions the request adds to the topic, or why it must not add them.
+fn checked_additional_count(topic: &TopicImage, request: &CreatePartitionsTopic) -> Result<usize, ApiError> {
+    let invalid = |message: String| ApiError::new(ErrorCode::InvalidPartitions, message);
+    if *topic.name == *REMOTE_LOG_METADATA_TOPIC {
+        let reason =
+            "With more partitions in this topic, brokers would no longer find their remote segments.";
+        return Err(invalid(reason.to_owned()));
+    }
+    let existing = topic.partitions.len();
+    let wanted = usize::try_from(request.count).unwrap_or(0);
+    // A negative count is not the same as 0, although `wanted` is 0 for both.
+    if request.count >= 0 && wanted == existing {
+        return Err(invalid(format!("Topic already has {existing} partition(s).")));
+    }
+    if wanted < existing {
+        return Err(invalid(format!(
+            "The topic {} currently has {existing} partition(s); {} would not be an increase.",
+            topic.name, request.count
+        )));
+    }
+    let additional = wanted - existing;
+    if let Some(assignments) = &request.assignments
+        && assignments.len() != additional
+    {
+        return Err(ApiError::new(
+            ErrorCode::InvalidReplicaAssignment,
+            format!(
+                "Attempted to add {additional} additional partition(s), but only {} assignment(s) were \
+                 specified.",
+                assignments.len()
+            ),
+        ));
+    }
+    Ok(additional)
+}
+
 /// Returns the topic's validated settings. If a key is named twice, the last value wins.
 fn creation_configs(
     config: &KafkaConfig,
@@ -709,16 +759,16 @@ fn creation_configs(
         .iter()
         .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())))
         .collect_by_insert();
-    if configs
-        .values()
-        .any(|value| value.encode_utf16().count() > i16::MAX as usize)
-    {
+    // Java counts the length in UTF-16 units.
+    let is_too_long = |value: &String| value.encode_utf16().count() > i16::MAX as usize;
+    if configs.values().any(is_too_long) {
         return Err(invalid(
             "The configuration value cannot be added because it exceeds the maximum value size of 32767 bytes."
                 .to_owned(),
         ));
     }
-    topic_config::validate_topic_config(config, &BTreeMap::new(), &configs)
+    let no_previous_configs = BTreeMap::new();
+    topic_config::validate_topic_config(config, &no_previous_configs, &configs)
         .map_err(|error| invalid(error.to_string()))?;
     Ok(configs)
 }
@@ -728,7 +778,7 @@ fn creation_configs(
 pub fn new_topic_id(random: &mut dyn ControllerRandom) -> Uuid {
     loop {
         let id = uuid::Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid();
-        // The first of the 22 characters is the top six bits; `-` is number 62 of the url-safe alphabet.
+        // An id is printed in URL-safe base64. Its top six bits give the first character, and 62 gives `-`.
         let starts_with_dash = id.as_bytes()[0] >> 2 == 62;
         if !directory_id::is_reserved(id) && !starts_with_dash {
             return id;

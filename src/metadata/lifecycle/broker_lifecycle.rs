@@ -1,9 +1,9 @@
 //! Decides when a broker registers, what its heartbeats say and what their responses mean (KIP-631). Pure.
 //!
 //! ```text
-//! NOT_RUNNING --start--> STARTING --isCaughtUp--> RECOVERY --!isFenced--> RUNNING
+//! STARTING --is_caught_up--> RECOVERY --!is_fenced--> RUNNING
 //! RECOVERY --register_as_unclean--> STARTING
-//! RUNNING --begin_controlled_shutdown--> PENDING_CONTROLLED_SHUTDOWN --shouldShutDown--> SHUTTING_DOWN
+//! RUNNING --begin_controlled_shutdown--> PENDING_CONTROLLED_SHUTDOWN --should_shut_down--> SHUTTING_DOWN
 //! any other --begin_controlled_shutdown--> SHUTTING_DOWN
 //! ```
 //!
@@ -37,6 +37,9 @@ const STARTING_INTERVAL_MS: i64 = 10;
 /// The broker asks this often whether its controlled shutdown is complete.
 const SHUTDOWN_INTERVAL_MS: i64 = 50;
 const FAILURE_BACKOFF_MIN_MS: i64 = 100;
+/// This keeps the shift that doubles the backoff from overflowing.
+const BACKOFF_DOUBLINGS_MAX: u32 = 20;
+const NO_BROKER_EPOCH: i64 = -1;
 
 #[derive(Debug, Clone)]
 pub struct BrokerLifecycleConfig {
@@ -91,8 +94,9 @@ pub struct BrokerLifecycle {
     /// These count the offline directories in the last heartbeat sent and in the last one answered.
     sent_offline_dirs: usize,
     reported_offline_dirs: usize,
-    /// The same incarnation amends its registration, which lacks the log directories.
+    /// The registration lacks the log directories, so it is sent again under the same incarnation id.
     must_register_again: bool,
+    /// `next_action` starts over as a new incarnation, as soon as no request is in flight.
     must_register_as_unclean: bool,
     /// The controller has taken all leaderships from this broker, and lets it stop.
     pub(super) is_shutdown_granted: bool,
@@ -104,7 +108,7 @@ impl BrokerLifecycle {
             give_up_ms: now_ms + config.initial_registration_timeout_ms,
             config,
             state: BrokerState::Starting,
-            broker_epoch: -1,
+            broker_epoch: NO_BROKER_EPOCH,
             is_registered: false,
             ready_to_unfence: false,
             offline_log_dirs: Vec::new(),
@@ -162,28 +166,34 @@ impl BrokerLifecycle {
         if self.in_flight {
             return Action::WaitForAnswer;
         }
-        if std::mem::take(&mut self.must_register_as_unclean) {
-            // The life cycle starts over under a new incarnation id. Only the state of the directories stays.
-            let mut config = self.config.clone();
-            config.incarnation_id = incarnation::successor(config.incarnation_id);
-            config.previous_broker_epoch = -1;
-            let offline_log_dirs = std::mem::take(&mut self.offline_log_dirs);
-            *self = Self {
-                offline_log_dirs,
-                cordoned_log_dirs: std::mem::take(&mut self.cordoned_log_dirs),
-                ..Self::new(config, now_ms)
-            };
+        if self.must_register_as_unclean {
+            self.start_over_as_unclean(now_ms);
         }
         if self.next_ms > now_ms {
             return Action::WaitUntil(self.next_ms);
         }
         self.in_flight = true;
-        if self.is_registered && !std::mem::take(&mut self.must_register_again) {
-            self.sent_offline_dirs = self.offline_log_dirs.len();
-            Action::Heartbeat(Box::new(self.heartbeat(published_offset)))
-        } else {
-            Action::Register(Box::new(self.registration()))
+        if !self.is_registered {
+            return Action::Register(Box::new(self.registration()));
         }
+        if self.must_register_again {
+            self.must_register_again = false;
+            return Action::Register(Box::new(self.registration()));
+        }
+        self.sent_offline_dirs = self.offline_log_dirs.len();
+        Action::Heartbeat(Box::new(self.heartbeat(published_offset)))
+    }
+
+    /// Resets everything, under a new incarnation id. Only the state of the log directories stays.
+    fn start_over_as_unclean(&mut self, now_ms: i64) {
+        let mut config = self.config.clone();
+        config.incarnation_id = incarnation::successor(config.incarnation_id);
+        config.previous_broker_epoch = NO_BROKER_EPOCH;
+        *self = Self {
+            offline_log_dirs: std::mem::take(&mut self.offline_log_dirs),
+            cordoned_log_dirs: std::mem::take(&mut self.cordoned_log_dirs),
+            ..Self::new(config, now_ms)
+        };
     }
 
     fn registration(&self) -> BrokerRegistrationRequest {
@@ -228,7 +238,8 @@ impl BrokerLifecycle {
 
     pub fn on_heartbeat_answer(&mut self, now_ms: i64, answer: Result<BrokerHeartbeatResponse, ApiError>) {
         self.in_flight = false;
-        // Until the first heartbeat, a late registration of the previous process can replace this one's.
+        // Until the first heartbeat, a late registration of the previous process can replace this one's. The
+        // controller then refuses this epoch, and the broker has to register again.
         let is_replaced = matches!(&answer, Err(error) if error.code == ErrorCode::StaleBrokerEpoch);
         if is_replaced && self.state == BrokerState::Starting {
             self.is_registered = false;
@@ -266,7 +277,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Starts over as a new incarnation that claims no clean shutdown. The broker must still be fenced.
+    /// Makes the broker start over as a new incarnation that claims no clean shutdown. That is needed if its
+    /// logs turn out to lack records after it has claimed one. The broker must still be fenced.
     pub(super) fn register_as_unclean(&mut self) {
         self.must_register_as_unclean = true;
     }
@@ -293,7 +305,8 @@ impl BrokerLifecycle {
         else {
             return;
         };
-        // A controlled shutdown ends only when all other brokers have reported the new leaders.
+        // Another broker's controlled shutdown ends only when this one has reported a metadata offset that
+        // includes the new leaders.
         let is_any_leaving = image
             .cluster
             .brokers
@@ -312,8 +325,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The connection to the controller has closed. The broker shows at once that it lives, because the
-    /// controller may take that for a crash.
+    /// The connection to the controller has closed, which the controller may take for a crash of this broker.
+    /// So the next request is due at once.
     pub fn on_channel_interrupted(&mut self, now_ms: i64) {
         self.failures = 0;
         self.next_ms = now_ms;
@@ -361,16 +374,17 @@ impl BrokerLifecycle {
     }
 
     fn schedule(&mut self, now_ms: i64, wait_ms: i64) {
-        let wait_ms = if std::mem::take(&mut self.next_is_immediate) {
-            0
+        self.next_ms = if self.next_is_immediate {
+            now_ms
         } else {
-            wait_ms
+            now_ms + wait_ms
         };
-        self.next_ms = now_ms + wait_ms;
+        self.next_is_immediate = false;
     }
 
     fn schedule_after_failure(&mut self, now_ms: i64) {
-        let doubled = FAILURE_BACKOFF_MIN_MS.saturating_mul(1_i64 << self.failures.min(20));
+        let doubled =
+            FAILURE_BACKOFF_MIN_MS.saturating_mul(1_i64 << self.failures.min(BACKOFF_DOUBLINGS_MAX));
         self.failures += 1;
         self.next_is_immediate = false;
         self.next_ms = now_ms + doubled.min(self.config.heartbeat_interval_ms);

@@ -1,6 +1,7 @@
 //! The task that sends the requests which [`BrokerLifecycle`] decides on. It ends when the broker may stop.
 
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,8 +51,8 @@ enum Order {
     ReadyToUnfence,
     Image(Arc<MetadataImage>),
     OfflineLogDir(Uuid),
-    /// Only wakes the task, which reads the cordoned directories in each turn of its loop.
-    Cordoned,
+    /// Only wakes the task, which then reads the shared `cordoned_log_dirs`.
+    CordonsChanged,
     ControlledShutdown,
     Shutdown,
 }
@@ -76,8 +77,8 @@ pub struct BrokerLifecycleManager {
     is_shutdown_granted: Arc<AtomicBool>,
 }
 
-// A release has promised these traits for this type. The locked list is only ever replaced whole, so a panic
-// cannot tear it.
+// These traits are part of the public API, but the mutex keeps the compiler from deriving them. They hold,
+// because the locked list is only ever replaced whole, so a panic cannot leave it half changed.
 impl std::panic::UnwindSafe for BrokerLifecycleManager {}
 impl std::panic::RefUnwindSafe for BrokerLifecycleManager {}
 
@@ -92,7 +93,8 @@ impl BrokerLifecycleManager {
     ) -> Self {
         let (orders, order_queue) = mpsc::channel(ORDERS_MAX);
         let lifecycle = BrokerLifecycle::new(config, clock.monotonic_ms());
-        let (status_sender, status) = watch::channel(status_of(&lifecycle, false));
+        let has_given_up = false;
+        let (status_sender, status) = watch::channel(status_of(&lifecycle, has_given_up));
         let cordoned_log_dirs = Arc::<Mutex<Vec<Uuid>>>::default();
         let is_shutdown_granted = Arc::<AtomicBool>::default();
         let task = Task {
@@ -104,7 +106,7 @@ impl BrokerLifecycleManager {
             clock,
             status: status_sender,
             log_reports: Arc::default(),
-            has_given_up: false,
+            has_given_up,
         };
         runtime.spawn(task.run(order_queue));
         Self {
@@ -130,14 +132,13 @@ impl BrokerLifecycleManager {
     /// Waits for `state` or a later one. Returns false if the broker gave up or shut down instead.
     async fn wait_for(&self, state: BrokerState) -> bool {
         let mut status = self.status.clone();
-        let reached = status
-            .wait_for(|status| status.has_given_up || status.state >= state)
-            .await
-            .map(|status| *status);
-        // `ShuttingDown` is later than every state, so it counts only if it was the one to wait for.
-        reached.is_ok_and(|status| {
-            !status.has_given_up && (status.state == state || status.state != BrokerState::ShuttingDown)
-        })
+        let is_wait_over = |status: &BrokerLifecycleStatus| status.has_given_up || status.state >= state;
+        let Ok(reached) = status.wait_for(is_wait_over).await.map(|status| *status) else {
+            return false;
+        };
+        // `ShuttingDown` is later than every other state, so it also ends the wait for any of them.
+        let has_shut_down_instead = reached.state == BrokerState::ShuttingDown && reached.state != state;
+        !reached.has_given_up && !has_shut_down_instead
     }
 
     /// Waits until this broker has read the metadata up to its own registration.
@@ -181,7 +182,7 @@ impl BrokerLifecycleManager {
         let before = std::mem::replace(&mut *self.cordoned_log_dirs.lock(), directories.clone());
         if before != directories {
             // If the queue is full, another order wakes the task.
-            let _ = self.orders.try_send(Order::Cordoned);
+            let _ = self.orders.try_send(Order::CordonsChanged);
         }
     }
 
@@ -236,6 +237,7 @@ struct Task {
 }
 
 enum ControllerResponse {
+    /// A successful registration gives the broker epoch.
     Registration(Result<i64, ApiError>),
     Heartbeat(Result<BrokerHeartbeatResponse, ApiError>),
 }
@@ -249,56 +251,78 @@ impl Task {
             self.lifecycle
                 .set_cordoned_log_dirs(now_ms, &self.cordoned_log_dirs.lock());
             let published = *self.published_offset.borrow_and_update();
-            let wait = match self.lifecycle.next_action(now_ms, published) {
+            let wait_ms = match self.lifecycle.next_action(now_ms, published) {
                 Action::Register(request) => {
                     in_flight = Some(Box::pin(register(&*channel, *request)));
                     continue;
                 }
                 Action::Heartbeat(mut request) => {
-                    // The reports on leaderless logs go in pages, one in each heartbeat, without a pause.
-                    if let Some(page) = self.log_reports.next_page() {
-                        request.unknown_tagged_fields.insert(LOG_REPORTS_TAG, page.field);
-                        if page.has_more {
-                            self.lifecycle.send_heartbeat_now(now_ms);
-                        }
-                    }
+                    self.attach_log_reports(&mut request, now_ms);
                     in_flight = Some(Box::pin(heartbeat(&*channel, *request)));
                     continue;
                 }
-                Action::WaitUntil(at_ms) => Some(at_ms - now_ms),
-                Action::WaitForAnswer => Some(DEADLINE_CHECK_INTERVAL_MS),
+                Action::WaitUntil(at_ms) => at_ms - now_ms,
+                Action::WaitForAnswer => DEADLINE_CHECK_INTERVAL_MS,
                 Action::GiveUp => {
                     self.has_given_up = true;
-                    None
+                    self.publish_status();
+                    return;
                 }
-                Action::Stop => None,
+                Action::Stop => {
+                    self.publish_status();
+                    return;
+                }
             };
             self.publish_status();
-            let Some(wait_ms) = wait else { return };
-            let is_waiting_for_metadata = self.lifecycle.is_waiting_for_metadata();
-            let is_idle = in_flight.is_none();
-            tokio::select! {
-                answer = answer_of(&mut in_flight) => {
-                    in_flight = None;
-                    self.take_answer(answer);
-                }
-                () = channel.interrupted(), if is_idle => self.lifecycle.on_channel_interrupted(self.clock.monotonic_ms()),
-                () = self.log_reports.added() => self.lifecycle.send_heartbeat_now(self.clock.monotonic_ms()),
-                order = orders.recv() => match order {
-                    Some(order) => self.obey(order),
-                    None => return,
-                },
-                changed = self.published_offset.changed(), if is_waiting_for_metadata => {
-                    if changed.is_ok() {
-                        self.lifecycle.on_published(self.clock.monotonic_ms());
-                    } else {
-                        // The loader is gone, and with it the node.
-                        return;
-                    }
-                }
-                () = tokio::time::sleep(Duration::from_millis(wait_ms.max(0).unsigned_abs())) => {}
+            let flow = self.handle_next_event(&mut in_flight, &mut orders, wait_ms).await;
+            if flow.is_break() {
+                return;
             }
         }
+    }
+
+    /// A heartbeat carries only one page of the reports on leaderless logs. If more are left, the next
+    /// heartbeat follows without a pause.
+    fn attach_log_reports(&mut self, request: &mut BrokerHeartbeatRequest, now_ms: i64) {
+        let Some(page) = self.log_reports.next_page() else {
+            return;
+        };
+        request.unknown_tagged_fields.insert(LOG_REPORTS_TAG, page.field);
+        if page.has_more {
+            self.lifecycle.send_heartbeat_now(now_ms);
+        }
+    }
+
+    /// Waits up to `wait_ms` for one event, and tells the life cycle of it. Breaks if the node is gone.
+    async fn handle_next_event(
+        &mut self,
+        in_flight: &mut Option<ChannelFuture<'_, ControllerResponse>>,
+        orders: &mut mpsc::Receiver<Order>,
+        wait_ms: i64,
+    ) -> ControlFlow<()> {
+        let is_waiting_for_metadata = self.lifecycle.is_waiting_for_metadata();
+        let is_idle = in_flight.is_none();
+        tokio::select! {
+            answer = answer_of(in_flight) => {
+                *in_flight = None;
+                self.take_answer(answer);
+            }
+            () = self.channel.interrupted(), if is_idle => {
+                self.lifecycle.on_channel_interrupted(self.clock.monotonic_ms());
+            }
+            () = self.log_reports.added() => self.lifecycle.send_heartbeat_now(self.clock.monotonic_ms()),
+            order = orders.recv() => match order {
+                Some(order) => self.obey(order),
+                None => return ControlFlow::Break(()),
+            },
+            changed = self.published_offset.changed(), if is_waiting_for_metadata => match changed {
+                Ok(()) => self.lifecycle.on_published(self.clock.monotonic_ms()),
+                // The metadata loader has ended.
+                Err(_) => return ControlFlow::Break(()),
+            },
+            () = tokio::time::sleep(Duration::from_millis(wait_ms.max(0).unsigned_abs())) => {}
+        }
+        ControlFlow::Continue(())
     }
 
     fn publish_status(&self) {
@@ -347,13 +371,14 @@ impl Task {
             Order::ReadyToUnfence => self.lifecycle.set_ready_to_unfence(now_ms),
             Order::Image(image) => self.lifecycle.on_image(now_ms, &image),
             Order::OfflineLogDir(directory) => self.lifecycle.add_offline_log_dir(now_ms, directory),
-            Order::Cordoned => {}
+            Order::CordonsChanged => {}
             Order::ControlledShutdown => self.lifecycle.begin_controlled_shutdown(now_ms),
             Order::Shutdown => self.lifecycle.begin_shutdown(),
         }
     }
 }
 
+/// Never returns if no request is in flight.
 async fn answer_of(in_flight: &mut Option<ChannelFuture<'_, ControllerResponse>>) -> ControllerResponse {
     match in_flight {
         Some(answer) => answer.await,

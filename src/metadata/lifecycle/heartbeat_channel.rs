@@ -36,7 +36,9 @@ impl LifecycleChannel for HeartbeatChannel {
     ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>> {
         let build = move |version| {
             // Versions before 2 lack this field, and cannot be encoded while it is set.
-            request.cordoned_log_dirs.take_if(|_| version < 2);
+            if version < 2 {
+                request.cordoned_log_dirs = None;
+            }
             request
         };
         Box::pin(async move { Ok(self.channel.send(self.request_timeout, build).await?) })

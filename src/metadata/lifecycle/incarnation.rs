@@ -1,15 +1,16 @@
 //! What the incarnation id of a broker or a controller says about its process. Pure.
 //!
-//! Apache Kafka draws this id at random and only compares it. kavka begins it with a signature, by which a
-//! node says that it knows the comparison of logs (`docs/durability.md`). The id is part of the registration,
-//! so a new controller knows this also of a node that is down, and it holds under any kind of controller.
+//! Apache Kafka draws this id at random and only compares it. kavka begins it with a signature. The signature
+//! says that the node takes part in kavka's comparison of the replicas' logs, which finds a leader for a
+//! partition that has none (`docs/durability.md`). The id is stored with the registration by any kind of
+//! controller, so a new controller can read the signature even of a node that is down.
 
 use uuid::Uuid;
 
-/// The last byte is the version of the rules.
+/// The last byte is the version of the rules by which logs are compared.
 const SIGNATURE: [u8; 6] = *b"kavka\x01";
 
-/// Returns the id for a process that knows the rules. 79 bits of `random` remain.
+/// Returns the id for a process that compares logs. Of the 128 bits of `random`, 79 remain.
 pub(crate) fn signed(random: Uuid) -> Uuid {
     let mut bytes = random.into_bytes();
     bytes[..SIGNATURE.len()].copy_from_slice(&SIGNATURE);

@@ -7,8 +7,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-/// This many are enough, because the controller looks only at the epochs since the end of the last leader's
-/// log.
+/// A report names only this many of a log's last leader epochs. That is enough, because the controller looks
+/// only at the epochs since the end of the last leader's log.
 pub(crate) const REPORTED_EPOCHS_MAX: usize = 100;
 /// A log with damaged or missing batches reports this as its start offset, and so loses against a log that is
 /// otherwise as good. A field of its own would break the controllers of an earlier release.
@@ -22,7 +22,7 @@ pub(crate) struct LogReport {
     pub leader_epoch: i32,
     /// The broker that holds the log. It is not the sender if the report is for an Apache Kafka broker.
     pub broker_id: i32,
-    /// In a report of the sender's own log, the epoch of the heartbeat counts instead.
+    /// The epoch of that broker. If it is the sender, the controller uses the heartbeat's epoch instead.
     pub broker_epoch: i64,
     /// The log has lost nothing since this broker last led the partition, not even unflushed records.
     pub is_intact: bool,
@@ -45,12 +45,16 @@ impl From<bytes::TryGetError> for TruncatedReport {
 }
 
 impl LogReport {
-    /// Takes the last few of a log's epochs. An epoch that began at the log's end has no records, and must
-    /// not make this log look newer than one that has.
+    /// Sets the report's epochs to the last few of `epochs`. The report's offsets must be set already.
+    ///
+    /// An epoch that began at the log's end has no records. It is left out, so that this log does not look
+    /// newer than one that has records of that epoch.
     pub fn with_epochs(mut self, mut epochs: Vec<(i32, i64)>) -> Self {
         // A log whose records were all deleted keeps such an epoch, because it has no other to name.
         let is_emptied = self.is_empty() && self.log_end_offset > 0;
-        epochs.retain(|(_, start)| *start < self.log_end_offset || is_emptied);
+        if !is_emptied {
+            epochs.retain(|(_, start_offset)| *start_offset < self.log_end_offset);
+        }
         epochs.drain(..epochs.len().saturating_sub(REPORTED_EPOCHS_MAX));
         self.epochs = epochs;
         self

@@ -1,7 +1,7 @@
 //! Holds the reports that this broker repeats in its heartbeats until their partitions have leaders.
 //!
 //! A *report* describes one replica's log of a partition without a leader, so that the controller can elect
-//! the best. Partitions put them here, so a heartbeat never waits for a disk.
+//! the best. Partitions put their reports here, so a heartbeat never waits for a disk.
 //!
 //! Each regular heartbeat starts a *round* of all reports, because a new controller has none. A *page* is the
 //! part of a round that one heartbeat carries. The pages of a round follow each other at once.
@@ -49,7 +49,7 @@ impl LogReportBoard {
     }
 
     /// Adds the reports that this broker has fetched from Apache Kafka brokers, which send none themselves.
-    /// One is dropped unless this broker's own report of the partition is for the same leader epoch.
+    /// A fetched report is kept only if this broker's own report of the partition has the same leader epoch.
     pub fn put_beside(&self, own_id: i32, reports: Vec<LogReport>) {
         let mut rounds = self.rounds.lock();
         for report in reports {
@@ -67,15 +67,15 @@ impl LogReportBoard {
         self.added.notify_one();
     }
 
-    /// Returns what the other broker has yet to be asked for: an empty report for each partition that this
-    /// broker reports, unless there is one of the other broker in this broker epoch.
+    /// Finds the partitions that this broker (`own_id`) reports, but for which the board has no report of
+    /// `broker_id` in `broker_epoch`. Returns a blank report of that broker for each, for the caller to fill.
     pub fn lacking(&self, own_id: i32, (broker_id, broker_epoch): (i32, i64)) -> Vec<LogReport> {
         let reports = &self.rounds.lock().reports;
         let is_lacking = |own: &&LogReport| {
             let other = reports.get(&(own.topic_id, own.partition, broker_id));
             own.broker_id == own_id && other.is_none_or(|other| other.broker_epoch != broker_epoch)
         };
-        let empty = |own: &LogReport| LogReport {
+        let blank = |own: &LogReport| LogReport {
             topic_id: own.topic_id,
             partition: own.partition,
             leader_epoch: own.leader_epoch,
@@ -83,7 +83,7 @@ impl LogReportBoard {
             broker_epoch,
             ..LogReport::default()
         };
-        reports.values().filter(is_lacking).map(empty).collect()
+        reports.values().filter(is_lacking).map(blank).collect()
     }
 
     /// Removes the partition's reports, also those for other brokers.
@@ -99,14 +99,17 @@ impl LogReportBoard {
         self.added.notified().await;
     }
 
-    /// Returns `None` if there is nothing to report.
+    /// Takes the next page of the round. Returns `None` if there is nothing to report.
     pub fn next_page(&self) -> Option<ReportPage> {
         let rounds = &mut *self.rounds.lock();
-        // Unless a round is under way, a new one begins at the lowest key.
-        let first = rounds.next.take().unwrap_or_else(|| {
-            rounds.has_news = false;
-            (Uuid::nil(), i32::MIN, i32::MIN)
-        });
+        let first = match rounds.next.take() {
+            Some(key) => key,
+            // A new round begins, at the lowest key.
+            None => {
+                rounds.has_news = false;
+                (Uuid::nil(), i32::MIN, i32::MIN)
+            }
+        };
         let mut field = BytesMut::new();
         for (key, report) in rounds.reports.range(first..) {
             if field.len() >= PAGE_BYTES {
@@ -115,6 +118,7 @@ impl LogReportBoard {
             }
             report.encode(&mut field);
         }
+        // A report that was added during this round may have been passed over, so another round must follow.
         let has_more = rounds.next.is_some() || rounds.has_news;
         (has_more || !field.is_empty()).then(|| ReportPage {
             field: field.freeze(),

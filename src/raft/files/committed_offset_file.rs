@@ -19,6 +19,7 @@ const FILE_NAME: &str = "kavka-committed-offset";
 pub(in crate::raft) struct CommittedOffsetFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// The first write opens the file.
     file: Option<Arc<dyn DiskFile>>,
     offset: Option<i64>,
     is_dirty: bool,
@@ -57,7 +58,7 @@ impl CommittedOffsetFile {
         }
         self.offset = Some(offset);
         let written = self.write(offset);
-        self.unless_disk_full("writing", written)
+        self.ignore_full_disk("writing", written)
     }
 
     fn write(&mut self, offset: i64) -> io::Result<()> {
@@ -72,15 +73,19 @@ impl CommittedOffsetFile {
     }
 
     pub(in crate::raft) fn sync(&mut self) -> Result<(), RaftError> {
-        let (Some(file), true) = (&self.file, std::mem::take(&mut self.is_dirty)) else {
+        if !self.is_dirty {
+            return Ok(());
+        }
+        self.is_dirty = false;
+        let Some(file) = &self.file else {
             return Ok(());
         };
         let synced = file.sync_data().and_then(|()| self.disk.sync_dir(&self.dir));
-        self.unless_disk_full("syncing", synced)
+        self.ignore_full_disk("syncing", synced)
     }
 
     /// A full disk leaves an older value or none, and must not stop the quorum.
-    fn unless_disk_full(&self, operation: &'static str, result: io::Result<()>) -> Result<(), RaftError> {
+    fn ignore_full_disk(&self, operation: &'static str, result: io::Result<()>) -> Result<(), RaftError> {
         match result {
             Err(error) if !is_no_space(&error) => {
                 Err(RaftError::io(operation, self.dir.join(FILE_NAME), error))
@@ -97,7 +102,9 @@ fn encode(offset: i64) -> String {
 
 fn decode(content: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(content).ok()?;
-    let offset = text.split_once(' ')?.0.parse().ok()?;
+    let (digits, _checksum) = text.split_once(' ')?;
+    let offset = digits.parse().ok()?;
+    // Encoding the offset again checks the checksum.
     (encode(offset) == text).then_some(offset)
 }
 

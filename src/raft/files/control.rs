@@ -15,6 +15,10 @@ use crate::raft::RaftEndpoint;
 use crate::raft::machine::voters::{ReplicaKey, VoterNode, VoterSet};
 use crate::record::control_record::ControlRecordType;
 
+const WRITTEN_VERSION: i16 = 0;
+/// An error has this type if the record's key cannot be read.
+const UNKNOWN_CONTROL_TYPE: i16 = -1;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ControlRecord {
     LeaderChange {
@@ -53,7 +57,7 @@ impl ControlRecord {
 
     pub fn encode_value(&self) -> Result<Bytes, ControlRecordError> {
         let mut buffer = BytesMut::new();
-        match self {
+        let encoded = match self {
             Self::LeaderChange {
                 leader_id,
                 voters,
@@ -67,26 +71,26 @@ impl ControlRecord {
                         .map(|id| leader_change_voter(*id))
                         .collect(),
                 )
-                .encode(&mut buffer, 0),
+                .encode(&mut buffer, WRITTEN_VERSION),
             Self::SnapshotHeader {
                 last_contained_log_timestamp,
             } => SnapshotHeaderRecord::default()
                 .with_last_contained_log_timestamp(*last_contained_log_timestamp)
-                .encode(&mut buffer, 0),
-            Self::SnapshotFooter => SnapshotFooterRecord::default().encode(&mut buffer, 0),
+                .encode(&mut buffer, WRITTEN_VERSION),
+            Self::SnapshotFooter => SnapshotFooterRecord::default().encode(&mut buffer, WRITTEN_VERSION),
             Self::KRaftVersion(version) => KRaftVersionRecord::default()
                 .with_k_raft_version(*version)
-                .encode(&mut buffer, 0),
-            Self::KRaftVoters(voters) => voters_record(voters).encode(&mut buffer, 0),
+                .encode(&mut buffer, WRITTEN_VERSION),
+            Self::KRaftVoters(voters) => voters_record(voters).encode(&mut buffer, WRITTEN_VERSION),
             Self::Other(_) => return Err(self.error("is never written".to_owned())),
-        }
-        .map_err(|error| self.error(error.to_string()))?;
+        };
+        encoded.map_err(|error| self.error(error.to_string()))?;
         Ok(buffer.freeze())
     }
 
     pub fn decode(key: &[u8], value: &Bytes) -> Result<Self, ControlRecordError> {
         let control_type = ControlRecordType::parse_key(key).map_err(|error| ControlRecordError {
-            control_type: -1,
+            control_type: UNKNOWN_CONTROL_TYPE,
             reason: error.to_string(),
         })?;
         let id = control_type.id();
@@ -98,9 +102,9 @@ impl ControlRecord {
             return Err(failed("value is shorter than its version".to_owned()));
         };
         let mut buffer = value.clone();
-        // Later versions only add fields at the end, so the known fields can still be read.
+        // A record of a later version is read in the last known one, since versions add fields at the end.
         let record = match control_type {
-            // This is the only record whose version 1 is known.
+            // LeaderChange is known up to version 1, and the other records only in version 0.
             ControlRecordType::LeaderChange => LeaderChangeMessage::decode(&mut buffer, version.clamp(0, 1))
                 .map(|message| Self::LeaderChange {
                     leader_id: message.leader_id.0,

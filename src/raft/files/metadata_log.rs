@@ -33,6 +33,8 @@ use crate::record::{BatchHeader, Batches, RecordError};
 
 /// Kafka's `file.delete.delay.ms`.
 const FILE_DELETE_DELAY_MS: i64 = 60_000;
+/// How much of the log is read at a time. Tests use a small size so that chunks end inside batches.
+const READ_CHUNK_BYTES: usize = if cfg!(test) { 700 } else { 1024 * 1024 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
@@ -53,7 +55,7 @@ pub struct MetadataLog {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     snapshots: Mutex<BTreeMap<OffsetAndEpoch, SnapshotFile>>,
-    /// The `.deleted` files, each with the time of its removal.
+    /// The `.deleted` files, each with the time at which it is due for removal.
     forgotten: Mutex<Vec<(PathBuf, i64)>>,
 }
 
@@ -87,6 +89,8 @@ impl MetadataLog {
         Ok(metadata_log)
     }
 
+    /// Registers the usable snapshots. The other snapshot files are removed last, so that a directory that
+    /// turns out to be corrupt keeps them.
     fn recover_snapshots(&self) -> Result<(), RaftError> {
         let start = self.log.log_start_offset();
         let names = self
@@ -124,14 +128,16 @@ impl MetadataLog {
         let Some(latest) = self.latest_snapshot_id() else {
             return Ok(());
         };
-        let (start, last_offset) = (self.log.log_start_offset(), latest.offset - 1);
-        // The log continues the snapshot if it reaches its end, and has the same epoch for its last record.
+        let start = self.log.log_start_offset();
+        let last_offset = latest.offset - 1;
+        // The log continues the snapshot if it reaches the snapshot's end. If it still has the snapshot's
+        // last record, the two must also agree on that record's epoch.
         let is_continued = self.log.log_end_offset() >= latest.offset
             && (last_offset < start || self.header_at(last_offset)?.partition_leader_epoch == latest.epoch);
         // A crash in the middle of `restart_at_snapshot` can leave an empty log with the old log's epoch.
-        let has_stale_epoch = start == latest.offset
-            && self.log.log_end_offset() == start
-            && self.log.latest_epoch().is_some_and(|epoch| epoch != latest.epoch);
+        let is_empty_at_snapshot = start == latest.offset && self.log.log_end_offset() == start;
+        let has_stale_epoch =
+            is_empty_at_snapshot && self.log.latest_epoch().is_some_and(|epoch| epoch != latest.epoch);
         if is_continued && !has_stale_epoch {
             Ok(())
         } else {
@@ -140,22 +146,25 @@ impl MetadataLog {
     }
 
     fn header_at(&self, offset: i64) -> Result<BatchHeader, RaftError> {
+        // With a limit of one byte, `read` returns just the batch that holds `offset`.
         BatchHeader::parse(&self.read(offset, 1)?).map_err(|error| self.corrupt(error))
     }
 
     /// Empties the log, so that it starts where the snapshot ends.
     pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
-        // `i64::MIN` makes the files of the older snapshots due at once, so the next `clean` removes them.
-        self.forget_snapshots_before(id, i64::MIN)?;
+        // The older snapshots count as forgotten long ago, so the next `clean` removes their files.
+        let long_ago_ms = i64::MIN;
+        self.forget_snapshots_before(id, long_ago_ms)?;
         self.log
             .truncate_fully_and_start_at(id.offset, None)
             .map_err(log_error)
     }
 
-    /// Fails if the leader demands the removal of committed records. That happens only if a majority of the
-    /// voters has lost data, and this node's copy may then be the last one.
+    /// Fails if a truncation to `offset` would remove committed records. A leader demands that only if a
+    /// majority of the voters has lost data, and this node's copy may then be the last one.
     pub fn check_uncommitted_from(&self, offset: i64, high_watermark: Option<i64>) -> Result<(), RaftError> {
-        match high_watermark.max(self.latest_snapshot_id().map(|id| id.offset)) {
+        let snapshot_end = self.latest_snapshot_id().map(|id| id.offset);
+        match high_watermark.max(snapshot_end) {
             Some(committed) if offset < committed => {
                 Err(RaftError::CommittedRecordsDiverge { offset, committed })
             }
@@ -228,9 +237,10 @@ impl MetadataLog {
     pub fn read_snapshot(&self, fetch: &SnapshotFetch) -> Result<SnapshotSlice, ErrorCode> {
         let (id, position) = (fetch.snapshot_id, fetch.position);
         let size = self.snapshots.lock().get(&id).map(|file| file.size as i64);
-        let size = size
-            .filter(|_| id != BOOTSTRAP_SNAPSHOT_ID)
-            .ok_or(ErrorCode::SnapshotNotFound)?;
+        let size = match size {
+            Some(size) if id != BOOTSTRAP_SNAPSHOT_ID => size,
+            _ => return Err(ErrorCode::SnapshotNotFound),
+        };
         if !(0..size).contains(&position) {
             return Err(ErrorCode::PositionOutOfRange);
         }
@@ -258,17 +268,16 @@ impl MetadataLog {
         if let Some(id) = self.latest_snapshot_id() {
             let path = snapshot_path(&self.dir, id);
             let mut reader = SnapshotReader::open(&*self.disk, &path, id)?;
-            if let Some(header) = reader.next_batch()? {
-                history.restart_from_snapshot(id, header.control_records);
+            if let Some(first_batch) = reader.next_batch()? {
+                history.restart_from_snapshot(id, first_batch.control_records);
             }
             next_offset = id.offset;
         }
         while next_offset < self.log.log_end_offset() {
             let bytes = self.read(next_offset, READ_CHUNK_BYTES)?;
             for (header, batch) in self.whole_batches(&bytes, next_offset)? {
-                for (offset, record) in
-                    records::control_records(&batch).map_err(|reason| self.corrupt(reason))?
-                {
+                let control = records::control_records(&batch).map_err(|reason| self.corrupt(reason))?;
+                for (offset, record) in control {
                     history.apply(offset, record);
                 }
                 next_offset = header.next_offset();
@@ -277,8 +286,8 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Returns the chunk's batches from `offset` on, without a last one that is cut off. Fails if there is
-    /// none.
+    /// Returns the chunk's batches from `offset` on. The end of the chunk may cut its last batch off, which
+    /// is then left out. Fails if offsets are missing, or if no whole batch remains.
     fn whole_batches(&self, chunk: &Bytes, offset: i64) -> Result<Vec<(BatchHeader, Bytes)>, RaftError> {
         let mut whole = Vec::new();
         let mut next_offset = offset;
@@ -311,8 +320,9 @@ impl MetadataLog {
 
     /// Reads from the batch that holds `offset`. The first batch is whole even if it exceeds `max_bytes`.
     pub fn read(&self, offset: i64, max_bytes: usize) -> Result<Bytes, RaftError> {
+        let min_one_message = true;
         self.log
-            .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, true)
+            .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, min_one_message)
             .map_err(log_error)
     }
 
@@ -333,15 +343,16 @@ impl MetadataLog {
             .collect()
     }
 
-    /// The batches are durable after [`MetadataLog::flush`]. On a full disk it deletes the reserve file,
-    /// which holds space back for this log, and tries again.
+    /// The batches are durable after [`MetadataLog::flush`]. If the disk is full, the reserve file is
+    /// deleted, which holds space back for this log, and the append is tried once more.
     pub fn append(&self, batches: &Bytes) -> Result<(), RaftError> {
-        let appended = match self.log.append_prepared(batches) {
-            Err(error) if error.is_no_space() && self.log.give_up_reserve() => {
-                self.log.append_prepared(batches)
+        let mut appended = self.log.append_prepared(batches);
+        if appended.as_ref().is_err_and(|error| error.is_no_space()) {
+            let has_made_room = self.log.give_up_reserve();
+            if has_made_room {
+                appended = self.log.append_prepared(batches);
             }
-            appended => appended,
-        };
+        }
         appended.map(drop).map_err(log_error)
     }
 
@@ -358,7 +369,8 @@ impl MetadataLog {
         self.log.update_high_watermark(high_watermark);
     }
 
-    /// Returns false if the snapshot exists already or lies below the log start.
+    /// Checks that a snapshot may end at `id`. Returns false if it need not be written, because it exists
+    /// already or lies below the log start.
     pub fn validate_new_snapshot(
         &self,
         id: OffsetAndEpoch,
@@ -388,40 +400,45 @@ impl MetadataLog {
     pub fn clean(&self, now_ms: i64, retention: Retention) -> Result<bool, RaftError> {
         self.remove_forgotten(now_ms)?;
         let mut cleaned = false;
-        loop {
-            let snapshots: Vec<(OffsetAndEpoch, SnapshotFile)> = self
-                .snapshots
-                .lock()
-                .iter()
-                .map(|(id, file)| (*id, *file))
-                .collect();
-            let [(_, oldest), (next, _), ..] = snapshots.as_slice() else {
-                return Ok(cleaned);
-            };
-            let total = self.log.size_in_bytes() + snapshots.iter().map(|(_, file)| file.size).sum::<u64>();
-            let too_large = u64::try_from(retention.max_bytes).is_ok_and(|max_bytes| total > max_bytes);
-            let too_old =
-                retention.max_ms >= 0 && now_ms - oldest.last_contained_log_timestamp > retention.max_ms;
-            if !(too_large || too_old) || !self.delete_before_snapshot(*next, now_ms)? {
-                return Ok(cleaned);
+        while let Some(new_start) = self.start_due_by_retention(now_ms, retention) {
+            // After a restart the log's high watermark may be below a snapshot until the leader has answered.
+            if new_start.offset > self.log.high_watermark() {
+                break;
             }
+            self.delete_before_snapshot(new_start, now_ms)?;
             cleaned = true;
         }
+        Ok(cleaned)
+    }
+
+    /// If a retention limit is exceeded, returns the second oldest snapshot, at which the log should start.
+    fn start_due_by_retention(&self, now_ms: i64, retention: Retention) -> Option<OffsetAndEpoch> {
+        let snapshots: Vec<(OffsetAndEpoch, SnapshotFile)> = self
+            .snapshots
+            .lock()
+            .iter()
+            .map(|(id, file)| (*id, *file))
+            .collect();
+        let [(_, oldest), (second_oldest, _), ..] = snapshots.as_slice() else {
+            return None;
+        };
+        let total = self.log.size_in_bytes() + snapshots.iter().map(|(_, file)| file.size).sum::<u64>();
+        let too_large = u64::try_from(retention.max_bytes).is_ok_and(|max_bytes| total > max_bytes);
+        let too_old =
+            retention.max_ms >= 0 && now_ms - oldest.last_contained_log_timestamp > retention.max_ms;
+        (too_large || too_old).then_some(*second_oldest)
     }
 
     /// Starts the log at a snapshot and forgets those before it.
-    fn delete_before_snapshot(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<bool, RaftError> {
-        // After a restart the log's high watermark may be below a snapshot until the leader has answered.
-        if id.offset > self.log.high_watermark() {
-            return Ok(false);
-        }
-        // The snapshots go first: `end_offset_for_epoch` needs the epochs from the earliest one on.
+    fn delete_before_snapshot(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
+        // The snapshots are forgotten before the log is cut, because `end_offset_for_epoch` needs the log's
+        // epochs from the earliest snapshot on.
         self.forget_snapshots_before(id, now_ms)?;
         self.log
             .maybe_increment_log_start_offset(id.offset)
             .map_err(log_error)?;
         self.log.delete_old_segments(now_ms).map_err(log_error)?;
-        Ok(true)
+        Ok(())
     }
 
     /// Renames the older snapshots to `.deleted`. They are removed `FILE_DELETE_DELAY_MS` after `now_ms`.
@@ -433,19 +450,18 @@ impl MetadataLog {
         for old in old.into_keys() {
             let (from, to) = (snapshot_path(&self.dir, old), deleted_path(&self.dir, old));
             match self.disk.rename(&from, &to) {
-                Ok(()) => {}
+                Ok(()) => {
+                    let due_ms = now_ms.saturating_add(FILE_DELETE_DELAY_MS);
+                    self.forgotten.lock().push((to, due_ms));
+                }
                 // Even a rename can need room. Removing the file is safe, because its readers have it open.
                 Err(error) if is_no_space(&error) => {
                     self.disk
                         .remove_file(&from)
                         .map_err(|error| RaftError::io("removing", &from, error))?;
-                    continue;
                 }
                 Err(error) => return Err(RaftError::io("renaming", &from, error)),
             }
-            self.forgotten
-                .lock()
-                .push((to, now_ms.saturating_add(FILE_DELETE_DELAY_MS)));
         }
         self.disk
             .sync_dir(&self.dir)
@@ -468,9 +484,6 @@ impl MetadataLog {
     }
 }
 
-/// How much of the log a listener gets at a time. Tests use a small size so that chunks end inside batches.
-const READ_CHUNK_BYTES: usize = if cfg!(test) { 700 } else { 1024 * 1024 };
-
 /// The most bytes that a Fetch or FetchSnapshot with this limit gets.
 pub fn response_limit(max_bytes: i32) -> usize {
     usize::try_from(max_bytes).unwrap_or(0).min(MAX_BATCH_SIZE_BYTES)
@@ -489,7 +502,8 @@ impl LogView for MetadataLog {
 
     fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
         match (self.log.end_offset_for_epoch(epoch), self.earliest_snapshot_id()) {
-            // The epoch is older than every epoch in the log, so the earliest snapshot says where it ends.
+            // Asked for an epoch that is older than all of its own, the log repeats that epoch with its first
+            // offset. If the earliest snapshot ends there, it has the true epoch of the record before.
             (Some((found, offset)), Some(earliest)) if offset == earliest.offset && found == epoch => {
                 earliest
             }
@@ -503,7 +517,8 @@ impl LogView for MetadataLog {
     }
 
     fn earliest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
-        // A snapshot that was being written during a download lies below the log start.
+        // A download can move the log start while another thread is still writing an older snapshot. That
+        // snapshot then lies below the log start, and does not count.
         let start = self.log.log_start_offset();
         self.snapshots
             .lock()

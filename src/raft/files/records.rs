@@ -33,7 +33,8 @@ pub fn encode_data_batch(
     timestamp: i64,
     records: &[VersionedRecord],
 ) -> Result<Bytes, BatchError> {
-    let mut batch = builder(base_offset, epoch, false);
+    let is_control = false;
+    let mut batch = builder(base_offset, epoch, is_control);
     let mut value = BytesMut::new();
     for (record, version) in records {
         value.clear();
@@ -51,7 +52,8 @@ pub fn encode_control_batch(
     timestamp: i64,
     records: &[ControlRecord],
 ) -> Result<Bytes, BatchError> {
-    let mut batch = builder(base_offset, epoch, true);
+    let is_control = true;
+    let mut batch = builder(base_offset, epoch, is_control);
     for record in records {
         let value = record.encode_value().map_err(|error| error.to_string())?;
         batch.append(timestamp, Some(&record.control_type().key()), Some(&value), &[]);
@@ -127,14 +129,17 @@ pub fn control_records(batches: &Bytes) -> Result<Vec<(i64, ControlRecord)>, Bat
     for batch in Batches::of_bytes(batches) {
         let (header, batch) = batch.map_err(|error| error.to_string())?;
         if header.is_control() {
-            found.extend((header.base_offset..).zip(decode_batch(header, &batch)?.control_records));
+            let offsets = header.base_offset..;
+            found.extend(offsets.zip(decode_batch(header, &batch)?.control_records));
         }
     }
     Ok(found)
 }
 
-/// Returns the fetched batches that may follow a log that ends at `end`. Kafka cuts the last batch off at the
-/// size limit. It also reads its file only while it sends, so it can send batches of a later leader.
+/// Returns the fetched batches that may follow a log that ends at `end`. It stops without an error at:
+/// - A batch that is cut off. A leader cuts its answer at the size limit.
+/// - A batch of an epoch above `leader_epoch`. Kafka reads its file only while it sends the answer, and by
+///   then the file can hold batches of a later leader.
 pub fn appendable_prefix(
     fetched: &Bytes,
     mut end: OffsetAndEpoch,
@@ -151,7 +156,8 @@ pub fn appendable_prefix(
         if !crc_is_valid(&batch) {
             return Err(format!("the batch at offset {offset} fails its CRC"));
         }
-        if offset != end.offset || epoch < end.epoch || header.next_offset() <= offset {
+        let continues_log = offset == end.offset && epoch >= end.epoch;
+        if !continues_log || header.next_offset() <= offset {
             return Err(format!(
                 "the batch at offset {offset} of epoch {epoch} cannot follow {end}"
             ));

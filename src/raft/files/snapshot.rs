@@ -18,7 +18,7 @@ use super::control::ControlRecord;
 use super::records::{self, DecodedBatch};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::raft::machine::voters::VoterSet;
-use crate::raft::{OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+use crate::raft::{CommittedBatch, OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
 use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 const SUFFIX: &str = ".checkpoint";
@@ -64,6 +64,7 @@ impl SnapshotFileName {
         if name.as_bytes().get(OFFSET_WIDTH) != Some(&b'-') {
             return None;
         }
+        // The epoch follows the offset and the dash.
         let epoch = digits(OFFSET_WIDTH + 1, EPOCH_WIDTH)?.parse().ok()?;
         Some(Self {
             id: OffsetAndEpoch::new(offset, epoch),
@@ -118,10 +119,11 @@ impl PartialSnapshot {
     /// Checks the header, every CRC and the footer of a download. Returns the records of the header batch.
     pub fn verify(&self) -> Result<Vec<ControlRecord>, RaftError> {
         let mut reader = SnapshotReader::open(&*self.disk, &self.path, self.id)?;
-        let first = reader
+        let header_records = reader
             .next_batch()?
             .map(|batch| batch.control_records)
             .unwrap_or_default();
+        // Each batch overwrites this, so in the end it says whether the last batch ends with the footer.
         let mut has_footer = false;
         while let Some((_, batch)) = reader.next_raw_batch()? {
             if !crc_is_valid(&batch) {
@@ -132,8 +134,8 @@ impl PartialSnapshot {
                 Ok([.., (_, ControlRecord::SnapshotFooter)])
             );
         }
-        match first.first() {
-            Some(ControlRecord::SnapshotHeader { .. }) if has_footer => Ok(first),
+        match header_records.first() {
+            Some(ControlRecord::SnapshotHeader { .. }) if has_footer => Ok(header_records),
             _ => Err(RaftError::corrupt(
                 &self.path,
                 "it lacks its header or its footer",
@@ -182,8 +184,10 @@ impl SnapshotWriter {
         voters: Option<&VoterSet>,
         now_ms: i64,
     ) -> Result<Self, RaftError> {
+        // The writer id 0 is left to a download from the leader.
+        let writer_id = fastrand::u64(1..);
         let mut writer = Self {
-            partial: PartialSnapshot::create(disk, dir, id, fastrand::u64(1..))?,
+            partial: PartialSnapshot::create(disk, dir, id, writer_id)?,
             next_offset: 0,
         };
         let mut header = vec![ControlRecord::SnapshotHeader {
@@ -191,7 +195,9 @@ impl SnapshotWriter {
         }];
         if kraft_version >= 1 {
             header.push(ControlRecord::KRaftVersion(kraft_version));
-            header.extend(voters.cloned().map(ControlRecord::KRaftVoters));
+            if let Some(voters) = voters {
+                header.push(ControlRecord::KRaftVoters(voters.clone()));
+            }
         }
         writer.append_control(&header, now_ms)?;
         Ok(writer)
@@ -269,7 +275,7 @@ impl SnapshotReader {
             return Ok(None);
         }
         let mut header = [0; RECORD_BATCH_OVERHEAD];
-        self.read_exactly(&mut header)?;
+        self.peek_exactly(&mut header)?;
         let header =
             BatchHeader::parse(&header).map_err(|error| RaftError::corrupt(&self.path, error.to_string()))?;
         let size = header.size_in_bytes();
@@ -280,12 +286,13 @@ impl SnapshotReader {
             ));
         }
         let mut batch = vec![0; size];
-        self.read_exactly(&mut batch)?;
+        self.peek_exactly(&mut batch)?;
         self.position += size as u64;
         Ok(Some((header, Bytes::from(batch))))
     }
 
-    fn read_exactly(&self, buffer: &mut [u8]) -> Result<(), RaftError> {
+    /// Fills `buffer` from the start of the next batch, and leaves `position` there.
+    fn peek_exactly(&self, buffer: &mut [u8]) -> Result<(), RaftError> {
         let read = self
             .file
             .read_at(buffer, self.position)
@@ -313,21 +320,23 @@ impl SnapshotReader {
             })
             .ok_or_else(|| RaftError::corrupt(&self.path, "it has no SnapshotHeader"))?;
         let id = self.id;
-        let batches = std::iter::from_fn(move || {
-            loop {
-                match self.next_batch() {
-                    Ok(Some(batch)) if batch.header.is_control() => {}
-                    Ok(Some(batch)) => return Some(Ok(batch.into_committed())),
-                    Ok(None) => return None,
-                    Err(error) => {
-                        // The iterator ends after an error.
-                        self.position = self.size;
-                        return Some(Err(error));
-                    }
+        let batches = std::iter::from_fn(move || self.next_data_batch());
+        Ok(SnapshotContents::new(id, timestamp, Box::new(batches)))
+    }
+
+    /// Skips control batches. After an error it returns nothing more.
+    fn next_data_batch(&mut self) -> Option<Result<CommittedBatch, RaftError>> {
+        loop {
+            match self.next_batch() {
+                Ok(Some(batch)) if batch.header.is_control() => {}
+                Ok(Some(batch)) => return Some(Ok(batch.into_committed())),
+                Ok(None) => return None,
+                Err(error) => {
+                    self.position = self.size;
+                    return Some(Err(error));
                 }
             }
-        });
-        Ok(SnapshotContents::new(id, timestamp, Box::new(batches)))
+        }
     }
 }
 

@@ -65,12 +65,13 @@ pub fn write_bootstrap_checkpoint(
             max_kraft_version: crate::raft::MAX_KRAFT_VERSION,
         }))
     });
-    // The first `now_ms` stands for the time of the last record that the snapshot covers, as there is none.
+    // This snapshot covers no record of the log, so it takes the current time for that of its last record.
+    let last_contained_log_timestamp = now_ms;
     let mut writer = SnapshotWriter::create(
         Arc::clone(disk),
         &dir,
         BOOTSTRAP_SNAPSHOT_ID,
-        now_ms,
+        last_contained_log_timestamp,
         checkpoint.kraft_version,
         voters.as_ref(),
         now_ms,

@@ -26,6 +26,8 @@ const REMOTE_EPOCH_MAX: i32 = i32::MAX / 2;
 const EARLY_ELECTION_DELAY_MS: i64 = 15;
 /// Each further voter, in the order of the ids, waits this much longer. That avoids split votes.
 const EARLY_ELECTION_STAGGER_MS: i64 = 50;
+/// The random part of that wait doubles with each lost round, but at most this often.
+const BACKOFF_DOUBLINGS_MAX: u32 = 16;
 /// A voter that grants a pre-vote leaves the candidate this much time before it stands itself.
 const CANDIDATE_HEAD_START_MS: i64 = 150;
 
@@ -34,12 +36,24 @@ impl RaftNode {
     /// stands at once.
     pub(in crate::raft) fn start(&mut self, stored: ElectionState, log: &dyn LogView) {
         self.epoch = stored.epoch.max(log.end_offset().epoch);
+        // If the log has a higher epoch, the stored leader and vote are those of a past one.
         if stored.epoch == self.epoch {
             self.leader_id = stored.leader_id;
             self.voted = stored.voted;
         }
         self.regular_election_ms = self.fetch_deadline_ms();
-        self.role_deadline_ms = self.early_election_ms();
+        self.role_deadline_ms = self.draw_early_election_ms();
+        self.resume_role();
+        self.persist();
+        if matches!(self.role, QuorumRole::Candidate(_)) {
+            self.count_votes(log);
+        } else if self.is_only_voter() {
+            self.become_candidate(log);
+        }
+    }
+
+    /// The node stays unattached unless it has led, can reach the stored leader, or has voted for itself.
+    fn resume_role(&mut self) {
         match self.leader_id {
             Some(id) if id == self.local.id => {
                 self.leader_endpoints = self.config.listeners.clone();
@@ -53,12 +67,6 @@ impl RaftNode {
             None if self.is_voter() && self.voted.is_some_and(|voted| voted.matches(&self.local)) => {
                 self.role = QuorumRole::Candidate(self.new_ballot());
             }
-            _ => {}
-        }
-        self.persist();
-        match self.role {
-            QuorumRole::Candidate(_) => self.count_votes(log),
-            _ if self.is_only_voter() => self.become_candidate(log),
             _ => {}
         }
     }
@@ -76,12 +84,13 @@ impl RaftNode {
         let was_leader = self.role.is_leader();
         let must_persist = (to.epoch, to.leader_id) != (self.epoch, self.leader_id);
         if to.epoch > self.epoch {
+            // A new epoch has no vote yet, except that a candidate votes for itself.
             self.voted = matches!(role, QuorumRole::Candidate(_)).then_some(self.local);
             self.regular_election_ms = self.now.monotonic_ms + self.config.election_timeout_ms;
         }
         self.role_deadline_ms = match role {
             QuorumRole::Follower(_) => self.fetch_deadline_ms(),
-            _ => self.election_deadline_ms(),
+            _ => self.draw_election_deadline_ms(),
         };
         self.epoch = to.epoch;
         self.leader_id = to.leader_id;
@@ -94,6 +103,7 @@ impl RaftNode {
         if must_persist {
             self.persist();
         }
+        // Answers to fetches name the epoch and its leader, so they come after the output that stores those.
         if was_leader {
             self.refuse_parked_fetches(log);
             self.finish_voter_change(Err(ErrorCode::NotLeaderOrFollower.into()));
@@ -104,20 +114,20 @@ impl RaftNode {
         self.now.monotonic_ms + self.config.fetch_timeout_ms.max(1)
     }
 
-    fn election_deadline_ms(&mut self) -> i64 {
+    fn draw_election_deadline_ms(&mut self) -> i64 {
         let timeout_ms = self.config.election_timeout_ms.max(1);
         self.now.monotonic_ms + timeout_ms + self.random_below(timeout_ms)
     }
 
     /// When this node stands early: after the voters with lower ids, plus a random time whose range doubles
     /// with each lost round.
-    fn early_election_ms(&mut self) -> i64 {
+    fn draw_early_election_ms(&mut self) -> i64 {
         let ids = self.quorum.last_voters().ids();
         let voters_ahead = ids
             .filter(|id| *id < self.local.id && Some(*id) != self.leader_id)
             .count() as i64;
-        let backoff_ms =
-            (EARLY_ELECTION_DELAY_MS << self.lost_rounds.min(16)).min(self.config.election_backoff_max_ms);
+        let doublings = self.lost_rounds.min(BACKOFF_DOUBLINGS_MAX);
+        let backoff_ms = (EARLY_ELECTION_DELAY_MS << doublings).min(self.config.election_backoff_max_ms);
         self.now.monotonic_ms
             + EARLY_ELECTION_DELAY_MS
             + voters_ahead * EARLY_ELECTION_STAGGER_MS
@@ -129,26 +139,32 @@ impl RaftNode {
     }
 
     pub(super) fn stand_early_after(&mut self, delay_ms: i64) {
-        self.role_deadline_ms = (self.early_election_ms() + delay_ms).min(self.role_deadline_ms);
+        self.role_deadline_ms = (self.draw_early_election_ms() + delay_ms).min(self.role_deadline_ms);
     }
 
-    /// Besides the voters, a node stands while its removal from an even number of voters may be uncommitted.
-    /// That removal lowers the majority. Voters that lack the record may still need this node's vote, and
-    /// cannot get it with their shorter logs.
     fn may_stand(&self) -> bool {
-        let is_leaving = self.config.is_controller
-            && !self.are_voters_committed()
-            && self
-                .quorum
-                .previous_voters()
-                .is_some_and(|voters| voters.len().is_multiple_of(2) && voters.is_voter(&self.local));
-        self.is_voter() || is_leaving
+        self.is_voter() || self.may_stand_while_leaving()
     }
 
+    /// A node still stands while its removal from an even number of voters may be uncommitted, because that
+    /// removal lowers the majority: from three of four to two of three, say. Voters that lack its record may
+    /// thus need this node's vote, but cannot get it with their shorter logs. So this node must stand itself.
+    fn may_stand_while_leaving(&self) -> bool {
+        if !self.config.is_controller || self.are_voters_committed() {
+            return false;
+        }
+        self.quorum
+            .previous_voters()
+            .is_some_and(|voters| voters.len().is_multiple_of(2) && voters.is_voter(&self.local))
+    }
+
+    /// When `on_role_timer` is due. `i64::MAX` means never.
     pub(super) fn role_timer_ms(&self) -> i64 {
+        if self.shutting_down {
+            return i64::MAX;
+        }
         match &self.role {
-            _ if self.shutting_down => i64::MAX,
-            // Check-quorum: a leader that a majority no longer fetches from must make way.
+            // Check-quorum: a leader resigns if no majority has fetched for 1.5 fetch timeouts.
             QuorumRole::Leader(state) => state
                 .majority_contact_ms()
                 .saturating_add(self.config.fetch_timeout_ms * 3 / 2),
@@ -244,28 +260,35 @@ impl RaftNode {
             return false;
         }
         // A claim that this node itself leads is ignored. Others make it if this node has lost its disk.
-        if let Some(id) = heard.leader_id.filter(|id| *id != self.local.id) {
+        if let Some(id) = heard.leader_id
+            && id != self.local.id
+        {
             if heard.endpoints.is_empty() {
                 heard.endpoints = self.quorum.last_voters().endpoints(id).to_vec();
             }
             // In the same epoch, it is news only if this node cannot reach a leader yet and knows no other.
-            let is_news = is_newer
-                || (self.leader_endpoints.is_empty() && self.leader_id.is_none_or(|known| known == id));
+            let fits_known_leader = self.leader_id.is_none_or(|known| known == id);
+            let is_news = is_newer || (self.leader_endpoints.is_empty() && fits_known_leader);
             if is_news && !heard.endpoints.is_empty() {
                 self.transition(heard, QuorumRole::Follower(FollowerState::default()), log);
                 return true;
             }
         }
         if is_newer {
-            // A running election timer is kept, or a candidate that cannot win could hold back all others.
-            let has_election_timer = !matches!(self.role, QuorumRole::Follower(_) | QuorumRole::Leader(_));
-            let deadline_ms = self.role_deadline_ms;
-            self.transition(CurrentLeader::unknown(heard.epoch), QuorumRole::Unattached, log);
-            if has_election_timer {
-                self.role_deadline_ms = deadline_ms;
-            }
+            self.enter_epoch_without_leader(heard.epoch, log);
         }
         is_newer
+    }
+
+    /// A running election timer is kept. Otherwise a candidate that cannot win would restart the timers of
+    /// all other voters with each new epoch, and none of them would ever stand.
+    fn enter_epoch_without_leader(&mut self, epoch: i32, log: &dyn LogView) {
+        let has_election_timer = !matches!(self.role, QuorumRole::Follower(_) | QuorumRole::Leader(_));
+        let deadline_ms = self.role_deadline_ms;
+        self.transition(CurrentLeader::unknown(epoch), QuorumRole::Unattached, log);
+        if has_election_timer {
+            self.role_deadline_ms = deadline_ms;
+        }
     }
 
     /// The sender need not be a voter that this node knows: its voter set may be newer.
@@ -317,8 +340,8 @@ impl RaftNode {
                 leader,
                 vote_granted,
             }) => *vote_granted && *error == ErrorCode::None && leader.epoch == self.epoch,
-            // Kafka 3.9 has no pre-votes, so it cannot protect a working leader from an early election. It
-            // counts as granting one only when a regular election is due.
+            // A voter with Kafka 3.9 has no pre-votes, so it cannot protect a working leader from an early
+            // election. That voter counts as granting the pre-vote only when a regular election is due.
             Err(SendFailure::UnsupportedVersion) => {
                 matches!(self.role, QuorumRole::Prospective(_))
                     && self.now.monotonic_ms >= self.regular_election_ms
@@ -351,46 +374,54 @@ impl RaftNode {
             return Err(ErrorCode::InvalidRequest);
         }
         self.validate_sender(request.candidate.id, request.candidate_epoch)?;
+        // A higher epoch is adopted even if the request then turns out to be meant for another voter.
         self.adopt_leader(CurrentLeader::unknown(request.candidate_epoch), log);
         self.validate_receiver(request.voter)?;
         let is_up_to_date =
             OffsetAndEpoch::new(request.last_epoch_end_offset, request.last_epoch) >= log.end_offset();
         if request.pre_vote {
-            return Ok(self.decide_pre_vote(is_up_to_date));
+            Ok(self.decide_pre_vote(is_up_to_date))
+        } else {
+            Ok(self.cast_vote(request.candidate, is_up_to_date, log))
         }
+    }
+
+    /// Returns whether the candidate has this node's one vote of the epoch. A new vote is stored.
+    fn cast_vote(&mut self, candidate: ReplicaKey, is_up_to_date: bool, log: &dyn LogView) -> bool {
         if !matches!(self.role, QuorumRole::Unattached | QuorumRole::Prospective(_)) {
-            return Ok(false);
+            return false;
         }
         if let Some(voted) = self.voted {
-            return Ok(voted.matches(&request.candidate));
+            return voted.matches(&candidate);
         }
         if self.leader_id.is_some() || !is_up_to_date {
-            return Ok(false);
+            return false;
         }
         if self.role != QuorumRole::Unattached {
             self.transition(self.current_leader(), QuorumRole::Unattached, log);
         }
-        self.role_deadline_ms = self.election_deadline_ms();
-        self.voted = Some(request.candidate);
+        self.role_deadline_ms = self.draw_election_deadline_ms();
+        self.voted = Some(candidate);
         self.persist();
-        Ok(true)
+        true
     }
 
-    /// A node that leads, or whose fetches succeed, refuses. Otherwise the log decides, and a node without a
-    /// leader also moves its own election: later if it grants, and earlier if not.
+    /// A node that leads, or whose fetches succeed, refuses. Any other node grants if the candidate's log is
+    /// up to date. A node that has lost its leader, or is unattached and has not voted, is about to stand
+    /// itself. It moves its own election: later if it grants, and earlier if not.
     fn decide_pre_vote(&mut self, is_up_to_date: bool) -> bool {
-        let has_no_leader = match &self.role {
+        let is_about_to_stand = match &self.role {
             QuorumRole::Leader(_) => return false,
             QuorumRole::Follower(state) if state.contact == LeaderContact::Alive => return false,
             QuorumRole::Follower(state) => state.contact == LeaderContact::Lost,
             QuorumRole::Unattached => self.voted.is_none(),
             _ => false,
         };
-        if has_no_leader && is_up_to_date {
+        if is_about_to_stand && is_up_to_date {
             self.role_deadline_ms = self
                 .role_deadline_ms
                 .max(self.now.monotonic_ms + CANDIDATE_HEAD_START_MS);
-        } else if has_no_leader {
+        } else if is_about_to_stand {
             // The sender has no leader either, and it would vote for this node's longer log.
             self.lost_rounds = 0;
             self.stand_early();
@@ -410,10 +441,8 @@ impl RaftNode {
             let QuorumRole::Leader(state) = &self.role else {
                 return;
             };
-            match state
-                .contact_ms(voter.id)
-                .map(|ms| ms + self.begin_quorum_epoch_period_ms())
-            {
+            let last_fetch_ms = state.contact_ms(voter.id);
+            match last_fetch_ms.map(|ms| ms + self.begin_quorum_epoch_period_ms()) {
                 Some(due_ms) if due_ms > self.now.monotonic_ms => self.outbox.wake_at(due_ms),
                 _ => self.send(RequestPurpose::BeginEpoch, endpoint, |node| {
                     RaftRequest::BeginQuorumEpoch(BeginEpoch {
@@ -474,7 +503,10 @@ impl RaftNode {
             request.leader_endpoints,
             log,
         );
-        if let (Ok(()), QuorumRole::Follower(state)) = (result, &mut self.role) {
+        // The leader has resigned, so this node stands as soon as its place among the successors allows.
+        if result.is_ok()
+            && let QuorumRole::Follower(state) = &mut self.role
+        {
             state.contact = LeaderContact::Lost;
             self.regular_election_ms =
                 self.now.monotonic_ms + self.successor_backoff_ms(&request.preferred_candidates);
@@ -503,10 +535,13 @@ impl RaftNode {
         log: &dyn LogView,
     ) -> Result<(), ErrorCode> {
         self.validate_sender(id, epoch)?;
-        let known = self.leader_id.filter(|_| epoch == self.epoch);
         let is_reachable = !endpoints.is_empty() || !self.quorum.last_voters().endpoints(id).is_empty();
         // An epoch has one leader. If none is known yet, it must be another node that has an address.
-        if !known.map_or(id != self.local.id && is_reachable, |known| known == id) {
+        let is_credible = match self.leader_id {
+            Some(known) if epoch == self.epoch => known == id,
+            _ => id != self.local.id && is_reachable,
+        };
+        if !is_credible {
             // Kafka ends the process here. A stray request must not be able to do that.
             return Err(ErrorCode::UnknownServerError);
         }
@@ -523,11 +558,13 @@ impl RaftNode {
     /// After a restart the leader's endpoints come from the voter set, which may be older than the leader's
     /// move to another address.
     pub(super) fn correct_leader_endpoints(&mut self, heard: &CurrentLeader) {
-        if matches!(&self.role, QuorumRole::Follower(state) if state.contact != LeaderContact::Alive)
-            && (heard.leader_id, heard.epoch) == (self.leader_id, self.epoch)
-            && !heard.endpoints.is_empty()
-            && self.quorum_endpoint(&heard.endpoints) != self.leader_endpoint()
-        {
+        let is_out_of_contact =
+            matches!(&self.role, QuorumRole::Follower(state) if state.contact != LeaderContact::Alive);
+        let is_same_leader = (heard.leader_id, heard.epoch) == (self.leader_id, self.epoch);
+        if !is_out_of_contact || !is_same_leader || heard.endpoints.is_empty() {
+            return;
+        }
+        if self.quorum_endpoint(&heard.endpoints) != self.leader_endpoint() {
             self.leader_endpoints = heard.endpoints.clone();
             self.outbox.forget(RequestPurpose::Replicate);
         }
@@ -544,8 +581,9 @@ impl RaftNode {
             Some(position) => {
                 // With three successors and a maximum of 1000 ms, they wait 0, 250 and 500 ms. The 62 keeps
                 // the shifts within an `i64`.
-                let base = max >> (successors.len() - 1).min(62);
-                max.min(base.saturating_mul(1 << (position - 1).min(62)))
+                let second_waits_ms = max >> (successors.len() - 1).min(62);
+                let doublings = (position - 1).min(62);
+                max.min(second_waits_ms.saturating_mul(1 << doublings))
             }
             None => max,
         }

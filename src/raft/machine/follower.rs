@@ -24,6 +24,8 @@ const FETCH_MAX_WAIT_MS: i64 = 500;
 /// After a reset, a voter waits this long for its new connection. The address of a container that has ended
 /// may be silent instead of refusing.
 const RECONNECT_PATIENCE_MS: i64 = 250;
+/// The leader answers a fetch with this wait at once.
+const NO_WAIT_MS: i64 = 0;
 const NO_REPLICA_ID: i32 = -1;
 
 impl RaftNode {
@@ -36,9 +38,10 @@ impl RaftNode {
         });
         for endpoint in endpoints {
             self.send(RequestPurpose::FindLeader, endpoint, |node| {
-                let mut fetch = node.fetch(0, log);
+                let mut fetch = node.fetch(NO_WAIT_MS, log);
                 // The records of this answer are not used. So a leader that is reached only in this way
-                // must not count this node as a follower, or it would never resign.
+                // must not count this node as a follower, or it would never resign. An unattached node may
+                // give its id, because the answer makes it a follower.
                 if !matches!(node.role, QuorumRole::Unattached) {
                     fetch.replica.id = NO_REPLICA_ID;
                 }
@@ -64,8 +67,9 @@ impl RaftNode {
             None if contact == LeaderContact::Alive => {
                 RaftRequest::Fetch(node.fetch(node.fetch_max_wait_ms(), log))
             }
-            // This node grants pre-votes until a fetch has succeeded, so it wants the answer at once.
-            None => RaftRequest::Fetch(node.fetch(0, log)),
+            // Until a fetch has succeeded, this node may grant pre-votes against its own leader. To keep that
+            // time short, it asks for an answer at once.
+            None => RaftRequest::Fetch(node.fetch(NO_WAIT_MS, log)),
         });
         if contact == LeaderContact::Lost {
             self.look_for_leader(log);
@@ -105,15 +109,17 @@ impl RaftNode {
             state.download = None;
             return;
         }
-        if state.contact == LeaderContact::Alive && matches!(result, Err(SendFailure::PeerGone)) {
+        let is_peer_gone = matches!(result, Err(SendFailure::PeerGone));
+        if state.contact == LeaderContact::Alive && is_peer_gone {
             // The connection was reset, but a proxy or a firewall does that too. Only a dead leader also
             // refuses the next one. So the fetch is repeated at once, and the election waits a little.
             state.contact = LeaderContact::Untried;
             self.outbox.forget(RequestPurpose::Replicate);
             return self.stand_early_after(RECONNECT_PATIENCE_MS);
         }
-        let was_lost = std::mem::replace(&mut state.contact, LeaderContact::Lost) == LeaderContact::Lost;
-        let is_leader_gone = matches!(result, Err(SendFailure::PeerGone))
+        let was_lost = state.contact == LeaderContact::Lost;
+        state.contact = LeaderContact::Lost;
+        let is_leader_gone = is_peer_gone
             || matches!(
                 error,
                 Some(ErrorCode::NotLeaderOrFollower | ErrorCode::BrokerNotAvailable)
@@ -123,8 +129,8 @@ impl RaftNode {
         }
     }
 
-    /// Handles a good answer of the leader. It restarts the timers, and `forget` ends the pauses between
-    /// retries.
+    /// Handles an answer of the leader that has no error. Such an answer shows that the leader is alive, so
+    /// the timers restart, and the outbox forgets its pauses between retries.
     pub(super) fn on_fetched(&mut self, response: RaftResponse, log: &dyn LogView) {
         self.role_deadline_ms = self.fetch_deadline_ms();
         self.regular_election_ms = self.role_deadline_ms;
@@ -135,6 +141,7 @@ impl RaftNode {
             return;
         };
         state.contact = LeaderContact::Alive;
+        // `on_replicated` decides this anew once the fetched records are appended.
         state.is_caught_up = false;
         match response {
             RaftResponse::Fetch(answer) => match answer.content {
@@ -143,16 +150,19 @@ impl RaftNode {
                     leader_high_watermark: answer.high_watermark,
                 }),
                 FetchContent::Diverging(leader_end) => self.truncate(leader_end, log),
+                // The next request asks for this snapshot, from its first byte on.
                 FetchContent::Snapshot(id) if id.epoch <= self.epoch => state.download = Some((id, 0)),
                 _ => self.on_replication_failed(),
             },
             RaftResponse::FetchSnapshot {
                 slice: Some(slice), ..
-            } if state.download == Some((slice.id, slice.position))
-                && !slice.bytes.is_empty()
-                && slice.end() <= slice.size =>
-            {
-                state.download = (slice.end() < slice.size).then_some((slice.id, slice.end()));
+            } => {
+                let is_requested = state.download == Some((slice.id, slice.position));
+                if !is_requested || slice.bytes.is_empty() || slice.end() > slice.size {
+                    return self.on_replication_failed();
+                }
+                let has_more = slice.end() < slice.size;
+                state.download = has_more.then_some((slice.id, slice.end()));
                 self.output(Output::WriteSnapshotSlice(slice));
             }
             _ => self.on_replication_failed(),
@@ -176,12 +186,15 @@ impl RaftNode {
     }
 
     pub(super) fn on_replicated(&mut self, leader_high_watermark: i64, log: &dyn LogView) {
-        // A controller may become a voter at any moment. The copy of a mere broker never counts for a commit.
+        // Only what is synced may count for a commit. Every controller syncs, because it may become a voter
+        // at any moment. A node that is only a broker never counts, so it need not sync.
         if self.config.is_controller {
             self.output(Output::Flush);
         }
         // A leader that knows no high watermark yet sends -1.
-        if let (QuorumRole::Follower(state), 0..) = (&mut self.role, leader_high_watermark) {
+        if leader_high_watermark >= 0
+            && let QuorumRole::Follower(state) = &mut self.role
+        {
             let end_offset = log.end_offset().offset;
             state.is_caught_up = end_offset >= leader_high_watermark;
             self.advance_high_watermark(leader_high_watermark.min(end_offset));
@@ -194,6 +207,7 @@ impl RaftNode {
         self.advance_high_watermark(id.offset);
     }
 
+    /// The leader's answer was invalid or could not be stored. Ends any download, and pauses the fetches.
     pub(super) fn on_replication_failed(&mut self) {
         if let (Some(endpoint), QuorumRole::Follower(state)) = (self.leader_endpoint(), &mut self.role) {
             state.download = None;

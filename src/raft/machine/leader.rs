@@ -1,5 +1,8 @@
 //! What the leader does: it opens its epoch, commits, and answers Fetch, FetchSnapshot and DescribeQuorum.
 //! Pure.
+//!
+//! A fetch for which there is nothing new is *parked*: it is answered after the next append or commit, or
+//! when its wait ends.
 
 use std::sync::Arc;
 
@@ -16,8 +19,8 @@ use crate::raft::files::control::ControlRecord;
 
 /// When so many fetches wait, further ones are answered at once.
 const PARKED_FETCHES_MAX: usize = 10_000;
+const UNKNOWN_HIGH_WATERMARK: i64 = -1;
 
-/// A fetch that waits for an append or a new high watermark.
 #[derive(Debug)]
 pub(super) struct ParkedFetch {
     token: ResponseToken,
@@ -31,13 +34,11 @@ fn content_for(log: &dyn LogView, offset: i64, epoch: i32) -> FetchContent {
         && latest != BOOTSTRAP_SNAPSHOT_ID
     {
         let start = log.log_start_offset();
-        // An empty replica loads the snapshot faster than the log, even if the log is still whole. The other
-        // three cases are logs that end before this one starts, or differ from it there.
-        if offset == 0
-            || offset < start
-            || (offset == start && epoch != earliest.epoch)
-            || epoch < earliest.epoch
-        {
+        // An empty replica loads the snapshot faster than the log, even if the log is still whole.
+        let is_empty = offset == 0;
+        let ends_before_start = offset < start || epoch < earliest.epoch;
+        let differs_at_start = offset == start && epoch != earliest.epoch;
+        if is_empty || ends_before_start || differs_at_start {
             return FetchContent::Snapshot(latest);
         }
     }
@@ -70,8 +71,8 @@ impl RaftNode {
         }
         let voters = self.quorum.last_voters();
         let mut state = LeaderState::new(self.local, base_offset, voters, self.now.monotonic_ms);
-        // A later upgrade of kraft.version writes these voters. So far only this one has reported its
-        // details.
+        // Voters report their directory ids and endpoints to the leader, for a later upgrade of
+        // kraft.version. At the start of the epoch, only this node's own are known.
         state.reported_voters = Arc::new(voters.with_updated(self.local_voter()));
         #[cfg(test)]
         if self.config.planted_bug == Some(crate::raft::PlantedBug::OldEpochIsCommittedByCounting) {
@@ -96,12 +97,13 @@ impl RaftNode {
     /// With kraft.version 1, a new leader writes the voters if its own entry is out of date, or if they are
     /// only in the bootstrap checkpoint, which is never replicated.
     fn voters_to_write(&self) -> Option<VoterSet> {
+        if self.quorum.last_kraft_version() < 1 || !self.is_voter() {
+            return None;
+        }
         // The records of the bootstrap checkpoint count as offset -1.
         let is_unwritten = self.quorum.last_voters_offset() == Some(-1);
-        (self.quorum.last_kraft_version() >= 1
-            && self.is_voter()
-            && (is_unwritten || self.is_own_voter_outdated()))
-        .then(|| self.quorum.last_voters().with_updated(self.local_voter()))
+        let must_write = is_unwritten || self.is_own_voter_outdated();
+        must_write.then(|| self.quorum.last_voters().with_updated(self.local_voter()))
     }
 
     pub(super) fn on_appended(&mut self, end_offset: i64, log: &dyn LogView) {
@@ -114,10 +116,11 @@ impl RaftNode {
     }
 
     pub(super) fn on_flushed(&mut self, end_offset: i64, log: &dyn LogView) {
-        // `flushed` returns true if the high watermark has moved.
-        if let QuorumRole::Leader(state) = &mut self.role
-            && state.flushed(end_offset)
-        {
+        let QuorumRole::Leader(state) = &mut self.role else {
+            return;
+        };
+        let has_raised_high_watermark = state.flushed(end_offset);
+        if has_raised_high_watermark {
             self.on_commit(log);
         }
     }
@@ -155,19 +158,14 @@ impl RaftNode {
 
     pub(super) fn on_fetch(&mut self, token: ResponseToken, request: MetadataFetch, log: &dyn LogView) {
         let content = self.fetch_content(&request, log);
-        let mut has_raised_high_watermark = false;
-        // A negative id belongs to a tool that only reads.
-        if let (QuorumRole::Leader(state), Ok(content), 0..) = (&mut self.role, &content, request.replica.id)
-        {
-            state.note_contact(request.replica, self.now.monotonic_ms);
-            if let FetchContent::RecordsFrom(offset) = content {
-                has_raised_high_watermark = state.replica_fetched(request.replica, self.now.wall_ms, *offset);
-            }
-        }
+        let has_raised_high_watermark = match &content {
+            Ok(content) => self.record_progress(&request, content),
+            Err(_) => false,
+        };
         // A fetch waits only if its replica has all records and knows the high watermark.
-        let has_news = has_raised_high_watermark
-            || content != Ok(FetchContent::RecordsFrom(log.end_offset().offset))
-            || Some(request.high_watermark) < self.leader_high_watermark();
+        let has_all_records = || content == Ok(FetchContent::RecordsFrom(log.end_offset().offset));
+        let lacks_high_watermark = Some(request.high_watermark) < self.leader_high_watermark();
+        let has_news = has_raised_high_watermark || !has_all_records() || lacks_high_watermark;
         if has_news || request.max_wait_ms == 0 || self.parked.len() >= PARKED_FETCHES_MAX {
             self.answer_fetch(token, content, log);
         } else {
@@ -183,11 +181,26 @@ impl RaftNode {
         }
     }
 
+    /// Notes that the replica is alive, and how far its log reaches. Returns whether that has raised the
+    /// high watermark.
+    fn record_progress(&mut self, request: &MetadataFetch, content: &FetchContent) -> bool {
+        let QuorumRole::Leader(state) = &mut self.role else {
+            return false;
+        };
+        // A negative id belongs to a tool that only reads.
+        if request.replica.id < 0 {
+            return false;
+        }
+        state.note_contact(request.replica, self.now.monotonic_ms);
+        let FetchContent::RecordsFrom(offset) = content else {
+            return false;
+        };
+        state.replica_fetched(request.replica, self.now.wall_ms, *offset)
+    }
+
     fn fetch_content(&self, request: &MetadataFetch, log: &dyn LogView) -> Result<FetchContent, ErrorCode> {
-        if request.max_wait_ms < 0
-            || request.fetch_offset < 0
-            || !(0..=request.current_leader_epoch).contains(&request.last_fetched_epoch)
-        {
+        let is_epoch_valid = (0..=request.current_leader_epoch).contains(&request.last_fetched_epoch);
+        if request.max_wait_ms < 0 || request.fetch_offset < 0 || !is_epoch_valid {
             return Err(ErrorCode::InvalidRequest);
         }
         self.validate_leader_only(request.current_leader_epoch)?;
@@ -209,10 +222,10 @@ impl RaftNode {
         let (error, high_watermark, content) = match content {
             Ok(content) => (
                 ErrorCode::None,
-                self.leader_high_watermark().unwrap_or(-1),
+                self.leader_high_watermark().unwrap_or(UNKNOWN_HIGH_WATERMARK),
                 content,
             ),
-            Err(error) => (error, -1, FetchContent::Nothing),
+            Err(error) => (error, UNKNOWN_HIGH_WATERMARK, FetchContent::Nothing),
         };
         let answer = FetchAnswer {
             error,
@@ -240,7 +253,9 @@ impl RaftNode {
     /// Checks only the leadership. The driver looks for the snapshot and adds the slice.
     pub(super) fn on_fetch_snapshot(&mut self, request: &SnapshotFetch) -> RaftResponse {
         let error = self.validate_leader_only(request.current_leader_epoch).err();
-        if let (None, QuorumRole::Leader(state)) = (error, &mut self.role) {
+        if error.is_none()
+            && let QuorumRole::Leader(state) = &mut self.role
+        {
             state.note_contact(request.replica, self.now.monotonic_ms);
         }
         RaftResponse::FetchSnapshot {
@@ -258,7 +273,7 @@ impl RaftNode {
         RaftResponse::DescribeQuorum(Some(QuorumDescription {
             leader_id: self.local.id,
             leader_epoch: self.epoch,
-            high_watermark: state.high_watermark.unwrap_or(-1),
+            high_watermark: state.high_watermark.unwrap_or(UNKNOWN_HIGH_WATERMARK),
             voters: state.voter_statuses(self.now.wall_ms),
             observers: state.observer_statuses(self.now.wall_ms),
             nodes: voters

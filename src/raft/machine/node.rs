@@ -3,13 +3,15 @@
 //! It reads the log through [`LogView`] and changes nothing but itself. The driver executes the outputs in
 //! order, each only after the previous one has succeeded. This file holds the state and dispatches the
 //! inputs; the rules are in `election.rs`, `follower.rs`, `leader.rs` and `voter_changes.rs`.
+//!
+//! An *unattached* node follows no leader, and a *prospective* one asks for pre-votes.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::leader::ParkedFetch;
-use super::outbox::{Outbox, RequestPurpose};
+use super::outbox::{Lane, Outbox, RequestPurpose};
 use super::roles::{ElectionState, QuorumRole};
 use super::rpc::{
     CurrentLeader, OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendFailure, SendResult,
@@ -139,7 +141,7 @@ pub struct RaftNode {
     pub(super) regular_election_ms: i64,
     /// The rounds of votes that this node has lost since it last had a working leader.
     pub(super) lost_rounds: u32,
-    /// The highest known in any epoch since the start.
+    /// The highest high watermark that this node has known since its start, in any epoch.
     pub(in crate::raft) high_watermark: Option<i64>,
     /// The fetches that wait at the leader for news.
     pub(super) parked: Vec<ParkedFetch>,
@@ -200,6 +202,7 @@ impl RaftNode {
             Input::Resign { .. } => {}
             Input::Shutdown => {
                 self.shutting_down = true;
+                // A sole voter has no successor. It leads on, to commit the batches that it has accepted.
                 if !self.is_only_voter() {
                     self.resign(log);
                 }
@@ -211,11 +214,14 @@ impl RaftNode {
 
     /// When the next `Tick` and `SendRequests` are due.
     pub fn next_deadline_ms(&self) -> i64 {
-        let parked = self.parked.iter().map(|fetch| fetch.deadline_ms);
-        let voter_change = self.voter_change.as_ref().map(|change| change.deadline_ms);
-        parked
-            .chain(voter_change)
-            .fold(self.role_timer_ms().min(self.outbox.next_deadline_ms()), i64::min)
+        let mut earliest_ms = self.role_timer_ms().min(self.outbox.next_deadline_ms());
+        for fetch in &self.parked {
+            earliest_ms = earliest_ms.min(fetch.deadline_ms);
+        }
+        if let Some(change) = &self.voter_change {
+            earliest_ms = earliest_ms.min(change.deadline_ms);
+        }
+        earliest_ms
     }
 
     fn tick(&mut self, log: &dyn LogView) {
@@ -232,6 +238,7 @@ impl RaftNode {
 
     fn send_requests(&mut self, log: &dyn LogView) {
         self.outbox.begin_round();
+        // Only a resigned leader sends this, and it does so during a shutdown too.
         self.send_end_quorum_epoch();
         if self.shutting_down {
             return;
@@ -244,7 +251,7 @@ impl RaftNode {
             }
             QuorumRole::Prospective(_) => {
                 self.request_votes(log);
-                // The voters that this node knows may all have been replaced while it was away.
+                // The voters that this node knows may all have been replaced since its last fetch.
                 self.look_for_leader(log);
             }
             QuorumRole::Candidate(_) => self.request_votes(log),
@@ -262,6 +269,7 @@ impl RaftNode {
         {
             return self.answer(token, RaftResponse::Failed(ErrorCode::InconsistentClusterId));
         }
+        // The first three may have to wait, so they take the token and answer by themselves.
         let response = match request {
             RaftRequest::Fetch(request) => return self.on_fetch(token, request, log),
             RaftRequest::AddVoter(request) => return self.on_add_voter(token, request),
@@ -282,20 +290,31 @@ impl RaftNode {
         let Some(lane) = self.outbox.complete(id) else {
             return;
         };
-        let leader = result.as_ref().ok().and_then(RaftResponse::error_and_leader);
-        // `adopt_leader` is true if the answer names a new leader or epoch. That changes the role, and the
-        // answer belongs to the old one.
-        if leader.is_some_and(|(_, leader)| self.adopt_leader(leader.clone(), log)) {
-            return;
+        let (purpose, _) = lane;
+        // A request has succeeded if its answer has no error and names this node's epoch.
+        let mut succeeded = false;
+        if let Ok(response) = &result
+            && let Some((error, leader)) = response.error_and_leader()
+        {
+            let has_new_role = self.adopt_leader(leader.clone(), log);
+            if has_new_role {
+                // The answer named a new leader or epoch. The rest of it belongs to the old role.
+                return;
+            }
+            succeeded = error == ErrorCode::None && leader.epoch == self.epoch;
         }
-        let succeeded =
-            leader.is_some_and(|(error, leader)| error == ErrorCode::None && leader.epoch == self.epoch);
-        let now_ms = self.now.monotonic_ms;
         // A search for the leader that gets here has found no new one, so it pauses like a failure.
-        if !succeeded || lane.0 == RequestPurpose::FindLeader {
-            self.outbox.back_off(&lane, now_ms, self.config.retry_backoff_ms);
+        if !succeeded || purpose == RequestPurpose::FindLeader {
+            self.outbox
+                .back_off(&lane, self.now.monotonic_ms, self.config.retry_backoff_ms);
         }
-        match (lane.0, result) {
+        self.dispatch_answer(&lane, result, succeeded, log);
+    }
+
+    fn dispatch_answer(&mut self, lane: &Lane, result: SendResult, succeeded: bool, log: &dyn LogView) {
+        let (purpose, _) = lane;
+        let now_ms = self.now.monotonic_ms;
+        match (*purpose, result) {
             (RequestPurpose::Replicate, Ok(response)) if succeeded => self.on_fetched(response, log),
             (RequestPurpose::Replicate, result) => self.on_fetch_failed(&result),
             (RequestPurpose::FindLeader, Ok(RaftResponse::Fetch(answer))) => {
@@ -303,26 +322,29 @@ impl RaftNode {
             }
             (RequestPurpose::FindLeader, _) => {}
             (RequestPurpose::Vote { voter_id }, result) => self.on_vote_answer(voter_id, &result, log),
+            // A voter that answers but does not fetch is told again only after a whole period.
             (RequestPurpose::BeginEpoch, Ok(_)) => self
                 .outbox
-                .pause_until(&lane, now_ms + self.begin_quorum_epoch_period_ms()),
+                .pause_until(lane, now_ms + self.begin_quorum_epoch_period_ms()),
             (RequestPurpose::BeginEpoch, Err(_)) => {}
             (RequestPurpose::EndEpoch { voter_id }, _) => {
                 if let QuorumRole::Resigned { uninformed, .. } = &mut self.role {
                     uninformed.retain(|id| *id != voter_id);
                 }
             }
-            (RequestPurpose::ChangeOwnVoter, result) => self.on_own_voter_change_answer(&lane, &result),
+            (RequestPurpose::ChangeOwnVoter, result) => self.on_own_voter_change_answer(lane, &result),
             (RequestPurpose::CheckNewVoter, result) => self.on_new_voter_versions(&result),
         }
     }
 
     /// The leader as listeners see it. A resigned leader counts as none, although answers still name it.
     pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
+        let leader_id = match self.role {
+            QuorumRole::Resigned { .. } => None,
+            _ => self.leader_id,
+        };
         LeaderAndEpoch {
-            leader_id: self
-                .leader_id
-                .filter(|_| !matches!(self.role, QuorumRole::Resigned { .. })),
+            leader_id,
             epoch: self.epoch,
         }
     }
@@ -396,17 +418,13 @@ impl RaftNode {
         build: impl FnOnce(&Self) -> RaftRequest,
     ) {
         let lane = (purpose, to);
-        if let Some(id) = self
-            .outbox
-            .try_send(&lane, self.now.monotonic_ms, self.config.request_timeout_ms)
-        {
-            let request = build(self);
-            self.output(Output::Send(OutgoingRequest {
-                id,
-                to: lane.1,
-                request,
-            }));
-        }
+        let (now_ms, timeout_ms) = (self.now.monotonic_ms, self.config.request_timeout_ms);
+        let Some(id) = self.outbox.try_send(&lane, now_ms, timeout_ms) else {
+            return;
+        };
+        let (_, to) = lane;
+        let request = build(self);
+        self.output(Output::Send(OutgoingRequest { id, to, request }));
     }
 
     /// Two persists in a row become one, since no other node can have heard of the state between them.
@@ -416,8 +434,10 @@ impl RaftNode {
         }
         let voted = self.voted;
         #[cfg(test)]
-        let voted =
-            voted.filter(|_| self.config.planted_bug != Some(crate::raft::PlantedBug::VoteIsNotPersisted));
+        let voted = match self.config.planted_bug {
+            Some(crate::raft::PlantedBug::VoteIsNotPersisted) => None,
+            _ => voted,
+        };
         self.output(Output::Persist(ElectionState {
             epoch: self.epoch,
             leader_id: self.leader_id,

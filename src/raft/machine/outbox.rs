@@ -2,6 +2,9 @@
 //!
 //! The outbox is cleared at every change of role or epoch. An answer is therefore always handled in the role
 //! and epoch in which its request was sent; late and repeated answers find no entry and are dropped.
+//!
+//! Requests are not queued. In each *round*, the replica calls `begin_round` and then `try_send` for every
+//! request that it wants to send. `next_deadline_ms` says when a request times out or a held-back one may go.
 
 use std::collections::BTreeMap;
 
@@ -28,11 +31,12 @@ pub enum RequestPurpose {
     CheckNewVoter,
 }
 
-/// Each lane has its own request in flight, and its own pause.
+/// A purpose and a receiver. Each lane has its own request in flight, and its own pause.
 pub type Lane = (RequestPurpose, RaftEndpoint);
 
 /// The pause between retries grows to this multiple of `controller.quorum.retry.backoff.ms`.
 const BACKOFF_FACTOR_MAX: i64 = 10;
+/// The multiple rises by one after each run of this many retries.
 const RETRIES_PER_BACKOFF_STEP: i64 = 10;
 
 #[derive(Debug, Default)]
@@ -40,6 +44,7 @@ struct LaneState {
     in_flight: Option<RequestId>,
     /// When the request in flight times out, or else when the pause ends.
     busy_until_ms: i64,
+    /// How often the lane has backed off. A success does not reset this: only `clear` and `forget` do.
     retries: i64,
 }
 
@@ -57,15 +62,17 @@ impl Outbox {
         self.wake_ms = None;
     }
 
+    /// Ends the pauses of this purpose, and drops its requests in flight, so that new ones may go at once.
     pub fn forget(&mut self, purpose: RequestPurpose) {
-        self.lanes.retain(|lane, _| lane.0 != purpose);
+        self.lanes.retain(|(lane_purpose, _), _| *lane_purpose != purpose);
     }
 
-    /// Starts a round in which the replica offers every request that it wants to send.
+    /// Forgets the wake-up time of the last round, because the new round notes its own.
     pub fn begin_round(&mut self) {
         self.wake_ms = None;
     }
 
+    /// Asks for another round at `time_ms` at the latest.
     pub fn wake_at(&mut self, time_ms: i64) {
         self.wake_ms = Some(self.wake_ms.unwrap_or(i64::MAX).min(time_ms));
     }

@@ -25,7 +25,7 @@ pub struct LeaderState {
     /// What the voters of a static quorum have reported of themselves. An upgrade of `kraft.version` writes
     /// this set to the log.
     pub reported_voters: Arc<VoterSet>,
-    /// Check-quorum starts anew whenever the voters change.
+    /// When the voters last changed. That counts as a fetch of a majority, so new voters have time to fetch.
     voters_changed_ms: i64,
     pub high_watermark: Option<i64>,
     local: ReplicaKey,
@@ -43,6 +43,7 @@ struct ReplicaProgress {
     /// The monotonic time of the last Fetch or FetchSnapshot.
     contact_ms: Option<i64>,
     last_fetch_timestamp: i64,
+    /// Where the leader's log ended at the replica's last fetch, or -1 before the first one.
     last_fetch_leader_log_end_offset: i64,
     last_caught_up_timestamp: i64,
 }
@@ -59,7 +60,8 @@ impl ReplicaProgress {
         }
     }
 
-    /// A replica that has reached the log end of its previous fetch was caught up at that time.
+    /// A replica is caught up now if it has reached the leader's log end. If it has only reached the end that
+    /// the log had at its previous fetch, it counts as caught up at the time of that fetch.
     fn fetched(&mut self, wall_ms: i64, fetch_offset: i64, leader_log_end_offset: i64) {
         if fetch_offset >= leader_log_end_offset {
             self.last_caught_up_timestamp = self.last_caught_up_timestamp.max(wall_ms);
@@ -102,10 +104,8 @@ impl LeaderState {
     }
 
     pub fn note_contact(&mut self, replica: ReplicaKey, now_ms: i64) {
-        if let Some(voter) = self
-            .voters
-            .get_mut(&replica.id)
-            .filter(|voter| voter.key.matches(&replica))
+        if let Some(voter) = self.voters.get_mut(&replica.id)
+            && voter.key.matches(&replica)
         {
             voter.contact_ms = Some(now_ms);
         }
@@ -117,7 +117,9 @@ impl LeaderState {
 
     /// The latest time since which a majority of the voters has fetched. It is `i64::MAX` for a sole voter.
     pub fn majority_contact_ms(&self) -> i64 {
-        let contact_ms = self.reached_by_majority(Some(i64::MAX), |voter| voter.contact_ms);
+        // The leader is always in contact with itself.
+        let own_contact_ms = Some(i64::MAX);
+        let contact_ms = self.reached_by_majority(own_contact_ms, |voter| voter.contact_ms);
         contact_ms.unwrap_or(i64::MIN).max(self.voters_changed_ms)
     }
 
@@ -136,6 +138,7 @@ impl LeaderState {
             }
         };
         let mut values: Vec<_> = self.voters.values().map(of_voter).collect();
+        // The largest value comes first and `None` last. So the values up to the middle one are a majority.
         values.sort_unstable_by_key(|value| Reverse(*value));
         *values.get(values.len() / 2)?
     }
@@ -151,6 +154,8 @@ impl LeaderState {
         others.iter().map(|voter| voter.key).collect()
     }
 
+    /// True if the observer has been caught up at some time and still fetches. Only then may it become a
+    /// voter.
     pub fn has_observer_caught_up(&self, key: ReplicaKey, wall_ms: i64) -> bool {
         self.observers.get(&key).is_some_and(|observer| {
             observer.last_caught_up_timestamp >= 0
@@ -165,26 +170,29 @@ impl LeaderState {
     /// A replica keeps its progress when it becomes a voter or an observer.
     pub fn update_voters(&mut self, voters: &VoterSet, now_ms: i64) {
         self.voters_changed_ms = now_ms;
-        let mut old = std::mem::take(&mut self.voters);
+        let mut old_voters = std::mem::take(&mut self.voters);
         for node in voters.nodes() {
-            let known = match old.remove(&node.key.id) {
-                Some(state) if state.key.matches(&node.key) => Some(state),
-                // The voter has a new disk, so the progress of the old one is that of an observer.
-                Some(other_directory) => {
-                    self.observers.insert(other_directory.key, other_directory);
-                    None
-                }
-                None => None,
-            };
-            let mut state = known
-                .or_else(|| self.observers.remove(&node.key))
-                .unwrap_or_else(|| ReplicaProgress::new(node.key));
-            state.key = node.key;
-            self.voters.insert(node.key.id, state);
+            let mut progress = self.take_progress(node.key, old_voters.remove(&node.key.id));
+            progress.key = node.key;
+            self.voters.insert(node.key.id, progress);
         }
-        for state in old.into_values() {
-            self.observers.insert(state.key, state);
+        for removed in old_voters.into_values() {
+            self.observers.insert(removed.key, removed);
         }
+    }
+
+    /// Returns the progress that the replica `key` has made as a voter or as an observer, or else a new one.
+    /// `old_voter` is the progress of the previous voter with the same id.
+    fn take_progress(&mut self, key: ReplicaKey, old_voter: Option<ReplicaProgress>) -> ReplicaProgress {
+        if let Some(old_voter) = old_voter {
+            if old_voter.key.matches(&key) {
+                return old_voter;
+            }
+            // The voter has a new disk, so the progress of the old disk is that of an observer.
+            self.observers.insert(old_voter.key, old_voter);
+        }
+        let as_observer = self.observers.remove(&key);
+        as_observer.unwrap_or_else(|| ReplicaProgress::new(key))
     }
 
     pub fn appended(&mut self, log_end_offset: i64) {
@@ -211,19 +219,23 @@ impl LeaderState {
                 self.maybe_update_high_watermark()
             }
             _ => {
-                if !self.observers.contains_key(&replica) {
-                    self.forget_silent_observers(wall_ms);
-                    if self.observers.len() >= OBSERVERS_MAX {
-                        return false;
-                    }
-                }
-                self.observers
-                    .entry(replica)
-                    .or_insert_with(|| ReplicaProgress::new(replica))
-                    .fetched(wall_ms, fetch_offset, log_end_offset);
+                self.observer_fetched(replica, wall_ms, fetch_offset);
                 false
             }
         }
+    }
+
+    fn observer_fetched(&mut self, replica: ReplicaKey, wall_ms: i64, fetch_offset: i64) {
+        if !self.observers.contains_key(&replica) {
+            self.forget_silent_observers(wall_ms);
+            if self.observers.len() >= OBSERVERS_MAX {
+                return;
+            }
+        }
+        self.observers
+            .entry(replica)
+            .or_insert_with(|| ReplicaProgress::new(replica))
+            .fetched(wall_ms, fetch_offset, self.log_end_offset);
     }
 
     fn maybe_update_high_watermark(&mut self) -> bool {
@@ -260,6 +272,7 @@ impl LeaderState {
             .collect()
     }
 
+    /// A leader that was removed from the voters is an observer too. It never fetches, but is kept.
     fn forget_silent_observers(&mut self, wall_ms: i64) {
         let local = self.local;
         self.observers.retain(|key, state| {
@@ -267,6 +280,7 @@ impl LeaderState {
         });
     }
 
+    /// Forgets the silent observers, and describes the others.
     pub fn observer_statuses(&mut self, wall_ms: i64) -> Vec<ReplicaStatus> {
         self.forget_silent_observers(wall_ms);
         let local = self.local;

@@ -11,6 +11,7 @@
 //! | Leader | Resigned | it is asked to, shuts down, loses its majority, or its removal is committed |
 //! | Resigned | Unattached (epoch + 1) | its timer expires |
 //!
+//! An *unattached* replica follows no leader, and a *prospective* one asks for pre-votes (KIP-996).
 //! An observer never stands for election, so it stays Unattached or Follower.
 
 use std::collections::BTreeMap;
@@ -52,16 +53,14 @@ impl QuorumRole {
     }
 
     pub fn may_become_in_same_epoch(&self, next: &Self) -> bool {
-        matches!(
-            (self, next),
-            (
-                Self::Unattached | Self::Candidate(_),
-                Self::Follower(_) | Self::Prospective(_)
-            ) | (Self::Follower(_), Self::Prospective(_))
-                | (Self::Prospective(_), Self::Unattached | Self::Follower(_))
-                | (Self::Candidate(_), Self::Leader(_))
-                | (Self::Leader(_), Self::Resigned { .. })
-        )
+        match self {
+            Self::Unattached => matches!(next, Self::Follower(_) | Self::Prospective(_)),
+            Self::Follower(_) => matches!(next, Self::Prospective(_)),
+            Self::Prospective(_) => matches!(next, Self::Unattached | Self::Follower(_)),
+            Self::Candidate(_) => matches!(next, Self::Follower(_) | Self::Prospective(_) | Self::Leader(_)),
+            Self::Leader(_) => matches!(next, Self::Resigned { .. }),
+            Self::Resigned { .. } => false,
+        }
     }
 }
 
@@ -86,11 +85,13 @@ pub struct FollowerState {
     pub has_updated_leader: bool,
 }
 
-/// The answers in one round of votes or pre-votes, by voter id.
+/// The answers in one round of votes or pre-votes, by voter id: whether the vote was granted, or `None`
+/// until the voter answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ballot(BTreeMap<i32, Option<bool>>);
 
 impl Ballot {
+    /// The candidate's own vote is granted from the start.
     pub fn new(voters: &VoterSet, candidate: &ReplicaKey) -> Self {
         let votes = voters
             .nodes()
@@ -119,7 +120,8 @@ impl Ballot {
     }
 
     pub fn is_lost(&self) -> bool {
-        self.0.values().filter(|vote| **vote != Some(false)).count() <= self.0.len() / 2
+        let granted_or_awaited = self.0.values().filter(|vote| **vote != Some(false)).count();
+        granted_or_awaited <= self.0.len() / 2
     }
 }
 

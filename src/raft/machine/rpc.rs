@@ -77,7 +77,8 @@ pub struct MetadataFetch {
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
     pub last_fetched_epoch: i32,
-    /// The high watermark that the replica knows, or -1 (KIP-1166). It is `i64::MAX` below version 18.
+    /// The high watermark that the replica knows, or -1 (KIP-1166). It is `i64::MAX` below version 18,
+    /// so such a replica never seems to lack the high watermark.
     pub high_watermark: i64,
 }
 
@@ -91,6 +92,7 @@ pub struct SnapshotFetch {
     pub position: i64,
 }
 
+/// A Vote request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidacy {
     pub cluster_id: Option<String>,

@@ -15,11 +15,14 @@ use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::RaftEndpoint;
 use crate::raft::files::control::ControlRecord;
 
+const NO_DEADLINE: i64 = i64::MAX;
+
 /// The one change that the leader is working on.
 #[derive(Debug)]
 pub(in crate::raft) struct VoterChange {
     /// The request, until it is answered.
     token: Option<ResponseToken>,
+    /// When the request times out. It is `NO_DEADLINE` if no request waits.
     pub(in crate::raft) deadline_ms: i64,
     stage: VoterChangeStage,
 }
@@ -30,7 +33,7 @@ enum VoterChangeStage {
     CheckingVersions(AddVoter),
     /// The new voter set waits to be appended.
     Writing,
-    /// It is in the log, but not yet below the high watermark.
+    /// The new voter set is in the log, but not yet below the high watermark.
     Committing,
 }
 
@@ -42,7 +45,7 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn is_complete(key: ReplicaKey) -> bool {
+fn has_id_and_directory(key: ReplicaKey) -> bool {
     key.id >= 0 && key.directory_id.is_some()
 }
 
@@ -61,6 +64,7 @@ impl RaftNode {
         }
     }
 
+    /// Static voters have no offset in the log, and count as committed.
     pub(in crate::raft) fn are_voters_committed(&self) -> bool {
         self.quorum
             .last_voters_offset()
@@ -107,6 +111,7 @@ impl RaftNode {
         if let Err(error) = self.validate_add_voter(&request) {
             return self.answer(token, RaftResponse::VoterChange(Err(error)));
         }
+        // An earlier addition may have left a question in flight, whose answer must not count for this one.
         self.outbox.forget(RequestPurpose::CheckNewVoter);
         self.voter_change = Some(VoterChange {
             token: Some(token),
@@ -117,7 +122,7 @@ impl RaftNode {
 
     fn validate_add_voter(&self, request: &AddVoter) -> Result<(), ApiError> {
         self.validate_leader_only(self.epoch)?;
-        if !is_complete(request.voter) {
+        if !has_id_and_directory(request.voter) {
             return Err(invalid("Add voter request didn't include a valid voter"));
         }
         if !self.has_quorum_listener(&request.endpoints) {
@@ -195,8 +200,11 @@ impl RaftNode {
                  {max}) doesn't support the finalized version {version}"
             )));
         }
-        if !matches!(&self.role, QuorumRole::Leader(state) if state.has_observer_caught_up(key, self.now.wall_ms))
-        {
+        let has_caught_up = match &self.role {
+            QuorumRole::Leader(state) => state.has_observer_caught_up(key, self.now.wall_ms),
+            _ => false,
+        };
+        if !has_caught_up {
             return Err(timed_out(format!(
                 "Aborted add voter operation for {key} since it is lagging behind"
             )));
@@ -219,7 +227,7 @@ impl RaftNode {
 
     fn voters_without(&self, key: ReplicaKey) -> Result<VoterSet, ApiError> {
         self.validate_leader_only(self.epoch)?;
-        if !is_complete(key) {
+        if !has_id_and_directory(key) {
             return Err(invalid("Remove voter request didn't include a valid voter"));
         }
         self.check_voters_can_change("removing")?;
@@ -242,9 +250,9 @@ impl RaftNode {
 
     fn update_voter(&mut self, voter: VoterNode) -> Result<(), ErrorCode> {
         let version = self.quorum.last_kraft_version();
-        if !is_complete(voter.key)
-            || voter.min_kraft_version < 0
-            || !voter.supports(version)
+        let has_valid_versions = voter.min_kraft_version >= 0 && voter.supports(version);
+        if !has_id_and_directory(voter.key)
+            || !has_valid_versions
             || !self.has_quorum_listener(&voter.endpoints)
         {
             return Err(ErrorCode::InvalidRequest);
@@ -255,11 +263,12 @@ impl RaftNode {
             return Err(ErrorCode::VoterNotFound);
         }
         // A static quorum has no voters in its log, so the leader only remembers the entry for an upgrade.
-        if let (0, QuorumRole::Leader(state)) = (version, &mut self.role) {
+        let is_static = version == 0;
+        if is_static && let QuorumRole::Leader(state) = &mut self.role {
             state.reported_voters = Arc::new(state.reported_voters.with_updated(voter));
         } else if !voters.has_entry(&voter) {
             // The voter is answered at once, so this change has no waiting request and no deadline.
-            self.write_voters(voters.with_updated(voter), None, i64::MAX);
+            self.write_voters(voters.with_updated(voter), None, NO_DEADLINE);
         }
         Ok(())
     }
@@ -273,7 +282,8 @@ impl RaftNode {
         self.output(Output::AppendControl(ControlRecord::KRaftVoters(voters)));
     }
 
-    /// A leader that removes itself leads on, without counting itself, until the removal is committed.
+    /// Once the newest voter set is committed, this answers the request for it, and resigns if the set lacks
+    /// this leader. Until then, a leader that removes itself leads on without counting itself.
     pub(super) fn complete_committed_voter_change(&mut self, log: &dyn LogView) {
         if !self.are_voters_committed() {
             return;
@@ -304,9 +314,10 @@ impl RaftNode {
         }
     }
 
+    /// Answers the request if it still waits. Unlike `finish_voter_change`, this leaves the change pending.
     fn answer_voter_change(&mut self, result: Result<(), ApiError>) {
         if let Some(change) = &mut self.voter_change {
-            change.deadline_ms = i64::MAX;
+            change.deadline_ms = NO_DEADLINE;
             if let Some(token) = change.token.take() {
                 self.answer(token, RaftResponse::VoterChange(result));
             }
@@ -348,16 +359,24 @@ impl RaftNode {
             } else {
                 !state.has_updated_leader
             };
-            return is_due.then(|| {
+            is_due.then(|| {
                 RaftRequest::UpdateVoter(UpdateVoter {
                     cluster_id: self.cluster_id(),
                     current_leader_epoch: self.epoch,
                     voter: self.local_voter(),
                 })
-            });
+            })
+        } else if is_dynamic && self.config.auto_join {
+            Some(self.auto_join_request())
+        } else {
+            None
         }
-        (is_dynamic && self.config.auto_join).then(|| match self.quorum.last_voters().get(self.local.id) {
-            // The entry belongs to a disk that this node no longer has.
+    }
+
+    /// If the voters have an entry with this node's id, it belongs to a disk that this node no longer has.
+    /// That entry is removed first, and a later request adds the new one.
+    fn auto_join_request(&self) -> RaftRequest {
+        match self.quorum.last_voters().get(self.local.id) {
             Some(old) => RaftRequest::RemoveVoter(RemoveVoter {
                 cluster_id: self.cluster_id(),
                 voter: old.key,
@@ -369,14 +388,14 @@ impl RaftNode {
                 endpoints: self.config.listeners.clone(),
                 ack_when_committed: false,
             }),
-        })
+        }
     }
 
     pub(super) fn on_own_voter_change_answer(&mut self, lane: &Lane, result: &SendResult) {
-        self.outbox.pause_until(
-            lane,
-            self.now.monotonic_ms + (self.config.fetch_timeout_ms / 4).max(1),
-        );
+        // The request is due again until this node has fetched the new voter set. So even after a success,
+        // the next request on this lane (the same purpose and receiver) has to wait.
+        let pause_ms = (self.config.fetch_timeout_ms / 4).max(1);
+        self.outbox.pause_until(lane, self.now.monotonic_ms + pause_ms);
         if let QuorumRole::Follower(state) = &mut self.role {
             // A leader that does not support the request need not be told again either.
             state.has_updated_leader |= matches!(

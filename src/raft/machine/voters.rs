@@ -33,7 +33,8 @@ impl ReplicaKey {
         self.directory_id.unwrap_or(Uuid::nil())
     }
 
-    /// A key without a directory matches every directory of its node.
+    /// This is not symmetric. If `self` has no directory, it matches every key of its node. If `self` has a
+    /// directory, `other` must name the same one.
     pub fn matches(&self, other: &ReplicaKey) -> bool {
         self.id == other.id && (self.directory_id.is_none() || self.directory_id == other.directory_id)
     }
@@ -112,18 +113,20 @@ impl VoterSet {
             .is_some_and(|voter| voter.key.matches(key))
     }
 
-    /// True if the set has exactly this entry. Kafka does not keep the order of the endpoints.
+    /// True if the set has exactly this entry. The endpoints may be in any order, because Kafka does not keep
+    /// their order.
     pub fn has_entry(&self, node: &VoterNode) -> bool {
-        self.get(node.key.id).is_some_and(|voter| {
-            voter.key == node.key
-                && voter.min_kraft_version == node.min_kraft_version
-                && voter.max_kraft_version == node.max_kraft_version
-                && voter.endpoints.len() == node.endpoints.len()
-                && node
-                    .endpoints
-                    .iter()
-                    .all(|endpoint| voter.endpoints.contains(endpoint))
-        })
+        let Some(voter) = self.get(node.key.id) else {
+            return false;
+        };
+        let has_same_versions = voter.min_kraft_version == node.min_kraft_version
+            && voter.max_kraft_version == node.max_kraft_version;
+        let has_same_endpoints = voter.endpoints.len() == node.endpoints.len()
+            && node
+                .endpoints
+                .iter()
+                .all(|endpoint| voter.endpoints.contains(endpoint));
+        voter.key == node.key && has_same_versions && has_same_endpoints
     }
 
     /// The result is empty if `id` is not a voter.
@@ -157,8 +160,8 @@ impl<T: Clone> OffsetHistory<T> {
     }
 
     fn at_or_before(&self, offset: i64) -> Option<&T> {
-        let after = self.entries.partition_point(|(at, _)| *at <= offset);
-        after.checked_sub(1).map(|index| &self.entries[index].1)
+        let count = self.entries.partition_point(|(at, _)| *at <= offset);
+        self.entries[..count].last().map(|(_, value)| value)
     }
 }
 
@@ -205,14 +208,17 @@ impl QuorumHistory {
             .retain(|(offset, _)| *offset < end_offset);
     }
 
-    /// The control records of a snapshot count from the last offset that the snapshot covers.
+    /// Replaces the history by the control records in a snapshot's `header`. They take effect at the last
+    /// offset that the snapshot covers, which is the one before `id.offset`.
     pub fn restart_from_snapshot(&mut self, id: OffsetAndEpoch, header: Vec<ControlRecord>) {
-        self.truncate_to(i64::MIN);
+        self.voters.entries.clear();
+        self.kraft_versions.entries.clear();
         for record in header {
             self.apply(id.offset - 1, record);
         }
     }
 
+    /// The voters that held just before the last voter set was written.
     pub fn previous_voters(&self) -> Option<&VoterSet> {
         self.voters_at(self.last_voters_offset()? - 1)
     }

@@ -1,6 +1,6 @@
 //! Carries raft's requests to other nodes and brings the answers back to the raft thread.
 //!
-//! Each request is a task with a connection to itself, so a vote never waits behind a fetch. The state
+//! Each request is a task with a connection of its own, so a vote never waits behind a fetch. The state
 //! machine bounds the number of requests in flight, and it decides about retries.
 
 use std::collections::HashMap;
@@ -72,9 +72,19 @@ impl RaftTransport {
         let result = self.exchange(&mut peer, outgoing).await.and_then(|response| {
             response.ok_or_else(|| ClientError::invalid_response("it lacks the metadata partition"))
         });
-        // These are the failures that an operator should see. They also end the connections to that node.
-        let failure = match &result {
-            // The answer does not hold the other id.
+        let failure = self.describe_failure(&result, &peer);
+        self.release(peer, failure);
+        result.map_err(|error| match error {
+            ClientError::UnsupportedVersion { .. } => SendFailure::UnsupportedVersion,
+            error if error.is_peer_gone() => SendFailure::PeerGone,
+            _ => SendFailure::NoAnswer,
+        })
+    }
+
+    /// Returns a text for the failures that an operator should see. Raft's ordinary errors have none.
+    fn describe_failure(&self, result: &Result<RaftResponse, ClientError>, peer: &Peer) -> Option<String> {
+        match result {
+            // The answer does not hold the other cluster's id, so the text says how to find it.
             Ok(RaftResponse::Failed(ErrorCode::InconsistentClusterId)) => Some(format!(
                 "it belongs to a cluster with another cluster.id. This node was formatted with {:?}. `kavka \
                  cluster cluster-id --bootstrap-controller {}` prints the other id",
@@ -97,13 +107,7 @@ impl RaftTransport {
             }
             Ok(_) | Err(ClientError::UnsupportedVersion { .. }) => None,
             Err(error) => Some(error.to_string()),
-        };
-        self.release(peer, failure);
-        result.map_err(|error| match error {
-            ClientError::UnsupportedVersion { .. } => SendFailure::UnsupportedVersion,
-            error if error.is_peer_gone() => SendFailure::PeerGone,
-            _ => SendFailure::NoAnswer,
-        })
+        }
     }
 
     /// Keeps the connection for the next request. After a failure it closes all connections to that node
@@ -132,6 +136,7 @@ impl RaftTransport {
         node.last_failure = failure;
     }
 
+    /// Sends the request and reads its response. That is `None` if it lacks the metadata partition.
     async fn exchange(
         &self,
         peer: &mut Peer,
@@ -149,7 +154,9 @@ impl RaftTransport {
             }
             RaftRequest::Vote(vote) => {
                 let mut is_too_old = false;
-                // A pre-vote cannot be encoded in an older version, so it never leaves as a real vote.
+                // Only `build` learns the version that the peer speaks. If that version has no pre-votes, the
+                // encoder refuses the request, so a pre-vote never leaves as a real vote. `is_too_old` tells
+                // this failure from others.
                 let build = |version| {
                     is_too_old = vote.pre_vote && version < FIRST_VOTE_VERSION_WITH_PRE_VOTE;
                     wire::vote(vote)

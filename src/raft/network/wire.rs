@@ -1,8 +1,8 @@
 //! Builds the Kafka requests that raft sends, and reads their responses. Pure.
 //!
 //! The encoder leaves out the ignorable fields that a version lacks, such as directory ids and endpoints. A
-//! function that reads a response returns `None` if the metadata partition is missing. Its `listener` is
-//! the name that it gives to the leader's endpoint, because a response has only the host and the port.
+//! function that reads a response returns `None` if the metadata partition is missing. A response has only
+//! the host and the port of the leader's endpoint, so the parameter `listener` supplies the endpoint's name.
 
 use uuid::Uuid;
 
@@ -18,6 +18,7 @@ const FIRST_FETCH_VERSION_WITH_REPLICA_STATE: i16 = 15;
 
 // Each message has its own generated types for the same fields, so the shared code has to be macros.
 
+/// Converts raft's endpoints into a list of the message's type `$listener`.
 macro_rules! listeners {
     ($listener:ty, $endpoints:expr) => {{
         let convert = |endpoint: &RaftEndpoint| {
@@ -106,18 +107,7 @@ pub fn fetch(fetch: &MetadataFetch, version: i16) -> messages::FetchRequest {
 
 pub fn fetch_answer(response: &messages::FetchResponse, listener: &str) -> Option<RaftResponse> {
     let partition = partition_or_return!(response.responses);
-    let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
-    // An absent field has -1 in both numbers. A divergence comes before a snapshot, and that before records.
-    // A follower treats `Nothing` as an invalid answer.
-    let content = match [
-        (diverging.end_offset, diverging.epoch),
-        (snapshot.end_offset, snapshot.epoch),
-    ] {
-        [(offset @ 0.., epoch @ 0..), _] => FetchContent::Diverging(OffsetAndEpoch::new(offset, epoch)),
-        [_, (offset @ 0.., epoch @ 0..)] => FetchContent::Snapshot(OffsetAndEpoch::new(offset, epoch)),
-        [(_, ..0), (..0, ..0)] => FetchContent::Records(partition.records.clone().unwrap_or_default()),
-        _ => FetchContent::Nothing,
-    };
+    let content = fetch_content(partition);
     Some(RaftResponse::Fetch(FetchAnswer {
         error: ErrorCode::from_code(partition.error_code),
         leader: named_leader!(response, partition.current_leader, listener),
@@ -125,6 +115,22 @@ pub fn fetch_answer(response: &messages::FetchResponse, listener: &str) -> Optio
         log_start_offset: partition.log_start_offset,
         content,
     }))
+}
+
+/// An absent divergence or snapshot has -1 as its offset and its epoch. A response that fits none of the
+/// three cases gives `Nothing`, which a follower treats as an invalid answer.
+fn fetch_content(partition: &messages::fetch_response::PartitionData) -> FetchContent {
+    let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+    let is_snapshot_absent = snapshot.end_offset < 0 && snapshot.epoch < 0;
+    if diverging.end_offset >= 0 && diverging.epoch >= 0 {
+        FetchContent::Diverging(OffsetAndEpoch::new(diverging.end_offset, diverging.epoch))
+    } else if snapshot.end_offset >= 0 && snapshot.epoch >= 0 {
+        FetchContent::Snapshot(OffsetAndEpoch::new(snapshot.end_offset, snapshot.epoch))
+    } else if diverging.epoch < 0 && is_snapshot_absent {
+        FetchContent::Records(partition.records.clone().unwrap_or_default())
+    } else {
+        FetchContent::Nothing
+    }
 }
 
 pub fn fetch_snapshot(fetch: &SnapshotFetch) -> messages::FetchSnapshotRequest {
@@ -296,5 +302,6 @@ pub fn kraft_versions_answer(response: &messages::ApiVersionsResponse) -> RaftRe
     }
     let mut features = response.supported_features.iter();
     let kraft = features.find(|feature| feature.name.as_str() == "kraft.version");
+    // A node that does not list the feature supports only version 0.
     RaftResponse::KraftVersions(kraft.map_or(0..=0, |range| range.min_version..=range.max_version))
 }

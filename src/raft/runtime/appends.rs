@@ -35,12 +35,13 @@ impl AppendQueue {
     }
 
     pub(super) fn next_offset_in(&self, epoch: i32) -> Result<i64, RaftError> {
-        self.next_offset
-            .filter(|_| epoch == self.epoch)
-            .ok_or(RaftError::NotLeader {
+        match self.next_offset {
+            Some(next_offset) if epoch == self.epoch => Ok(next_offset),
+            _ => Err(RaftError::NotLeader {
                 epoch,
                 current_epoch: self.epoch,
-            })
+            }),
+        }
     }
 
     /// Returns the offset of the last record.
@@ -75,6 +76,8 @@ impl AppendQueue {
         Ok(end_offset - 1)
     }
 
+    /// Queues raft's own records, such as a new set of voters. Only the leadership is checked: the limits on
+    /// size and the refusal after `ended` are for data.
     pub(super) fn push_control(
         &mut self,
         epoch: i32,
@@ -98,6 +101,7 @@ impl AppendQueue {
         self.pending.is_empty()
     }
 
+    /// Removes the waiting batches, and returns each with its end offset.
     pub(in crate::raft) fn take(&mut self) -> Vec<(Bytes, i64)> {
         self.pending_bytes = 0;
         std::mem::take(&mut self.pending)

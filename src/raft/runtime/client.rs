@@ -37,9 +37,8 @@ use crate::raft::{
 /// What the handles and the driver share.
 pub(in crate::raft) struct RaftShared {
     pub(in crate::raft) node_id: i32,
-    /// Whether this node has ever seen a quorum, which decides whether a new one may be founded. It covers
-    /// what the status does not show: the stored epoch before the driver's first turn, and the fetches of
-    /// other nodes.
+    /// Whether this node has ever seen a quorum, which decides whether a new one may be founded. The driver
+    /// sets it from the files at the start, and when another node's fetch shows that there was a quorum.
     pub(super) past: Mutex<QuorumPast>,
     pub(in crate::raft) log: Arc<MetadataLog>,
     pub(in crate::raft) clock: Arc<dyn Clock>,
@@ -116,7 +115,9 @@ impl RaftClient {
         } else if let Some(metadata_log_dir) = log.dir().parent() {
             let bootstrap =
                 crate::raft::files::storage::read_bootstrap_records(&**log.disk(), metadata_log_dir)?;
-            bootstrap.iter().flatten().for_each(|(record, _)| visit(record));
+            for (record, _version) in bootstrap.unwrap_or_default() {
+                visit(&record);
+            }
         }
         self.visit_log(offset, end, visit)
     }
@@ -152,6 +153,7 @@ impl RaftClient {
         let was_empty = appends.is_empty();
         let last_offset = appends.push_data(epoch, self.shared.clock.now_ms(), &records)?;
         drop(appends);
+        // If batches were waiting already, the raft thread has been woken for them.
         if was_empty {
             self.try_send(RaftCommand::Wake);
         }
@@ -166,35 +168,18 @@ impl RaftClient {
         validate_only: bool,
     ) -> Result<(), ApiError> {
         let status = self.shared.status.lock().clone();
-        // Only a leader has these: the voters that the upgrade would write.
-        let voters = status
-            .reported_voters
-            .filter(|_| status.leader.epoch == epoch)
-            .ok_or(ErrorCode::NotController)?;
-        let current = status.quorum.last_kraft_version();
-        let invalid = |reason| {
-            Err(ApiError::new(
-                ErrorCode::InvalidUpdateVersion,
-                format!("Invalid upgrade of kraft.version {reason}"),
-            ))
+        // The upgrade writes the voters as they have described themselves. Only the leader knows that.
+        let voters = match status.reported_voters {
+            Some(voters) if status.leader.epoch == epoch => voters,
+            _ => return Err(ErrorCode::NotController.into()),
         };
+        let current = status.quorum.last_kraft_version();
         if version == current {
             return Ok(());
         }
-        if version < current {
-            return invalid(format!(
-                "from version {current} to {version} because the new version is a downgrade"
-            ));
-        }
-        if !voters
-            .nodes()
-            .all(|voter| voter.supports(version) && voter.key.directory_id.is_some())
-        {
-            return invalid(format!(
-                "to KRAFT_VERSION_{version} because not all of the voters support it"
-            ));
-        }
+        check_upgrade(current, version, &voters)?;
         let mut appends = self.shared.appends.lock();
+        // `status` does not show an upgrade that is still queued. `has_upgraded` prevents a second one.
         if !validate_only && !appends.has_upgraded {
             let records = [
                 ControlRecord::KRaftVersion(version),
@@ -221,13 +206,13 @@ impl RaftClient {
         self.shared.status.lock().contact
     }
 
-    /// Since when this node is in contact with no active controller, on the monotonic clock.
+    /// While this node has no contact with an active controller: since when, on the monotonic clock.
     pub(crate) fn contact_lost_ms(&self) -> Option<i64> {
         self.shared.status.lock().contact_lost_ms
     }
 
-    /// Whether this node has ever seen a quorum. Any epoch above 0 proves that. Records and voters need no
-    /// check of their own, because they come only from a leader, so the epoch rises before them.
+    /// Whether this node has ever seen a quorum. Any epoch above 0 proves that. Records and voters that have
+    /// arrived since the start need no check: they come from a leader, so the epoch has risen before them.
     pub(crate) fn past(&self) -> QuorumPast {
         match self.leader_and_epoch().epoch {
             0 => *self.shared.past.lock(),
@@ -240,7 +225,7 @@ impl RaftClient {
         self.shared.status.lock().named_leader.clone()
     }
 
-    /// It is `None` from the start until a leader has committed a record of its epoch.
+    /// Returns `None` from the start until a leader has committed a record of its epoch.
     pub fn high_watermark(&self) -> Option<i64> {
         self.shared.status.lock().high_watermark
     }
@@ -266,8 +251,8 @@ impl RaftClient {
             .gauges(self.shared.clock.monotonic_ms());
         let log_end = self.shared.log.end_offset();
         status.write_metrics(("raft-metrics", "state"), log_end, &timings, page);
-        // Many dashboards spell the quorum's metrics in this way. A page that is made for the rules of a JMX
-        // agent does not get this second spelling.
+        // The same metrics are written again under the names that many dashboards use. That is left out if
+        // the page is not kavka's own, but made for the rules of a JMX agent.
         if page.is_own() {
             status.write_metrics(("raftmetrics", "current_state"), log_end, &timings, page);
         }
@@ -385,7 +370,8 @@ impl RaftClient {
         receiver
     }
 
-    /// Reports the outcome of a request that [`RaftDriver::turn`] has sent.
+    /// Reports the outcome of a request that the driver has sent. It is for callers that run the driver
+    /// themselves with [`RaftDriver::turn`], without the raft thread.
     pub fn answered(&self, id: RequestId, result: SendResult) {
         self.try_send(RaftCommand::Answered(id, result));
     }
@@ -394,6 +380,29 @@ impl RaftClient {
     fn try_send(&self, command: RaftCommand) {
         let _ = self.shared.commands.try_send(command);
     }
+}
+
+fn check_upgrade(current: i16, version: i16, voters: &VoterSet) -> Result<(), ApiError> {
+    let invalid = |reason: String| {
+        Err(ApiError::new(
+            ErrorCode::InvalidUpdateVersion,
+            format!("Invalid upgrade of kraft.version {reason}"),
+        ))
+    };
+    if version < current {
+        return invalid(format!(
+            "from version {current} to {version} because the new version is a downgrade"
+        ));
+    }
+    let are_all_ready = voters
+        .nodes()
+        .all(|voter| voter.supports(version) && voter.key.directory_id.is_some());
+    if !are_all_ready {
+        return invalid(format!(
+            "to KRAFT_VERSION_{version} because not all of the voters support it"
+        ));
+    }
+    Ok(())
 }
 
 impl std::fmt::Debug for RaftClient {

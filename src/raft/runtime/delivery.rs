@@ -20,7 +20,7 @@ struct Subscriber {
 pub(super) struct CommitDelivery {
     subscribers: Vec<Subscriber>,
     leader: LeaderAndEpoch,
-    /// Set while this node leads.
+    /// While this node leads: the offset of the first record of its epoch.
     epoch_start_offset: Option<i64>,
     has_left_out_listener: bool,
 }
@@ -64,7 +64,7 @@ impl CommitDelivery {
     }
 
     /// Gives one chunk of batches to each listener that is behind, and then tells it of a new leader. Returns
-    /// true if one is still behind.
+    /// true if a listener is still behind.
     pub(in crate::raft) fn advance(
         &mut self,
         log: &MetadataLog,
@@ -81,40 +81,60 @@ impl CommitDelivery {
                 continue;
             }
             if let Some(high_watermark) = high_watermark {
-                let offset = subscriber.load_snapshot_if_needed(log)?;
-                if chunk.first().is_none_or(|batch| batch.base_offset != offset) {
-                    chunk = log.read_batches(offset, high_watermark)?;
-                }
-                if let Some(last) = chunk.last() {
-                    subscriber.next_offset = Some(last.last_offset + 1);
-                    is_behind |= last.last_offset + 1 < high_watermark;
-                    // The last listener needs no copy.
-                    let batches = if index + 1 == count {
-                        std::mem::take(&mut chunk)
-                    } else {
-                        chunk.clone()
-                    };
-                    subscriber.listener.handle_commit(batches);
-                }
+                let is_last = index + 1 == count;
+                let has_more = subscriber.deliver_chunk(log, high_watermark, &mut chunk, is_last)?;
+                is_behind |= has_more;
             }
-            // A listener hears that this node leads only when it has every batch of the earlier epochs.
-            let has_caught_up = self
-                .epoch_start_offset
-                .is_none_or(|start| subscriber.next_offset > Some(start));
-            if subscriber.known_leader != self.leader && has_caught_up {
-                subscriber.known_leader = self.leader;
-                subscriber.listener.handle_leader_change(self.leader);
-            }
+            subscriber.announce_leader(self.leader, self.epoch_start_offset);
         }
         Ok(is_behind)
     }
 }
 
 impl Subscriber {
+    /// Hands over the next committed batches, and returns whether more are left. `chunk` is reused if it
+    /// starts at this listener's offset. The last listener takes it, and the others get a copy.
+    fn deliver_chunk(
+        &mut self,
+        log: &MetadataLog,
+        high_watermark: i64,
+        chunk: &mut Vec<CommittedBatch>,
+        is_last_listener: bool,
+    ) -> Result<bool, RaftError> {
+        let offset = self.load_snapshot_if_needed(log)?;
+        if chunk.first().is_none_or(|batch| batch.base_offset != offset) {
+            *chunk = log.read_batches(offset, high_watermark)?;
+        }
+        let Some(last) = chunk.last() else {
+            return Ok(false);
+        };
+        let next_offset = last.last_offset + 1;
+        self.next_offset = Some(next_offset);
+        let batches = if is_last_listener {
+            std::mem::take(chunk)
+        } else {
+            chunk.clone()
+        };
+        self.listener.handle_commit(batches);
+        Ok(next_offset < high_watermark)
+    }
+
+    /// A listener hears that this node leads only when it has got the first record of the new epoch, and thus
+    /// every batch of the earlier ones. Of any other leader it hears at once.
+    fn announce_leader(&mut self, leader: LeaderAndEpoch, epoch_start_offset: Option<i64>) {
+        let has_caught_up = epoch_start_offset.is_none_or(|start| self.next_offset > Some(start));
+        if self.known_leader != leader && has_caught_up {
+            self.known_leader = leader;
+            self.listener.handle_leader_change(leader);
+        }
+    }
+
     /// A new listener, or one that is below the log start, gets the latest snapshot. Returns its next offset.
     fn load_snapshot_if_needed(&mut self, log: &MetadataLog) -> Result<i64, RaftError> {
         let mut offset = log.log_start_offset();
-        if let Some(next_offset) = self.next_offset.filter(|next_offset| *next_offset >= offset) {
+        if let Some(next_offset) = self.next_offset
+            && next_offset >= offset
+        {
             return Ok(next_offset);
         }
         if let Some(contents) = log.open_latest_snapshot()? {

@@ -3,6 +3,9 @@
 //!
 //! One turn: commands -> timers -> write -> one fsync -> requests to other nodes -> listeners. Appends that
 //! arrive during an fsync share the next one, so nothing needs to linger.
+//!
+//! `step`, in `outputs`, gives one input to the state machine and executes what it asks for. That module
+//! also writes the batches and handles a full disk.
 
 mod outputs;
 
@@ -64,6 +67,7 @@ pub struct RaftDriver {
     stored: Option<ElectionState>,
     /// Hands committed batches and changes of the leader to the listeners.
     delivery: CommitDelivery,
+    /// The requests of other nodes that the state machine has yet to answer.
     unanswered: HashMap<ResponseToken, (RaftRequest, oneshot::Sender<RaftResponse>)>,
     next_token: u64,
     outgoing: Vec<OutgoingRequest>,
@@ -98,6 +102,7 @@ impl RaftDriver {
         let stored = quorum_state.read()?.unwrap_or_default();
         let next_retention_ms = clock.monotonic_ms() + config.retention_check_interval_ms;
         let node = RaftNode::new(config, quorum);
+        // Only blank controllers, which have never seen a quorum, may found a new one.
         let is_blank =
             stored.epoch == 0 && log.end_offset().offset == 0 && node.quorum.last_voters().is_empty();
         let (sender, commands) = sync_channel(COMMANDS_MAX);
@@ -149,7 +154,7 @@ impl RaftDriver {
         }
     }
 
-    /// Tells the listeners of the shutdown or the fatal error.
+    /// Tells the listeners of the shutdown or the fatal error, also those whose registration is still queued.
     fn end(mut self, result: Result<(), RaftError>) {
         if let Err(error) = &result {
             tracing::error!(%error, "raft has stopped, so this node can no longer follow the metadata");
@@ -174,24 +179,13 @@ impl RaftDriver {
             self.step(Input::Start(stored))?;
         }
         self.retry_blocked_outputs()?;
-        let mut handled = 0;
-        while handled < COMMANDS_PER_TURN
-            && let Ok(command) = self.commands.try_recv()
-        {
-            self.handle_command(command)?;
-            handled += 1;
-        }
+        let handled = self.handle_queued_commands()?;
         self.step(Input::Tick)?;
-        // The disk is full. This does not wait, but ends the turn and says when to try again.
         if !self.blocked.is_empty() {
-            return self.wait_for_room();
+            return self.end_turn_on_full_disk();
         }
         self.write_queued_batches()?;
-        if std::mem::take(&mut self.is_flush_needed) {
-            let end_offset = self.shared.log.end_offset().offset;
-            self.shared.log.flush()?;
-            self.step(Input::Flushed { end_offset })?;
-        }
+        self.flush_if_needed()?;
         self.step(Input::SendRequests)?;
         self.outgoing.drain(..).for_each(send);
         self.publish();
@@ -200,25 +194,53 @@ impl RaftDriver {
             .advance(&self.shared.log, self.node.high_watermark)?;
         let now = self.node.now;
         self.apply_retention(now)?;
-        // Work is left, so the next turn is due at once.
-        if is_listener_behind || handled == COMMANDS_PER_TURN {
+        let has_work_left = is_listener_behind || handled == COMMANDS_PER_TURN;
+        if has_work_left {
             return Ok(Some(now.monotonic_ms));
         }
-        if self
-            .shutdown_deadline_ms
-            .is_some_and(|ms| ms <= now.monotonic_ms || !self.node.is_handing_over())
-        {
+        if self.is_shutdown_complete(now.monotonic_ms) {
             self.committed.sync()?;
             return Ok(None);
         }
-        let deadlines = [self.node.next_deadline_ms(), self.next_retention_ms].into_iter();
-        Ok(deadlines
-            .chain(self.retry_ms)
-            .chain(self.delivery.retry_ms(now.monotonic_ms))
-            .chain(self.shutdown_deadline_ms)
-            .min())
+        let deadlines = [
+            Some(self.node.next_deadline_ms()),
+            Some(self.next_retention_ms),
+            self.retry_ms,
+            self.delivery.retry_ms(now.monotonic_ms),
+            self.shutdown_deadline_ms,
+        ];
+        Ok(deadlines.into_iter().flatten().min())
     }
 
+    /// Returns how many commands it has handled.
+    fn handle_queued_commands(&mut self) -> Result<usize, RaftError> {
+        let mut handled = 0;
+        while handled < COMMANDS_PER_TURN
+            && let Ok(command) = self.commands.try_recv()
+        {
+            self.handle_command(command)?;
+            handled += 1;
+        }
+        Ok(handled)
+    }
+
+    fn flush_if_needed(&mut self) -> Result<(), RaftError> {
+        if !self.is_flush_needed {
+            return Ok(());
+        }
+        self.is_flush_needed = false;
+        let end_offset = self.shared.log.end_offset().offset;
+        self.shared.log.flush()?;
+        self.step(Input::Flushed { end_offset })
+    }
+
+    /// A shutdown waits until a resigned leader has informed the other voters, but not beyond its deadline.
+    fn is_shutdown_complete(&self, now_ms: i64) -> bool {
+        self.shutdown_deadline_ms
+            .is_some_and(|deadline_ms| deadline_ms <= now_ms || !self.node.is_handing_over())
+    }
+
+    /// At each retention check, this syncs the committed offset too, which is otherwise only written.
     fn apply_retention(&mut self, now: Now) -> Result<(), RaftError> {
         if now.monotonic_ms < self.next_retention_ms {
             return Ok(());
@@ -245,6 +267,7 @@ impl RaftDriver {
             RaftCommand::Register(listener) => self.delivery.register(listener),
             RaftCommand::Resign { epoch } => self.step(Input::Resign { epoch })?,
             RaftCommand::Request(request, sender) => {
+                // A controller that has heard of a quorum must not help to found another one.
                 if reveals_a_quorum(&request, &self.node.config.cluster_id) {
                     *self.shared.past.lock() = QuorumPast::Member;
                 }
@@ -266,39 +289,48 @@ impl RaftDriver {
 
     fn publish_no_leader(&self) {
         let mut status = self.shared.status.lock();
-        (status.leader.leader_id, status.contact) = (None, QuorumContact::None);
+        status.leader.leader_id = None;
+        status.contact = QuorumContact::None;
         drop(status);
-        self.shared
-            .active_controller
-            .send_if_modified(|known| known.take().is_some());
+        self.publish_active_controller(None);
     }
 
     /// Shows the state after a turn to the handles, and tells the node which controller is active.
     fn publish(&self) {
         self.shared.timings.lock().note_turn(&self.node);
         self.shared.status.lock().update(&self.node);
+        self.publish_active_controller(self.active_controller());
+    }
+
+    fn active_controller(&self) -> Option<ControllerNode> {
         // A node that has been unable to store fetched metadata for a fetch timeout names no active
         // controller. So its broker stops its heartbeats and is fenced. Otherwise the controller would make
         // it the leader of partitions, and it would never learn of that.
         let stale_ms = self.node.now.monotonic_ms - self.node.config.fetch_timeout_ms;
         let is_stale =
             !self.node.role.is_leader() && self.replication_failing_since_ms.is_some_and(|ms| ms < stale_ms);
-        let leader_id = self.node.leader_and_epoch().leader_id.filter(|_| !is_stale);
-        let active = leader_id.map(|id| ControllerNode {
-            id,
-            address: self
-                .node
-                .leader_endpoint()
-                .map(|endpoint| Address::new(&*endpoint.host, endpoint.port)),
+        if is_stale {
+            return None;
+        }
+        let id = self.node.leader_and_epoch().leader_id?;
+        let endpoint = self.node.leader_endpoint();
+        let address = endpoint.map(|endpoint| Address::new(&*endpoint.host, endpoint.port));
+        Some(ControllerNode { id, address })
+    }
+
+    /// Wakes the watchers only if the value changes.
+    fn publish_active_controller(&self, active: Option<ControllerNode>) {
+        self.shared.active_controller.send_if_modified(|known| {
+            let has_changed = *known != active;
+            *known = active;
+            has_changed
         });
-        self.shared
-            .active_controller
-            .send_if_modified(|known| std::mem::replace(known, active) != *known);
     }
 }
 
 /// The body of the raft thread. It ends after a shutdown or a fatal error.
 struct RaftWorker<Transport> {
+    /// `None` once raft has ended.
     driver: Option<RaftDriver>,
     send: Transport,
     /// The command that has ended the wait.
@@ -308,6 +340,7 @@ struct RaftWorker<Transport> {
 impl<Transport: FnMut(OutgoingRequest) + Send + 'static> Worker for RaftWorker<Transport> {
     fn turn(&mut self) -> Option<Duration> {
         let driver = self.driver.as_mut()?;
+        // A panic counts as a fatal error, so that the listeners are told.
         let turn = AssertUnwindSafe(|| {
             if let Some(command) = self.arrived.take() {
                 driver.handle_command(command)?;

@@ -1,4 +1,4 @@
-//! What the raft thread publishes for other threads after each turn, and the metrics made from it.
+//! The status that the raft thread publishes for other threads after each turn of its loop, and its metrics.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) enum QuorumContact {
 #[derive(Debug, Clone)]
 pub(super) struct QuorumStatus {
     pub(in crate::raft) contact: QuorumContact,
-    /// While there is no contact: since when, on the monotonic clock. The driver sets it.
+    /// While there is no contact: since when, on the monotonic clock. `update` sets it.
     pub(in crate::raft) contact_lost_ms: Option<i64>,
     pub(in crate::raft) leader: LeaderAndEpoch,
     /// The leader as responses name it, even if it has resigned.
@@ -33,9 +33,10 @@ pub(super) struct QuorumStatus {
     /// The snapshot that is being downloaded, and how many of its bytes have arrived.
     pub(in crate::raft) download: Option<(OffsetAndEpoch, i64)>,
     pub(in crate::raft) is_voter: bool,
+    /// The value of the metric `current-state`.
     state: &'static str,
     voted_id: Option<i32>,
-    /// Only the leader knows it.
+    /// `None` unless this node leads.
     observer_count: Option<usize>,
     has_uncommitted_voters: bool,
 }
@@ -45,6 +46,12 @@ impl QuorumStatus {
         let leading = match &node.role {
             QuorumRole::Leader(state) => Some(state),
             _ => None,
+        };
+        // A leader does not keep its vote, which was for itself.
+        let voted = if leading.is_some() {
+            Some(node.local)
+        } else {
+            node.voted
         };
         Self {
             contact: match &node.role {
@@ -71,21 +78,21 @@ impl QuorumStatus {
                 (QuorumRole::Prospective(_), Some(_)) => "prospective-voted",
                 (role, _) => role.name(),
             },
-            voted_id: leading.map(|_| node.local).or(node.voted).map(|key| key.id),
+            voted_id: voted.map(|key| key.id),
             observer_count: leading.map(|state| state.observer_count()),
             has_uncommitted_voters: node.voter_change.is_some() || !node.are_voters_committed(),
         }
     }
 
-    /// Takes the state after a turn.
+    /// Replaces this status with the node's current one, but keeps the time at which the contact was lost.
     pub(super) fn update(&mut self, node: &RaftNode) {
         let lost_ms = self.contact_lost_ms.unwrap_or(node.now.monotonic_ms);
         *self = Self::of(node);
         self.contact_lost_ms = (self.contact == QuorumContact::None).then_some(lost_ms);
     }
 
-    /// `kind` is the type of the MBeans, and `state_label` the label that holds the role. Dashboards spell
-    /// both in two ways.
+    /// `kind` is the type of the MBeans, and `state_label` the label that holds the role. Dashboards know two
+    /// spellings of these names, so the caller may write the metrics once for each spelling.
     pub(super) fn write_metrics(
         &self,
         (kind, state_label): (&str, &str),
@@ -106,6 +113,7 @@ impl QuorumStatus {
         gauge("log-end-offset", log_end.offset);
         gauge("log-end-epoch", log_end.epoch.into());
         gauge("number-of-voters", self.quorum.last_voters().len() as i64);
+        // Only the leader has these two metrics.
         if let Some(count) = self.observer_count {
             gauge("number-of-observers", count as i64);
             gauge("uncommitted-voter-change", self.has_uncommitted_voters.into());

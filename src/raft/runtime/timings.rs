@@ -14,7 +14,8 @@ struct SampleWindow {
     max: i64,
 }
 
-/// The current window and the one before. They take turns in the two places.
+/// The current window and the one before. A window with an even index is in the first place, and one with an
+/// odd index in the second, so a new window overwrites the older of the two.
 #[derive(Debug, Default)]
 struct RecentSamples([SampleWindow; 2]);
 
@@ -56,8 +57,13 @@ impl RecentSamples {
     }
 
     fn per_second(&self, now_ms: i64) -> f64 {
-        // The window before and the past part of this one. In the clock's first window there is none before.
-        let covered_ms = (WINDOW_MS + now_ms % WINDOW_MS).min(now_ms.max(WINDOW_MS));
+        // The samples cover the window before and the past part of this one. The clock's first window has
+        // none before it, and counts as one whole window.
+        let covered_ms = if now_ms < WINDOW_MS {
+            WINDOW_MS
+        } else {
+            WINDOW_MS + now_ms % WINDOW_MS
+        };
         self.sum(now_ms) * 1000.0 / covered_ms as f64
     }
 }
@@ -89,11 +95,13 @@ impl QuorumTimings {
     pub(super) fn note_turn(&mut self, node: &RaftNode) {
         let now_ms = node.now.monotonic_ms;
         // A write whose leadership has ended gives no sample.
-        self.timed_write.take_if(|_| !node.role.is_leader());
-        if let Some((_, start_ms)) = self
-            .timed_write
-            .take_if(|(end, _)| Some(*end) <= node.high_watermark)
+        if !node.role.is_leader() {
+            self.timed_write = None;
+        }
+        if let Some((end_offset, start_ms)) = self.timed_write
+            && Some(end_offset) <= node.high_watermark
         {
+            self.timed_write = None;
             self.commit_latency_ms.record(now_ms, now_ms - start_ms);
         }
         match (&node.role, self.election_start_ms) {

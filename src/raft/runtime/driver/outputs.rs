@@ -8,10 +8,11 @@
 //! | a sole voter's batches | keeps them, and leads on |
 //! | the batches of a leader with other voters | resigns |
 //! | fetched batches or snapshot slices | fetches them again later |
-//! | `quorum-state`, an epoch's first batch, a truncation | takes no input until that write has succeeded |
+//! | `quorum-state`, an epoch's first batch, a truncation, a restart at a snapshot | takes no input |
 //!
-//! In the last case the output and all after it wait in `blocked`. `delivery` hands committed batches and
-//! changes of the leader to this node's listeners.
+//! In the last case the output and all after it wait in `blocked`, until the write has succeeded.
+//!
+//! `delivery` hands committed batches and changes of the leader to this node's listeners.
 
 use std::sync::Arc;
 
@@ -28,13 +29,18 @@ use crate::raft::machine::node::{Input, LogView, Now, Output, ResponseToken};
 use crate::raft::machine::rpc::{FetchContent, RaftRequest, RaftResponse, SnapshotSlice};
 
 const NO_SPACE_RETRY_MS: i64 = 200;
-/// A sole voter that cannot elect itself for this long at its start ends, because it can serve nothing.
+/// If a full disk keeps a sole voter from electing itself for this long after its start, raft ends with an
+/// error, because the node can serve nothing.
 const SOLE_VOTER_BLOCKED_MAX_MS: i64 = 3000;
+/// Part of a download's file name. The snapshots that this node writes itself have other numbers.
+const DOWNLOAD_WRITER_ID: u64 = 0;
 
 impl RaftDriver {
+    /// Gives one input to the state machine, and executes its outputs. Some outputs lead to a further step.
     pub(super) fn step(&mut self, input: Input) -> Result<(), RaftError> {
         if !self.blocked.is_empty() {
-            // The state machine is ahead of the disk. To it, a dropped input is a lost message.
+            // The disk lags behind the state machine, which must not go further. Dropping the input is safe,
+            // because the state machine copes with lost messages anyway.
             return Ok(());
         }
         let now = Now {
@@ -66,27 +72,35 @@ impl RaftDriver {
     }
 
     fn execute_or_block(&mut self, output: Output) -> Result<(), RaftError> {
-        let error = loop {
-            match self.execute(output.clone()) {
-                // The reserve file has just been deleted to make room, so the write is tried again.
-                Err(error) if error.is_no_space() && self.shared.log.give_up_reserve() => {}
-                Err(error) if error.is_no_space() => break error,
-                result => return result,
-            }
+        let error = match self.execute_using_reserve(&output) {
+            Err(error) if error.is_no_space() => error,
+            result => return result,
         };
         let now_ms = self.shared.clock.monotonic_ms();
-        let since_ms = *self.blocked_since_ms.get_or_insert_with(|| {
+        if self.blocked_since_ms.is_none() {
             tracing::error!(%error, "this node takes no part in the quorum until its disk has room");
-            now_ms
-        });
-        if self.node.is_only_voter()
-            && self.node.high_watermark.is_none()
-            && now_ms - since_ms >= SOLE_VOTER_BLOCKED_MAX_MS
-        {
+        }
+        let since_ms = *self.blocked_since_ms.get_or_insert(now_ms);
+        let is_starting_alone = self.node.is_only_voter() && self.node.high_watermark.is_none();
+        if is_starting_alone && now_ms - since_ms >= SOLE_VOTER_BLOCKED_MAX_MS {
             return Err(error);
         }
         self.blocked.push_back(output);
         Ok(())
+    }
+
+    /// On a full disk, this deletes the reserve file, which holds space back for this log, and tries again.
+    fn execute_using_reserve(&mut self, output: &Output) -> Result<(), RaftError> {
+        loop {
+            let result = self.execute(output.clone());
+            if !result.as_ref().is_err_and(RaftError::is_no_space) {
+                return result;
+            }
+            let has_made_room = self.shared.log.give_up_reserve();
+            if !has_made_room {
+                return result;
+            }
+        }
     }
 
     pub(super) fn retry_blocked_outputs(&mut self) -> Result<(), RaftError> {
@@ -100,14 +114,12 @@ impl RaftDriver {
 
     /// Ends a turn in which an output is blocked. Until there is room, this node knows no leader and refuses
     /// all requests. Returns when to try again, or `None` if the node is shutting down.
-    pub(super) fn wait_for_room(&mut self) -> Result<Option<i64>, RaftError> {
+    pub(super) fn end_turn_on_full_disk(&mut self) -> Result<Option<i64>, RaftError> {
         self.unanswered.clear();
         self.publish_no_leader();
-        if self
-            .blocked
-            .iter()
-            .any(|output| matches!(output, Output::LeaderChanged { .. }))
-        {
+        let is_leader_change = |output: &Output| matches!(output, Output::LeaderChanged { .. });
+        if self.blocked.iter().any(is_leader_change) {
+            // The listeners must not go on with the old leader. They get the status's leader, which is none.
             self.delivery.set_leader(self.shared.status.lock().leader, None);
         }
         // Without a high watermark, the listeners get no new batches.
@@ -128,14 +140,7 @@ impl RaftDriver {
                 epoch,
                 base_offset,
                 records,
-            } => {
-                let batch = records::encode_control_batch(base_offset, epoch, node.now.wall_ms, &records)
-                    .map_err(RaftError::Log)?;
-                log.append(&batch)?;
-                let end_offset = base_offset + records.len() as i64;
-                self.shared.appends.lock().reset(epoch, Some(end_offset));
-                self.step(Input::Appended { end_offset })?;
-            }
+            } => self.open_epoch(epoch, base_offset, &records)?,
             Output::AppendControl(record) => {
                 self.shared
                     .appends
@@ -152,11 +157,11 @@ impl RaftDriver {
                 leader_high_watermark,
             } => {
                 let result = self.append_fetched(&batches, leader_high_watermark);
-                self.note_replication(result)?;
+                self.retry_or_fail_replication(result)?;
             }
             Output::WriteSnapshotSlice(slice) => {
                 let result = self.write_snapshot_slice(&slice);
-                self.note_replication(result)?;
+                self.retry_or_fail_replication(result)?;
             }
             Output::Truncate { end_offset } => {
                 log.check_uncommitted_from(end_offset, self.committed.offset())?;
@@ -185,9 +190,24 @@ impl RaftDriver {
         Ok(())
     }
 
-    /// Reads the bytes in the same step in which the state machine has checked the fetch. After a truncation
-    /// in between, the follower would get a tail that does not continue its log, and no later check would
-    /// notice.
+    /// Writes the first batch of this node's epoch, and then accepts appends behind it.
+    fn open_epoch(
+        &mut self,
+        epoch: i32,
+        base_offset: i64,
+        control: &[ControlRecord],
+    ) -> Result<(), RaftError> {
+        let batch = records::encode_control_batch(base_offset, epoch, self.node.now.wall_ms, control)
+            .map_err(RaftError::Log)?;
+        self.shared.log.append(&batch)?;
+        let end_offset = base_offset + control.len() as i64;
+        self.shared.appends.lock().reset(epoch, Some(end_offset));
+        self.step(Input::Appended { end_offset })
+    }
+
+    /// Sends a response. The state machine reads no files, so the records or the snapshot's bytes are added
+    /// here. That must happen in the step in which it has checked the fetch. After a truncation in between,
+    /// the follower would get a tail that does not continue its log, and no later check would notice.
     fn answer(&mut self, token: ResponseToken, mut response: RaftResponse) {
         let Some((request, sender)) = self.unanswered.remove(&token) else {
             return;
@@ -232,6 +252,7 @@ impl RaftDriver {
         })
     }
 
+    /// Appends `batches`, and then tells the state machine of their `control` records, each with its offset.
     fn write(&mut self, batches: &Bytes, control: Vec<(i64, ControlRecord)>) -> Result<(), RaftError> {
         let base_offset = self.shared.log.end_offset().offset;
         self.shared.log.append(batches)?;
@@ -250,9 +271,12 @@ impl RaftDriver {
         let (log, id) = (&self.shared.log, slice.id);
         log.check_uncommitted_from(id.offset, self.committed.offset())?;
         // A slice at position 0 begins a new download, and the file of an earlier one is removed.
-        let mut download = match self.download.take().filter(|_| slice.position > 0) {
+        if slice.position <= 0 {
+            self.download = None;
+        }
+        let mut download = match self.download.take() {
             Some(download) => download,
-            None => PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, 0)?,
+            None => PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, DOWNLOAD_WRITER_ID)?,
         };
         download.write(&slice.bytes)?;
         if slice.end() < slice.size {
@@ -273,17 +297,19 @@ impl RaftDriver {
     }
 
     /// After invalid data or on a full disk, the follower fetches again. Every other error is fatal.
-    fn note_replication(&mut self, result: Result<(), RaftError>) -> Result<(), RaftError> {
-        let failing_since_ms = self.replication_failing_since_ms.take();
+    fn retry_or_fail_replication(&mut self, result: Result<(), RaftError>) -> Result<(), RaftError> {
         match result {
             Err(error) if error.is_no_space() || matches!(error, RaftError::InvalidFetchedData(_)) => {
-                self.replication_failing_since_ms = failing_since_ms.or(Some(self.node.now.monotonic_ms));
-                if failing_since_ms.is_none() {
+                if self.replication_failing_since_ms.is_none() {
+                    self.replication_failing_since_ms = Some(self.node.now.monotonic_ms);
                     tracing::error!(%error, "fetched metadata was not stored and will be fetched again");
                 }
                 self.step(Input::ReplicationFailed)
             }
-            result => result,
+            result => {
+                self.replication_failing_since_ms = None;
+                result
+            }
         }
     }
 
@@ -307,10 +333,8 @@ impl RaftDriver {
 
     fn write_unwritten(&mut self) -> Result<(), RaftError> {
         while let Some((batches, end_offset)) = self.unwritten.pop_front() {
-            match self.write(
-                &batches,
-                records::control_records(&batches).map_err(RaftError::Log)?,
-            ) {
+            let control = records::control_records(&batches).map_err(RaftError::Log)?;
+            match self.write(&batches, control) {
                 Ok(()) => {
                     self.retry_ms = None;
                     self.step(Input::Appended { end_offset })?;
@@ -326,6 +350,7 @@ impl RaftDriver {
                 }
                 Err(error) => {
                     tracing::error!(%error, "this node resigns as the quorum's leader, because its disk is full");
+                    // Resigning closes the epoch, which empties `unwritten` and so ends this loop.
                     self.step(Input::Resign {
                         epoch: self.node.epoch,
                     })?;
@@ -336,7 +361,8 @@ impl RaftDriver {
     }
 }
 
-/// Joins batches into as few writes as possible, each of at most `max_bytes`. Each comes with its end offset.
+/// Joins batches into as few writes as possible, each of at most `max_bytes`. Every batch and every write is
+/// paired with its end offset.
 fn grouped(pending: Vec<(Bytes, i64)>, max_bytes: usize) -> Vec<(Bytes, i64)> {
     let mut groups: Vec<(Bytes, i64)> = Vec::new();
     let mut joined = BytesMut::new();
@@ -346,6 +372,7 @@ fn grouped(pending: Vec<(Bytes, i64)>, max_bytes: usize) -> Vec<(Bytes, i64)> {
             .peek()
             .is_some_and(|(next, _)| joined.len() + batch.len() + next.len() <= max_bytes);
         if joined.is_empty() && !next_fits {
+            // This batch is a write of its own, so it need not be copied.
             groups.push((batch, end_offset));
         } else {
             joined.extend_from_slice(&batch);
