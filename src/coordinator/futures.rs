@@ -20,7 +20,7 @@ pub(crate) async fn without_panic<T>(work: impl Future<Output = T>) -> Option<T>
 
 /// Runs the futures concurrently within the calling task, and returns their results in order.
 pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    // Every wake-up polls all running futures, so their number is bounded.
+    // Every wake-up polls all running futures. So they run in rounds of this size, one round after the other.
     const RUNNING_MAX: usize = 256;
     let mut results: Vec<_> = futures.iter().map(|_| None).collect();
     let mut waiting = futures.into_iter().enumerate();
@@ -28,9 +28,13 @@ pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
         let next = waiting.by_ref().take(RUNNING_MAX);
         let mut running: Vec<_> = next.map(|(index, future)| (index, Box::pin(future))).collect();
         poll_fn(|context| {
-            running.retain_mut(|(index, future)| {
-                let polled = future.as_mut().poll(context);
-                polled.map(|result| results[*index] = Some(result)).is_pending()
+            // Polls each future, and keeps those that have not finished.
+            running.retain_mut(|(index, future)| match future.as_mut().poll(context) {
+                Poll::Ready(result) => {
+                    results[*index] = Some(result);
+                    false
+                }
+                Poll::Pending => true,
             });
             if running.is_empty() {
                 Poll::Ready(())

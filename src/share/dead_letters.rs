@@ -36,8 +36,10 @@ const LETTERS_IN_BATCH_MAX: usize = 1000;
 const BATCH_BYTES: usize = 1024 * 1024;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// While letters cannot be written, the log says so after this many attempts, and then every 30 attempts.
+/// While letters cannot be written, the log first says so after this many failed attempts.
 const ATTEMPTS_BEFORE_WARNING: u32 = 6;
+/// The warning is repeated after this many more.
+const ATTEMPTS_BETWEEN_WARNINGS: u32 = 30;
 
 /// The keys and values of the original records, by offset.
 type Copies = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
@@ -115,20 +117,26 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
                 writer.source.wake_keeper.notify_one();
             }
             Err(FailedAttempt { error, .. }) => {
-                // An operator who has mended one cause looks for the next.
-                let is_news = logged_cause.as_ref().is_some_and(|logged| *logged != error);
-                if is_news || failures % 30 == ATTEMPTS_BEFORE_WARNING {
+                // Once a cause is logged, a different one is logged at once, because an operator who has
+                // mended the first looks for the next.
+                let is_new_cause = logged_cause.as_ref().is_some_and(|logged| *logged != error);
+                let is_warning_due = failures % ATTEMPTS_BETWEEN_WARNINGS == ATTEMPTS_BEFORE_WARNING;
+                if is_new_cause || is_warning_due {
                     tracing::warn!(group, %partition, %error, "dead letters wait, and so may the group");
                     logged_cause = Some(error);
                 }
-                // The pause doubles with each failure. The exponent is capped only so that it cannot
-                // overflow.
-                let backoff = BACKOFF_MIN * 2u32.pow(failures.min(ATTEMPTS_BEFORE_WARNING));
-                tokio::time::sleep(backoff.min(BACKOFF_MAX)).await;
+                tokio::time::sleep(backoff(failures)).await;
                 failures = failures.wrapping_add(1);
             }
         }
     }
+}
+
+/// The pause doubles with each failure, up to `BACKOFF_MAX`.
+fn backoff(failures: u32) -> Duration {
+    // These reach the maximum. Many more would overflow.
+    const DOUBLINGS_MAX: u32 = 6;
+    (BACKOFF_MIN * 2u32.pow(failures.min(DOUBLINGS_MAX))).min(BACKOFF_MAX)
 }
 
 /// True if the same batch would be refused again.
@@ -156,6 +164,8 @@ impl LetterWriter {
         Some(letters)
     }
 
+    /// Keeps the latest obstacle for the broker's report, with the time of the first failure in a row. A
+    /// success clears both.
     fn note_obstacle(&self, failed: Option<&FailedAttempt>) {
         let now_ms = self.service.parts.clock.monotonic_ms();
         let known = &mut self.source.state.lock().letter_obstacle;
@@ -180,18 +190,21 @@ impl LetterWriter {
         };
         let letters = &letters[..covered];
         let mut written = self.produce(&target, letters, &copies, size_max).await;
-        // One record may spoil a batch. It is tried alone, and then without its key and value.
-        for copies in [&copies, &Copies::new()] {
-            if written.as_ref().is_err_and(is_about_content) {
-                written = self.produce(&target, &letters[..1], copies, size_max).await;
-            }
+        // One record may spoil a batch. So the first letter is tried alone, and then without its copy.
+        let first = &letters[..1];
+        if written.as_ref().is_err_and(is_about_content) {
+            written = self.produce(&target, first, &copies, size_max).await;
+        }
+        if written.as_ref().is_err_and(is_about_content) {
+            written = self.produce(&target, first, &Copies::new(), size_max).await;
         }
         match written {
-            Err(error) if is_about_content(&error) => Ok(self.give_up(&letters[..1], &error.to_string())),
+            Err(error) if is_about_content(&error) => Ok(self.give_up(first, &error.to_string())),
             written => Ok(written?),
         }
     }
 
+    /// Logs and counts the letters that will never be written, and returns their number.
     fn give_up(&self, letters: &[DeadLetter], reason: &str) -> usize {
         let (group, partition) = (
             &*self.source.key.group_id,
@@ -203,7 +216,8 @@ impl LetterWriter {
         count
     }
 
-    /// Returns the partition for the letters, and the size of the largest batch that it takes.
+    /// Returns the partition for the letters, and the size of the largest batch that it takes. If the topic
+    /// is missing, this asks for its creation and fails, so that a later attempt finds it.
     async fn find_target(
         &self,
         image: &MetadataImage,
@@ -261,13 +275,13 @@ impl LetterWriter {
             Vec::from_iter(letters.iter().map(|letter| letter.offset)),
         );
         let log_dir = source.partition.log().parent_dir();
-        // Inflating batches can be long work. So it runs off the workers, first with a limited effort, and
-        // again without a limit if that was not enough. The result is `None` if the node shuts down.
+        // Inflating batches can be long work. So `run_long` runs `copy` off the workers, with a limited
+        // effort first, and without a limit if that was not enough. It returns `None` if the node shuts down.
         let copy = move |effort: Effort| {
             effort.attempt(|allowance| read_copies(&source, &offsets, size_max, allowance))
         };
         match self.service.parts.replicas.gate().run_long(&log_dir, copy).await {
-            // The letter of a record that is deleted or damaged has only its headers.
+            // The first record is deleted or damaged. Its letter goes out alone, with only its headers.
             Some(Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage)) => Ok((Copies::new(), 1)),
             copied => copied.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)),
         }
@@ -330,57 +344,68 @@ fn read_copies(
     size_max: usize,
     allowance: &Allowance,
 ) -> Result<(Copies, usize), ErrorCode> {
-    let (mut copies, mut covered, mut room) = (Copies::new(), 0, size_max.min(BATCH_BYTES));
+    let mut collector = CopyCollector {
+        copies: Copies::new(),
+        size_max,
+        room: size_max.min(BATCH_BYTES),
+    };
+    let mut covered = 0;
     let batches = source.batches_from(offsets[0], FetchIsolation::HighWatermark)?;
     let mut batches = batches.ok_or(ErrorCode::OffsetOutOfRange)?;
     while covered < offsets.len()
-        && room > 0
+        && collector.room > 0
         && let Some(batch) = batches.next()?
     {
-        // So many of the offsets that are left lie in this batch or before it.
-        let inside = offsets[covered..].partition_point(|offset| *offset < batch.span.offsets.end);
-        if inside > 0 {
-            let wanted = &offsets[covered..covered + inside];
-            let copied = copy_from_batch(
-                &batch.read()?,
-                wanted,
-                (size_max, &mut room),
-                allowance,
-                &mut copies,
-            );
-            // The letters for a damaged batch have only their headers.
-            covered += copied.unwrap_or(inside);
+        let left = &offsets[covered..];
+        let wanted = &left[..left.partition_point(|offset| *offset < batch.span.offsets.end)];
+        if !wanted.is_empty() {
+            let passed = collector.copy_from_batch(&batch.read()?, wanted, allowance);
+            // A damaged batch is passed too. The letters for its records then have only their headers.
+            covered += passed.unwrap_or(wanted.len());
         }
     }
     // The first letter always goes out, if need be without a copy, so that the writer makes progress.
-    Ok((copies, covered.max(1)))
+    Ok((collector.copies, covered.max(1)))
 }
 
-/// Returns how many of the wanted offsets it has passed. It stops when the copies have used up `room`.
-fn copy_from_batch(
-    batch: &[u8],
-    wanted: &[i64],
-    (size_max, room): (usize, &mut usize),
-    allowance: &Allowance,
-    copies: &mut Copies,
-) -> Result<usize, RecordError> {
-    check_crc(batch)?;
-    let compression = crate::record::BatchHeader::parse(batch)?.compression()?;
-    let meter = EffortMeter::for_reading(allowance, compression);
-    let mut reader = RecordReader::limited(batch, Some(meter), i32::MAX)?;
-    while let Some(record) = reader.next_record()? {
-        let Ok(index) = wanted.binary_search(&record.offset) else {
-            continue;
-        };
-        let kept = record.keep(size_max)?;
-        let size = kept.shape.key_size.max(0) as usize + kept.shape.value_size.max(0) as usize;
-        if size <= size_max {
-            *room = room.saturating_sub(size);
-            copies.insert(wanted[index], (kept.record.key, kept.record.value));
+struct CopyCollector {
+    copies: Copies,
+    /// A record whose key and value together are larger gets no copy.
+    size_max: usize,
+    /// The bytes that are left for further copies.
+    room: usize,
+}
+
+impl CopyCollector {
+    /// Returns how many of the wanted offsets it has passed. It stops when the copies have used up `room`.
+    fn copy_from_batch(
+        &mut self,
+        batch: &[u8],
+        wanted: &[i64],
+        allowance: &Allowance,
+    ) -> Result<usize, RecordError> {
+        check_crc(batch)?;
+        let compression = crate::record::BatchHeader::parse(batch)?.compression()?;
+        let meter = EffortMeter::for_reading(allowance, compression);
+        let record_size_max = i32::MAX;
+        let mut reader = RecordReader::limited(batch, Some(meter), record_size_max)?;
+        while let Some(record) = reader.next_record()? {
+            let Ok(index) = wanted.binary_search(&record.offset) else {
+                continue;
+            };
+            let kept = record.keep(self.size_max)?;
+            // The size of a null is -1.
+            let size = kept.shape.key_size.max(0) as usize + kept.shape.value_size.max(0) as usize;
+            if size <= self.size_max {
+                self.room = self.room.saturating_sub(size);
+                self.copies
+                    .insert(wanted[index], (kept.record.key, kept.record.value));
+            }
+            let passed = index + 1;
+            if self.room == 0 || passed == wanted.len() {
+                return Ok(passed);
+            }
         }
-        if *room == 0 || index + 1 == wanted.len() {
-            return Ok(index + 1);
-        }
+        Ok(wanted.len())
     }
-    Ok(wanted.len())
 }

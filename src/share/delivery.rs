@@ -50,7 +50,7 @@ pub(crate) struct Delivery {
     pub bytes: usize,
     /// The turn ended before the search did, for example in a long aborted transaction.
     pub(super) is_cut_short: bool,
-    /// Until the delivery counts as sent, this share partition lists its ranges as `unsent`, under `number`.
+    /// Until `count_as_sent`, this share partition lists the `acquired` ranges as `unsent`, under `number`.
     source: Arc<SharePartition>,
     number: u64,
 }
@@ -111,7 +111,8 @@ fn visible_end(offsets: &LeaderOffsets, isolation: FetchIsolation) -> i64 {
 }
 
 impl SharePartition {
-    /// The first offset that a fetch could acquire now. This touches no file.
+    /// Makes the window skip the records that the log has deleted, and then returns the first offset that a
+    /// fetch could acquire now. This touches no file.
     pub(super) fn first_available(&self, settings: &GroupSettings) -> Result<Option<i64>, ErrorCode> {
         let offsets = self.leader_offsets()?;
         let mut state = self.state.lock();
@@ -141,7 +142,7 @@ impl SharePartition {
     }
 }
 
-/// One fetch's turn at one partition. It is file work.
+/// One fetch's turn at one partition. Taking it reads files, and so may block.
 pub(super) struct Turn {
     pub service: Arc<SharePartitionService>,
     pub source: Arc<SharePartition>,
@@ -167,25 +168,34 @@ impl Turn {
             acquired: Vec::new(),
             records: Vec::new(),
             bytes: 0,
-            is_cut_short: true,
+            is_cut_short: false,
             source: self.source.clone(),
             number: self.service.deliveries.fetch_add(1, Ordering::Relaxed),
         };
+        self.search(&mut acquisition, &mut delivery)?;
+        delivery.acquired = acquisition.ranges;
+        Ok(delivery)
+    }
+
+    /// Reads and acquires until there is nothing more to take. If it stops before that, it marks the delivery
+    /// as cut short.
+    fn search(&self, acquisition: &mut Acquisition, delivery: &mut Delivery) -> Result<(), ErrorCode> {
         for _ in 0..READS_MAX {
-            match self.read_and_acquire(&mut acquisition, &mut delivery) {
-                Ok(true) => continue,
+            match self.read_and_acquire(acquisition, delivery) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
                 // The log start has risen meanwhile, and the next turn begins by looking at it.
                 Err(ErrorCode::OffsetOutOfRange) => break,
                 // The records are being downloaded from remote storage. The end of the download wakes the
                 // fetch.
-                Err(ErrorCode::ReplicaNotAvailable) => delivery.is_cut_short = false,
+                Err(ErrorCode::ReplicaNotAvailable) => return Ok(()),
                 Err(code) if acquisition.ranges.is_empty() => return Err(code),
-                Ok(false) | Err(_) => delivery.is_cut_short = false,
+                // The records that are acquired already go out in spite of the error.
+                Err(_) => return Ok(()),
             }
-            break;
         }
-        delivery.acquired = acquisition.ranges;
-        Ok(delivery)
+        delivery.is_cut_short = true;
+        Ok(())
     }
 
     /// Asks the window where to read, reads the headers there without its lock, and acquires what is still
@@ -213,15 +223,20 @@ impl Turn {
             let mut state = source.state.lock();
             let lock_deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
             let is_before_alarm = lock_deadline_ms < state.alarm_ms;
-            // The end of a session is marked before its records are released, so none is left behind.
-            let Some(window) = state.open_window().filter(|_| !self.session.is_over()) else {
+            // A session is marked as over before its records are released under this lock. So with this
+            // check, no record is acquired after that release.
+            if self.session.is_over() {
+                return Ok(false);
+            }
+            let Some(window) = state.open_window() else {
                 return Ok(false);
             };
             window.acquire(acquisition, (wanted.start, &spans), rules, now_ms);
             // The keeper, the task that expires locks and writes changes, is woken if the new locks end
             // before its alarm. It is also woken if a write is due and nothing was acquired, because no
             // acknowledgement will then carry that write.
-            if is_before_alarm || acquisition.ranges.len() == first_new && window.has_write() {
+            let has_acquired_nothing = acquisition.ranges.len() == first_new;
+            if is_before_alarm || (has_acquired_nothing && window.has_write()) {
                 source.wake_keeper.notify_one();
             }
             state
@@ -237,11 +252,12 @@ impl Turn {
         Ok(!batches.is_empty())
     }
 
-    /// `records` is what the fetch may still take, and `bytes` what it has of this partition already.
+    /// Finds the batches of `wanted`, until they have `records_left` records or reach the limit of bytes.
+    /// `bytes` is what the fetch has of this partition already.
     fn read_headers(
         &self,
         wanted: &Range<i64>,
-        mut records: i64,
+        mut records_left: i64,
         mut bytes: usize,
     ) -> Result<Vec<LogBatch>, ErrorCode> {
         let mut found = Vec::new();
@@ -256,39 +272,44 @@ impl Turn {
                 if bytes > self.limits.max_bytes && !is_first {
                     break;
                 }
-                records -= offsets.end - offsets.start.max(wanted.start);
+                records_left -= offsets.end - offsets.start.max(wanted.start);
             }
             found.push(batch);
-            if records <= 0 || offsets.end >= wanted.end {
+            if records_left <= 0 || offsets.end >= wanted.end {
                 break;
             }
         }
         Ok(found)
     }
 
+    /// Adds each batch that has an acquired record to the delivery. The batches and the ranges both ascend.
     fn add_records(&self, batches: &[LogBatch], mut acquired: &[AcquiredRange], delivery: &mut Delivery) {
         let mut follows_last = false;
         for batch in batches {
             let Range { start, end } = batch.span.offsets;
-            acquired = &acquired[acquired.partition_point(|range| range.offsets.end <= start)..];
+            let before_batch = acquired.partition_point(|range| range.offsets.end <= start);
+            acquired = &acquired[before_batch..];
             let inside = &acquired[..acquired.partition_point(|range| range.offsets.start < end)];
             if inside.is_empty() {
                 follows_last = false;
                 continue;
             }
-            let excerpt = self
-                .limits
-                .is_record_limit
-                .then(|| self.excerpt(batch, inside))
-                .flatten();
-            let part = excerpt.map_or_else(|| RecordsPart::File(batch.slice.clone()), RecordsPart::Excerpt);
+            let part = if self.limits.is_record_limit
+                && let Some(excerpt) = self.excerpt(batch, inside)
+            {
+                RecordsPart::Excerpt(excerpt)
+            } else {
+                RecordsPart::File(batch.slice.clone())
+            };
             delivery.add(part, follows_last);
             follows_last = true;
         }
     }
 
-    /// Returns `None` if the batch is to be sent whole. It is inflated only for a member that gets at most a
-    /// quarter of its records, and an excerpt is sent only if it has at most half of the batch's bytes.
+    /// Cuts the `acquired` records out of the batch, or returns `None` if the batch is to be sent whole.
+    ///
+    /// The batch is inflated only for a member that gets at most a quarter of its records, and is then kept
+    /// for the next members. An excerpt is sent only if it has at most half of the batch's bytes.
     fn excerpt(&self, batch: &LogBatch, acquired: &[AcquiredRange]) -> Option<Bytes> {
         let (header, Range { start, end }) = (&batch.header, batch.span.offsets.clone());
         let inside = acquired
@@ -297,32 +318,37 @@ impl Turn {
         let count: i64 = inside.clone().map(|offsets| offsets.end - offsets.start).sum();
         let is_small_part =
             count * 4 <= header.records_count.into() && batch.slice.length >= EXCERPT_FROM_BYTES;
+        let is_used_up = acquired.last().is_some_and(|last| last.offsets.end >= end);
         let is_of_batch =
             |kept: &Arc<KeptBatch>| (kept.base_offset, kept.crc) == (header.base_offset, header.crc);
         let kept = self.source.kept_batch.lock().clone().filter(is_of_batch);
-        let kept = kept.or_else(|| is_small_part.then(|| Arc::new(self.inflate(batch))))?;
-        let is_used_up = acquired.last().is_some_and(|last| last.offsets.end >= end);
-        *self.source.kept_batch.lock() = (!is_used_up).then(|| kept.clone());
+        let kept = match kept {
+            Some(kept) => kept,
+            None if is_small_part => Arc::new(KeptBatch {
+                base_offset: header.base_offset,
+                crc: header.crc,
+                inflated: self.inflate(batch),
+            }),
+            None => return None,
+        };
+        // The share partition keeps the batch for the next member, until its last record is acquired.
+        *self.source.kept_batch.lock() = if is_used_up { None } else { Some(kept.clone()) };
         let (inflated, _) = kept.inflated.as_ref()?;
         inflated.excerpt(inside, batch.slice.length / 2)
     }
 
     /// Gives up if the batch would take too much memory, or more work than a thread that serves clients can
     /// spare.
-    fn inflate(&self, batch: &LogBatch) -> KeptBatch {
-        let attempt = || {
-            let budget = &self.service.inflated_bytes;
-            let size_max = INFLATED_BATCH_BYTES_MAX.min(budget.available_permits());
-            let bytes = (batch.slice.length <= size_max).then(|| batch.read().ok())??;
-            let inflated =
-                Effort::Brief.attempt(|allowance| InflatedBatch::new(bytes, size_max, allowance))??;
-            let size = u32::try_from(inflated.size_in_memory()).ok()?;
-            Some((inflated, budget.clone().try_acquire_many_owned(size).ok()?))
-        };
-        KeptBatch {
-            base_offset: batch.header.base_offset,
-            crc: batch.header.crc,
-            inflated: attempt(),
+    fn inflate(&self, batch: &LogBatch) -> Option<(InflatedBatch, OwnedSemaphorePermit)> {
+        let budget = &self.service.inflated_bytes;
+        let size_max = INFLATED_BATCH_BYTES_MAX.min(budget.available_permits());
+        if batch.slice.length > size_max {
+            return None;
         }
+        let bytes = batch.read().ok()?;
+        let within_effort = Effort::Brief.attempt(|allowance| InflatedBatch::new(bytes, size_max, allowance));
+        let inflated = within_effort.flatten()?;
+        let size = u32::try_from(inflated.size_in_memory()).ok()?;
+        Some((inflated, budget.clone().try_acquire_many_owned(size).ok()?))
     }
 }

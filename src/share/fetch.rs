@@ -2,7 +2,7 @@
 //!
 //! A *source* is one of its share partitions. The *window* of a source has the state of the records in
 //! flight, and must first be loaded from the share coordinator. A `Turn` is one attempt to acquire and read
-//! records of one source. It passes the disk gate, where `false` lets it run inline unless the disk is stuck.
+//! records of one source.
 //!
 //! A fetch joins the wait lists of its partitions when it has found nothing, and then looks once more, so no
 //! wake-up is lost. It leaves all lists when it ends or is dropped, as it is when its connection closes.
@@ -25,6 +25,9 @@ use crate::replica::TopicIdPartition;
 /// A fetch waits this long for a window to load, even beyond its `max_wait`. So a client that has got its
 /// first answer misses no record that is produced afterwards.
 const LOAD_PATIENCE: Duration = Duration::from_secs(2);
+/// Reads go through the disk gate, which keeps a stuck disk from blocking the workers. Unlike a sync, they do
+/// not count as waiting for the disk, so the gate may run them inline.
+const WAITS_FOR_DISK: bool = false;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FetchLimits {
@@ -37,6 +40,7 @@ pub(crate) struct FetchLimits {
     pub is_record_limit: bool,
 }
 
+/// `Ok(None)` means that nothing was acquired.
 type PartitionResult = Result<Option<Delivery>, ErrorCode>;
 
 /// What a pass over the partitions means for the fetch, from the weakest to the strongest.
@@ -71,13 +75,18 @@ impl SharePartitionService {
     ) -> Vec<PartitionResult> {
         let (mut sources, mut results) = (Vec::new(), Vec::new());
         for (index, id) in partitions.iter().enumerate() {
-            let source = self.share_partition(session, id);
-            results.push(source.as_ref().map(|_| None).map_err(|code| *code));
-            sources.extend(source.ok().map(|source| (index, source)));
+            match self.share_partition(session, id) {
+                Ok(source) => {
+                    results.push(Ok(None));
+                    sources.push((index, source));
+                }
+                Err(code) => results.push(Err(code)),
+            }
         }
-        // Each fetch begins with another partition, so that none starves. This is `None` if there is none to
-        // read.
-        if let Some(first) = session.next_turn().checked_rem(sources.len()) {
+        let fetch_number = session.next_turn();
+        if !sources.is_empty() {
+            // Each fetch begins with another partition, so that none starves.
+            let first = fetch_number % sources.len();
             sources.rotate_left(first);
             let mut fetch = ShareFetch {
                 service: self,
@@ -101,6 +110,7 @@ impl ShareFetch<'_> {
         let deadline = Instant::now() + self.limits.max_wait;
         loop {
             let now = Instant::now();
+            // Before the deadline, nothing is acquired until `min_bytes` are available.
             let verdict = match now >= deadline || self.has_min_bytes().await {
                 true => self.acquire().await,
                 false => Verdict::Wait,
@@ -109,12 +119,16 @@ impl ShareFetch<'_> {
                 return;
             }
             let until = self.loading_until().map_or(deadline, |until| until.max(deadline));
-            // The first pass that would wait only joins the wait lists, and the loop then looks once more.
-            match &self.wait {
-                _ if now >= until => return,
-                _ if verdict == Verdict::LookAgain => tokio::task::yield_now().await,
-                Some((_, wake)) => drop(timeout_at(until, wake.notified()).await),
-                None => self.join_wait_lists(),
+            if now >= until {
+                return;
+            }
+            if verdict == Verdict::LookAgain {
+                tokio::task::yield_now().await;
+            } else if let Some((_, wake)) = &self.wait {
+                let _ = timeout_at(until, wake.notified()).await;
+            } else {
+                // The first pass that would wait only joins the wait lists. The loop then looks once more.
+                self.join_wait_lists();
             }
         }
     }
@@ -142,14 +156,14 @@ impl ShareFetch<'_> {
     /// Counts the bytes from the first available record on, without acquiring any. An error counts as enough.
     async fn has_min_bytes(&self) -> bool {
         let (mut missing, isolation) = (self.limits.min_bytes, self.settings.isolation);
+        // Any record has at least one byte, so such a minimum needs no count.
         if missing <= 1 {
             return true;
         }
-        for (_, source) in self
-            .sources
-            .iter()
-            .filter(|(index, _)| self.results[*index].is_ok())
-        {
+        for (index, source) in &self.sources {
+            if self.results[*index].is_err() {
+                continue;
+            }
             let offset = match source.first_available(self.settings) {
                 Ok(Some(offset)) => offset,
                 Ok(None) => continue,
@@ -157,14 +171,8 @@ impl ShareFetch<'_> {
             };
             let (log_dir, source) = (source.partition.log().parent_dir(), source.clone());
             let read = move || source.read_log(offset, missing, isolation);
-            match self
-                .service
-                .parts
-                .replicas
-                .gate()
-                .run(&log_dir, false, read)
-                .await
-            {
+            let gate = self.service.parts.replicas.gate();
+            match gate.run(&log_dir, WAITS_FOR_DISK, read).await {
                 // A read is urgent if waiting would not help, as when it ends with an older segment.
                 Some(Ok(read)) if !read.is_urgent && read.data.records_size() < missing => {
                     missing -= read.data.records_size();
@@ -175,10 +183,12 @@ impl ShareFetch<'_> {
         false
     }
 
+    /// Gives each source one turn, as long as the fetch's limits leave room, and fills `results`.
     async fn acquire(&mut self) -> Verdict {
         let (mut verdict, mut left) = (Verdict::Wait, self.limits);
         for (index, source) in &self.sources {
-            if self.results[*index].is_err() || left.max_records <= 0 || left.max_bytes == 0 {
+            let is_full = left.max_records <= 0 || left.max_bytes == 0;
+            if self.results[*index].is_err() || is_full {
                 continue;
             }
             let result = match source.first_available(self.settings) {
@@ -194,19 +204,7 @@ impl ShareFetch<'_> {
                     continue;
                 }
                 Ok(delivery) => {
-                    let lengths = delivery
-                        .acquired
-                        .iter()
-                        .map(|range| range.offsets.end - range.offsets.start);
-                    left.max_records -= lengths.sum::<i64>();
-                    left.max_bytes = left.max_bytes.saturating_sub(delivery.bytes);
-                    let limit = self.settings.rules.delivery_count_limit;
-                    // A record that has reached `share.delivery.count.limit` gets its last chance. It goes
-                    // out alone, so that no other record can spoil that, and the other partitions add
-                    // nothing.
-                    if delivery.acquired[0].delivery_count >= limit {
-                        left.max_records = 0;
-                    }
+                    self.deduct(delivery, &mut left);
                     verdict = Verdict::Answer;
                 }
                 // This error does not end the wait. The client can do nothing about it, and would only ask
@@ -217,6 +215,19 @@ impl ShareFetch<'_> {
             self.results[*index] = result.map(Some);
         }
         verdict
+    }
+
+    /// Reduces what is `left` for the other partitions by a delivery that has records.
+    fn deduct(&self, delivery: &Delivery, left: &mut FetchLimits) {
+        for range in &delivery.acquired {
+            left.max_records -= range.offsets.end - range.offsets.start;
+        }
+        left.max_bytes = left.max_bytes.saturating_sub(delivery.bytes);
+        // A record that has reached `share.delivery.count.limit` gets its last chance. It goes out alone, so
+        // that no other record can spoil that, and the other partitions add nothing.
+        if delivery.acquired[0].delivery_count >= self.settings.rules.delivery_count_limit {
+            left.max_records = 0;
+        }
     }
 
     async fn take_turn(
@@ -236,13 +247,15 @@ impl ShareFetch<'_> {
             self.service.parts.replicas.gate(),
             source.partition.log().parent_dir(),
         );
-        let taken = gate.run(&log_dir, false, move || turn.take()).await;
+        let taken = gate.run(&log_dir, WAITS_FOR_DISK, move || turn.take()).await;
+        // The gate gives `None` only if the runtime shuts down.
         taken.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
     }
 }
 
 impl Drop for ShareFetch<'_> {
-    /// The fetch may have been woken for records that it has left.
+    /// Leaves the wait lists. The fetch may have been woken for records that it has not taken, so it passes
+    /// the wake-up on to the next one.
     fn drop(&mut self) {
         let Some((number, _)) = &self.wait else { return };
         for (_, source) in &self.sources {

@@ -8,12 +8,14 @@ use crate::common::in_flight::{FlightState, InFlight, RANGES_MAX, RangeInFlight,
 use crate::protocol::StrBytes;
 
 impl SharePartitionService {
-    /// It leaves out the topics that `is_visible` refuses.
+    /// Counts all records in flight, but lists only the first `RANGES_MAX` ranges. The topics that
+    /// `is_visible` refuses are left out.
     pub(crate) fn in_flight(&self, group_id: &StrBytes, is_visible: impl Fn(&str) -> bool) -> InFlight {
         let table = self.table.lock();
         let partitions = Vec::from_iter(table.partitions_of(group_id).cloned());
         let members = Vec::from_iter(table.sessions.members_of(group_id));
         drop(table);
+        // A lock names its member by a `Holder`. The answer shows a digest of the member's id instead.
         let digests: HashMap<Holder, u64> = members
             .iter()
             .map(|(holder, id)| (*holder, member_digest(id)))
@@ -25,7 +27,11 @@ impl SharePartitionService {
                 continue;
             }
             let mut state = shared.state.lock();
-            for run in state.open_window().iter().flat_map(|window| window.in_flight()) {
+            let Some(window) = state.open_window() else {
+                continue;
+            };
+            // A run is a range of neighbouring records with the same status.
+            for run in window.in_flight() {
                 let records = run.end.abs_diff(run.first);
                 answer.records = answer.records.saturating_add(records);
                 if answer.ranges.len() == RANGES_MAX {

@@ -18,7 +18,7 @@ use super::dead_letters;
 use super::log_reader::error_code;
 use super::rewind::StateReader;
 use super::service::SharePartitionService;
-use super::share_partition::{Outcome, SharePartition};
+use super::share_partition::{Outcome, SharePartition, State};
 use super::window::{Window, Write};
 use crate::coordinator::share::{StateUpdate, merge_batches};
 use crate::log::FetchIsolation;
@@ -64,8 +64,13 @@ fn is_transient(error: &ApiError) -> bool {
 }
 
 enum Step {
-    /// A write, the acknowledgements that wait for its outcome, and whether it is the last one.
-    Write(Write, Vec<oneshot::Sender<Outcome>>, bool),
+    Write {
+        write: Write,
+        /// The acknowledgements that wait for the write's outcome.
+        unconfirmed: Vec<oneshot::Sender<Outcome>>,
+        /// The share partition is closed, so the keeper ends after this write.
+        is_last: bool,
+    },
     /// Reads the stored state, to see that the group has not been reset or deleted.
     Verify,
     Sleep(Duration),
@@ -100,7 +105,7 @@ impl Keeper {
                 &*self.shared.key.group_id,
                 self.shared.partition.topic_partition(),
             );
-            // Its clients get this code without the cause.
+            // Clients get this code without the cause, so the broker's log must name it.
             if error.code == ErrorCode::UnknownServerError && REFUSALS.admits_now() {
                 tracing::warn!(group, %partition, %error, "the share coordinator refuses a share partition");
             } else {
@@ -110,6 +115,7 @@ impl Keeper {
         }
     }
 
+    /// `latest` is the end of the log when the keeper began, if that could be found.
     async fn load(&mut self, latest: Option<i64>) -> Outcome {
         loop {
             if self.shared.leader_offsets().is_err() || !self.shared.is_open() {
@@ -133,43 +139,48 @@ impl Keeper {
     }
 
     async fn read_window(&mut self, latest: Option<i64>) -> Result<Window, ApiError> {
-        let (parts, key) = (&self.service.parts, &self.shared.key);
         let reader = StateReader {
             service: &self.service,
             source: &self.shared,
         };
         let stored = reader.read().await.map_err(for_client)?;
         self.state_epoch = stored.state_epoch;
-        let settings = self.service.settings_of(&key.group_id);
+        let settings = self.service.settings_of(&self.shared.key.group_id);
         if stored.start_offset >= 0 {
             let batches = merge_batches(&[], &stored.batches, stored.start_offset);
             return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
         }
         // Without a stored start the group is new to this partition, and `share.auto.offset.reset` decides.
-        let start_offset = match settings.auto_offset_reset(parts.clock.now_ms()) {
+        let reset_to = settings.auto_offset_reset(self.service.parts.clock.now_ms());
+        let mut window = Window::starting_at(self.choose_start(reset_to, latest).await?);
+        // The start is stored before any fetch is answered, or the next leader would choose a later one.
+        if let Some(write) = window.begin_write() {
+            self.write(write).await?;
+            let is_confirmed = true;
+            window.end_write(is_confirmed);
+        }
+        Ok(window)
+    }
+
+    /// If no record is as new as `by_duration` asks, the next one will be. So the group then starts at the
+    /// log's end too.
+    async fn choose_start(&self, reset_to: OffsetSpec, latest: Option<i64>) -> Result<i64, ErrorCode> {
+        let found = match reset_to {
             OffsetSpec::Latest => None,
             spec => self.find_offset(spec).await?,
         };
-        // If no record is as new as `by_duration` asks, the next one will be.
-        let start_offset = match start_offset.or(latest) {
-            None => self.find_offset(OffsetSpec::Latest).await?,
-            found => found,
-        };
-        // The start is stored before any fetch is answered. The next leader would choose a later one.
-        let mut window = Window::starting_at(start_offset.ok_or(ErrorCode::OffsetNotAvailable)?);
-        if let Some(write) = window.begin_write() {
-            self.write(write).await?;
-            // `true` says that the write has succeeded.
-            window.end_write(true);
+        if let Some(offset) = found.or(latest) {
+            return Ok(offset);
         }
-        Ok(window)
+        let latest = self.find_offset(OffsetSpec::Latest).await?;
+        latest.ok_or(ErrorCode::OffsetNotAvailable)
     }
 
     async fn find_offset(&self, spec: OffsetSpec) -> Result<Option<i64>, ErrorCode> {
         let (name, epoch) = (self.shared.partition.topic_partition(), self.shared.leader_epoch);
         let (replicas, isolation) = (&self.service.parts.replicas, FetchIsolation::HighWatermark);
-        // With `true`, it fails unless this broker leads.
-        let found = replicas.find_offset(name, spec, Some(isolation), Some(epoch), true);
+        let only_from_leader = true;
+        let found = replicas.find_offset(name, spec, Some(isolation), Some(epoch), only_from_leader);
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.map(|found| found.offset))
     }
@@ -186,9 +197,9 @@ impl Keeper {
         written.await.map_err(for_client)
     }
 
-    /// If `must_verify` is set, reads the stored state and fails if that is no longer this window's. The
-    /// coordinator would not always fence a write, because the state epochs of a new group with the same name
-    /// begin again.
+    /// If `must_verify` is set, reads the stored state, and fails if it no longer matches the window because
+    /// the group was reset or deleted. The coordinator would not always fence a stale write, because the
+    /// state epochs of a new group with the same name begin again.
     async fn verify(&self) -> Outcome {
         let is_due = std::mem::take(&mut self.shared.state.lock().must_verify);
         if !is_due {
@@ -199,6 +210,7 @@ impl Keeper {
             .read_state(&self.shared.key, self.shared.leader_epoch)
             .await;
         let state = &mut *self.shared.state.lock();
+        // After a failed read the check is still due.
         state.must_verify |= read.is_err();
         let stored = read.map_err(for_client)?;
         let is_reflected = |window: &Window| window.is_reflected_in(stored.start_offset, &stored.batches);
@@ -210,23 +222,22 @@ impl Keeper {
 
     async fn serve(&self) -> Outcome {
         loop {
-            let step = self.next_step();
+            let step = self.tend_and_choose_step();
             // This comes before the write, so that a crash leaves no record given up without a log line.
             self.log_given_up();
             match step {
-                Step::Write(write, unconfirmed, is_last) => {
-                    let outcome = match self.verify().await {
-                        Ok(()) => self.write(write).await,
-                        failed => failed,
-                    };
-                    self.end_write(&outcome);
-                    for acknowledgement in unconfirmed {
-                        let _ = acknowledgement.send(outcome.clone());
+                Step::Write {
+                    write,
+                    unconfirmed,
+                    is_last,
+                } => {
+                    let outcome = self.write_and_confirm(write, unconfirmed).await;
+                    if is_last {
+                        return outcome;
                     }
                     match outcome {
-                        Err(error) if !is_last && is_transient(&error) => sleep(RETRY_BACKOFF).await,
-                        Ok(()) if !is_last => {}
-                        outcome => return outcome,
+                        Err(error) if is_transient(&error) => sleep(RETRY_BACKOFF).await,
+                        outcome => outcome?,
                     }
                 }
                 Step::Verify => match self.verify().await {
@@ -248,6 +259,19 @@ impl Keeper {
         }
     }
 
+    /// Makes the write, and tells its outcome to the window and then to the acknowledgements that wait.
+    async fn write_and_confirm(&self, write: Write, unconfirmed: Vec<oneshot::Sender<Outcome>>) -> Outcome {
+        let outcome = match self.verify().await {
+            Ok(()) => self.write(write).await,
+            failed => failed,
+        };
+        self.end_write(&outcome);
+        for acknowledgement in unconfirmed {
+            let _ = acknowledgement.send(outcome.clone());
+        }
+        outcome
+    }
+
     fn log_given_up(&self) {
         let given_up = self
             .shared
@@ -264,56 +288,67 @@ impl Keeper {
         }
     }
 
-    /// Ends the locks that are overdue, without counting a delivery that was never sent, and starts the
-    /// writer of dead letters if one is needed. Then it chooses the step.
-    fn next_step(&self) -> Step {
+    /// Ends the overdue locks, starts the writer of dead letters if one is needed, and chooses the next step,
+    /// all under one lock.
+    fn tend_and_choose_step(&self) -> Step {
         let now_ms = self.service.parts.clock.monotonic_ms();
         let state = &mut *self.shared.state.lock();
-        state.take_back(|unsent| unsent.lock_deadline_ms <= now_ms);
+        self.expire_locks(state, now_ms);
         let Some(window) = &mut state.window else {
             return Step::End;
         };
-        let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(i64::MAX);
-        // The alarm is the time of the next look for expired locks.
-        state.alarm_ms = state.alarm_ms.min(next_expiry_ms(window));
-        if now_ms >= state.alarm_ms {
-            let rules = self.service.settings_of(&self.shared.key.group_id).rules;
-            let expired = usize::try_from(window.expire(now_ms, &rules)).unwrap_or(0);
-            self.shared.expired_locks.add(expired);
-            // A retired share partition, whose group has no session left, lives on only for its dead letters.
-            // If they cannot be written, it must still notice when the group is deleted.
-            state.must_verify |= state.is_retired && state.is_writing_letters;
-            // A lock that is taken from now on ends after this time, so a fetch need not wake this task.
-            state.alarm_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
-        }
-        if !state.is_writing_letters && state.closed.is_none() && window.dead_letters().next().is_some() {
+        let is_closed = state.closed.is_some();
+        if !state.is_writing_letters && !is_closed && window.dead_letters().next().is_some() {
             state.is_writing_letters = true;
             tokio::spawn(dead_letters::write_all(self.service.clone(), self.shared.clone()));
         }
         if let Some(write) = window.begin_write() {
-            // If no acknowledgement waits for this write, no member shows that the group still exists.
+            // An acknowledgement shows that the group still has a member. Without one, the group may have
+            // been reset or deleted, so that is checked first.
             state.must_verify |= state.unconfirmed.is_empty();
-            return Step::Write(
+            return Step::Write {
                 write,
-                std::mem::take(&mut state.unconfirmed),
-                state.closed.is_some(),
-            );
+                unconfirmed: std::mem::take(&mut state.unconfirmed),
+                is_last: is_closed,
+            };
         }
-        // A retired share partition first finishes its dead letters.
-        if state.closed.is_some() || state.is_retired && !state.is_writing_letters {
+        // A retired share partition, whose group has no session left, first finishes its dead letters.
+        if is_closed || (state.is_retired && !state.is_writing_letters) {
             return Step::End;
         }
         if state.must_verify {
             return Step::Verify;
         }
-        Step::Sleep(Duration::from_millis(
-            state.alarm_ms.saturating_sub(now_ms).max(0) as u64,
-        ))
+        let until_alarm_ms = state.alarm_ms.saturating_sub(now_ms).max(0);
+        Step::Sleep(Duration::from_millis(until_alarm_ms as u64))
+    }
+
+    /// Ends the overdue locks, and sets the *alarm*: the time at which the keeper looks for them again.
+    fn expire_locks(&self, state: &mut State, now_ms: i64) {
+        // Records that were never sent are taken back first, so that their expiry counts no delivery.
+        state.take_back(|unsent| unsent.lock_deadline_ms <= now_ms);
+        let Some(window) = &mut state.window else { return };
+        let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(i64::MAX);
+        state.alarm_ms = state.alarm_ms.min(next_expiry_ms(window));
+        if now_ms < state.alarm_ms {
+            return;
+        }
+        let rules = self.service.settings_of(&self.shared.key.group_id).rules;
+        let expired = usize::try_from(window.expire(now_ms, &rules)).unwrap_or(0);
+        self.shared.expired_locks.add(expired);
+        // A retired share partition lives on only for its dead letters. If they cannot be written, it must
+        // still notice when the group is deleted, so it checks at each alarm.
+        state.must_verify |= state.is_retired && state.is_writing_letters;
+        // The alarm is at most one lock duration away. A lock that is taken from now on ends no earlier, so
+        // the fetch that takes it need not wake this task.
+        state.alarm_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
     }
 
     fn end_write(&self, outcome: &Outcome) {
         // A client that hears of a refusal must find the share partition closed.
-        if let Some(error) = outcome.as_ref().err().filter(|error| !is_transient(error)) {
+        if let Err(error) = outcome
+            && !is_transient(error)
+        {
             self.shared.close(error.code);
         }
         if let Some(window) = &mut self.shared.state.lock().window {

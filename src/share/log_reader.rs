@@ -66,11 +66,12 @@ impl SharePartition {
             max_bytes,
             min_one_batch: true,
         };
-        // The `true` below is `is_first_read`, which matters only to the fetch of a follower.
+        // Only the fetch of a follower uses this flag, so either value would do.
+        let is_first_read = true;
         let waker = Waker::from(self.clone());
-        let read = self
-            .partition
-            .fetch_records_waking(&params, &request, limits, true, Some(&waker));
+        let read =
+            self.partition
+                .fetch_records_waking(&params, &request, limits, is_first_read, Some(&waker));
         read.map_err(|error| error_code(&error))
     }
 
@@ -83,6 +84,7 @@ impl SharePartition {
     ) -> Result<Option<Batches>, ErrorCode> {
         let mut data = self.read_log(offset, READ_BYTES, isolation)?.data;
         let Some(slice) = data.records.pop() else {
+            // A read below the local log is empty until its download has ended.
             let is_remote = offset < self.partition.log().local_log_start_offset();
             return if is_remote {
                 Err(ErrorCode::ReplicaNotAvailable)
@@ -148,28 +150,26 @@ impl Batches {
             .guard
             .check()
             .map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        let trouble = |code: ErrorCode| if is_first { Err(code) } else { Ok(None) };
         let header = match found {
-            // No checksum covers the offset, and a wrong one would look like a gap, which is skipped. So a
-            // batch that ends outside `offsets` counts as damage.
-            Ok(Some(batch)) if self.offsets.contains(&batch.header.last_offset()) => batch.header,
+            Ok(Some(batch)) => batch.header,
             Ok(None) | Err(ScanError::Record(RecordError::Torn { .. })) => return Ok(None),
-            // What is left is damage or an I/O error.
-            _ if !is_first => return Ok(None),
-            Err(ScanError::Io(_)) => return Err(ErrorCode::KafkaStorageError),
-            _ => return Err(ErrorCode::CorruptMessage),
+            Err(ScanError::Io(_)) => return trouble(ErrorCode::KafkaStorageError),
+            Err(_) => return trouble(ErrorCode::CorruptMessage),
         };
-        // A compressed message of magic 0 or 1 names only its last offset, so it counts from where the walk
-        // stands. Of the other batches, only the first may begin below that.
-        let first = match header.magic < 2 && header.is_compressed() {
-            true => self.offsets.start,
-            false if is_first => header.base_offset.min(header.last_offset()),
-            false => header.base_offset.clamp(self.offsets.start, header.last_offset()),
-        };
+        // No checksum covers the offset, and a wrong one would look like a gap, which is skipped. So a batch
+        // that ends outside `offsets` counts as damage.
+        if !self.offsets.contains(&header.last_offset()) {
+            return trouble(ErrorCode::CorruptMessage);
+        }
+        let first = self.first_offset_of(&header, is_first);
         self.offsets.start = header.next_offset();
-        let is_aborted = self.is_aborted(&header);
+        self.follow_transactions(&header);
+        let is_aborted = header.is_transactional() && self.aborting.contains(&header.producer_id);
+        let has_no_data = header.is_control() || header.records_count == 0;
         let span = BatchSpan {
             offsets: first..header.next_offset(),
-            is_deliverable: !is_aborted && !header.is_control() && header.records_count != 0,
+            is_deliverable: !is_aborted && !has_no_data,
         };
         let slice = FileSlice {
             position,
@@ -179,19 +179,27 @@ impl Batches {
         let batch = LogBatch { header, span, slice };
         // A control batch or an empty one is never delivered, so no client checks its checksum. That is done
         // here, or a batch that damage has made look like one would be skipped unnoticed.
-        if (batch.header.is_control() || batch.header.records_count == 0) && !crc_is_valid(&batch.read()?) {
-            return if is_first {
-                Err(ErrorCode::CorruptMessage)
-            } else {
-                Ok(None)
-            };
+        if has_no_data && !crc_is_valid(&batch.read()?) {
+            return trouble(ErrorCode::CorruptMessage);
         }
         Ok(Some(batch))
     }
 
-    /// It must see every batch in order, because it follows each aborted transaction from its start to its
-    /// marker.
-    fn is_aborted(&mut self, header: &BatchHeader) -> bool {
+    /// Only the first batch may begin below `offsets`, because the read may have begun in its middle.
+    fn first_offset_of(&self, header: &BatchHeader, is_first: bool) -> i64 {
+        if header.magic < 2 && header.is_compressed() {
+            // Such a message names only its last offset, so it counts from where the walk stands.
+            self.offsets.start
+        } else if is_first {
+            header.base_offset.min(header.last_offset())
+        } else {
+            header.base_offset.clamp(self.offsets.start, header.last_offset())
+        }
+    }
+
+    /// Keeps a producer in `aborting` from the start of its aborted transaction to its marker. This must be
+    /// called for every batch, in order.
+    fn follow_transactions(&mut self, header: &BatchHeader) {
         while let Some(begun) = self
             .aborted
             .pop_if(|next| next.first_offset <= header.last_offset())
@@ -201,6 +209,5 @@ impl Batches {
         if header.is_control() {
             self.aborting.remove(&header.producer_id);
         }
-        header.is_transactional() && self.aborting.contains(&header.producer_id)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::service::SharePartitionService;
 use super::share_partition::{Confirmation, Outcome, SharePartition};
-use super::window::AcknowledgeType;
+use super::window::{AcknowledgeType, Acknowledgement};
 use crate::metrics::{Histogram, Meter, Page};
 
 const SERVER: &str = "kafka.server";
@@ -37,7 +37,7 @@ pub(super) struct Meters {
     pub load_time: Histogram,
 }
 
-/// They live as long as the group has a share partition on this broker.
+/// The meters of one group, which live as long as the group has a share partition on this broker.
 /// A *letter* is the copy of a record that a group has given up, for its dead-letter topic.
 #[derive(Debug, Default)]
 pub(super) struct GroupMeters {
@@ -51,17 +51,8 @@ impl SharePartitionService {
         let mut outcomes = Vec::with_capacity(confirmations.len());
         for mut confirmation in confirmations {
             let outcome = confirmation.outcome().await;
-            let confirmed = confirmation.acknowledgements.iter().filter(|_| outcome.is_ok());
-            for (offsets, kind) in confirmed.flat_map(|one| one.parts()) {
-                let index = match kind {
-                    AcknowledgeType::Gap => continue,
-                    AcknowledgeType::Accept => 0,
-                    AcknowledgeType::Release => 1,
-                    AcknowledgeType::Reject => 2,
-                    AcknowledgeType::Renew => 3,
-                };
-                let count = offsets.end.saturating_sub(offsets.start);
-                self.meters.records[index].add(usize::try_from(count).unwrap_or(0));
+            if outcome.is_ok() {
+                self.meters.count_records(&confirmation.acknowledgements);
             }
             outcomes.push(outcome);
         }
@@ -91,6 +82,21 @@ impl SharePartitionService {
 }
 
 impl Meters {
+    fn count_records(&self, acknowledgements: &[Acknowledgement]) {
+        let [accepted, released, rejected, renewed] = &self.records;
+        for (offsets, kind) in acknowledgements.iter().flat_map(Acknowledgement::parts) {
+            let meter = match kind {
+                AcknowledgeType::Gap => continue,
+                AcknowledgeType::Accept => accepted,
+                AcknowledgeType::Release => released,
+                AcknowledgeType::Reject => rejected,
+                AcknowledgeType::Renew => renewed,
+            };
+            let count = offsets.end.saturating_sub(offsets.start);
+            meter.add(usize::try_from(count).unwrap_or(0));
+        }
+    }
+
     fn collect(&self, page: &mut Page) {
         const TOPICS: &str = "BrokerTopicMetrics";
         for (kind, name, meter) in [
@@ -147,14 +153,16 @@ fn collect_of_partitions(partitions: &[Arc<SharePartition>], page: &mut Page) {
             [offsets as f64, runs as f64, shared.expired_locks.total()],
         ));
     }
-    let column = |index: usize| {
+    // Each row has the three values of one partition, and each metric takes one column of all rows.
+    let column = |position: usize| {
         rows.iter()
-            .map(move |(labels, values)| (&labels[..], values[index]))
+            .map(move |(labels, values)| (&labels[..], values[position]))
     };
+    let [offsets, runs, expired_locks] = [0, 1, 2].map(column);
     let mbean = |name| (SERVER, "SharePartitionMetrics", name);
-    page.gauge(mbean("InFlightMessageCount"), column(0));
-    page.gauge(mbean("InFlightBatchCount"), column(1));
-    page.counter(mbean("AcquisitionLockTimeoutPerSec"), column(2));
+    page.gauge(mbean("InFlightMessageCount"), offsets);
+    page.gauge(mbean("InFlightBatchCount"), runs);
+    page.counter(mbean("AcquisitionLockTimeoutPerSec"), expired_locks);
 }
 
 fn collect_of_groups(partitions: &[Arc<SharePartition>], page: &mut Page) {

@@ -1,9 +1,9 @@
 //! Reads a share partition's stored state, and first takes it back if the log has lost records.
 //!
-//! After a power loss or an unclean election, new records get offsets that the group has finished. What
-//! earlier leaders have stored must end where this leader's epoch began. For example, a group has finished
-//! 100 records, and the new epoch begins at 40. Its start then goes back to 40, however far the log has grown
-//! since.
+//! After a power loss or an unclean election, new records get offsets that the group has finished, and the
+//! group would skip them. So the state that earlier leaders have stored must not reach beyond the offset at
+//! which this leader's epoch began. For example, a group has finished 100 records, and the new epoch begins
+//! at 40. The group's start then goes back to 40, however far the log has grown since.
 //!
 //! The stored leader epoch tells whether the state is from earlier leaders. But an administrator's reset of
 //! the group's offsets stores the epoch 0, and may name any offset. So state with that epoch is compared only
@@ -51,6 +51,7 @@ impl StateReader<'_> {
         if let Some((earlier_epoch, stored)) = self.read_of_earlier_leader().await?
             && end_of(&stored) > self.end_of_epoch(epoch - 1)?
         {
+            // The earlier leader cannot have seen the records that follow its own epoch in this log.
             self.rewind(&stored, self.end_of_epoch(earlier_epoch)?).await?;
         }
         // Second, whoever has stored it, the state must not reach beyond the end of the log.
@@ -62,17 +63,21 @@ impl StateReader<'_> {
         self.read_as(epoch).await
     }
 
-    /// Returns the state and its leader's epoch, if it cannot have changed in the present epoch.
+    /// Returns the epoch of the leader that has stored the state, and the state. Returns `None` if there is
+    /// no state, or if the state may have changed in the present epoch.
     async fn read_of_earlier_leader(&self) -> Result<Option<(i32, StoredState)>, ApiError> {
         let summary = self.execute(StateOperation::ReadSummary).await?;
+        // The group has no start here yet, so there is nothing to take back.
+        if summary.start_offset < 0 {
+            return Ok(None);
+        }
         let epoch = match summary.leader_epoch {
-            // The group has no start here yet, so there is nothing to take back.
-            _ if summary.start_offset < 0 => return Ok(None),
             epoch if (1..self.source.leader_epoch).contains(&epoch) => epoch,
             // No reset was made in the present epoch, so the state is older than that epoch.
             0 if self.rules_out_a_reset() => self.source.leader_epoch - 1,
             _ => return Ok(None),
         };
+        // This read is fenced if the stored epoch has risen meanwhile.
         match self.read_as(epoch).await {
             Err(error) if error.code == ErrorCode::FencedLeaderEpoch => Ok(None),
             read => Ok(Some((epoch, read?))),

@@ -1,8 +1,9 @@
 //! The table of this broker's share sessions and share partitions.
 //!
 //! A share partition is made by the first fetch that names it. It is given up when its leader epoch ends,
-//! when a write is refused, and when the group's last session here ends. The last matters because a reset of
-//! the offsets, or the deletion of the group, changes only the stored state.
+//! when a write is refused, and when the group's last session here ends. The last case is needed because a
+//! group without members can be reset or deleted. That changes only the stored state, so a share partition
+//! that stayed in memory would go stale.
 //!
 //! A share partition has a *window*, which holds the states of its records in flight. Its *keeper* is the
 //! task that loads the window from the share coordinator and stores its changes.
@@ -84,7 +85,8 @@ pub(crate) struct SharePartitionService {
     /// Numbers the deliveries.
     pub(super) deliveries: AtomicU64,
     session_ended: Notify,
-    /// While this is false, the only broker of a cluster knows that no group's offsets were reset.
+    /// True once this process has served a reset of any group's offsets. In a cluster of one broker, all
+    /// resets pass here, so false proves that there was none since the start.
     pub(super) has_served_reset: AtomicBool,
     /// Logs the records that a group no longer tries to deliver.
     pub(super) give_up_log: GiveUpLog,
@@ -144,13 +146,14 @@ impl SharePartitionService {
         connection_id: u64,
     ) -> Result<Arc<Session>, ErrorCode> {
         let table = &mut *self.table.lock();
-        let session =
-            table
-                .sessions
-                .open((&member.0, &member.1), connection_id, self.defaults.sessions_max)?;
+        let (group_id, member_id) = member;
+        let sessions_max = self.defaults.sessions_max;
+        let session = table
+            .sessions
+            .open((group_id, member_id), connection_id, sessions_max)?;
         // The session of a member whose host has died can keep the windows of an empty group alive, whose
         // offsets may have been reset since. So each keeper compares its window with the stored state.
-        for partition in table.partitions_of(&member.0) {
+        for partition in table.partitions_of(group_id) {
             partition.state.lock().must_verify = true;
             partition.wake_keeper.notify_one();
         }
@@ -210,6 +213,7 @@ impl SharePartitionService {
     ) -> Result<Arc<SharePartition>, ErrorCode> {
         let key = key_of(&session.group_id, id.key());
         let known = self.table.lock().partitions.get(&key).cloned();
+        // `leader_offsets` fails, and closes the share partition, if its leader epoch is over.
         if let Some(known) = known.filter(|known| known.leader_offsets().is_ok() && known.is_open()) {
             return Ok(known);
         }
@@ -217,6 +221,7 @@ impl SharePartitionService {
         let partition = replicas.partition_of_topic(id, ReplicaError::InconsistentTopicId);
         let partition = partition.map_err(|error| error_code(&error))?;
         let leader_epoch = partition.leader_epoch();
+        // This only checks that the broker leads the partition.
         partition.leader_offsets().map_err(|error| error_code(&error))?;
         let mut table = self.table.lock();
         if let Some(made_meanwhile) = table.partitions.get(&key).filter(|known| known.is_open()) {

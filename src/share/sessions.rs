@@ -1,8 +1,8 @@
 //! Share sessions: one for each member of a group that fetches from this broker.
 //!
-//! Epoch 0 opens a session, each ShareFetch and ShareAcknowledge counts one up, and -1 closes it. It also
-//! ends with the connection that opened it. A member that opens a session again keeps its records, and the
-//! end of its old connection no longer matters.
+//! Epoch 0 opens a session, each ShareFetch and ShareAcknowledge counts one up, and -1 closes it. A session
+//! also ends with the connection that opened it. A member that opens a session again keeps its records, and
+//! the end of its old connection no longer matters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,18 +20,24 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 /// A session keeps this many partitions that the metadata does not know. They may appear a moment later.
 const UNKNOWN_PARTITIONS_MAX: usize = 1000;
 
+/// The connection that opened a session, and the session's own number. The order groups them by connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SessionOrigin {
+    connection_id: u64,
+    number: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(super) group_id: StrBytes,
     member_id: StrBytes,
     /// Stands for the member in the locks on its records. A session that is opened again takes it over.
     pub(super) holder: Holder,
-    /// The connection that opened the session, and the session's own number.
-    origin: (u64, u64),
+    origin: SessionOrigin,
     is_over: AtomicBool,
     fetches: AtomicUsize,
     next_epoch: Mutex<i32>,
-    /// True for a partition that the next response must list even without news.
+    /// The session's partitions. The value is true if the next response must list one even without news.
     partitions: Mutex<BTreeMap<PartitionKey, bool>>,
 }
 
@@ -55,7 +61,7 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the partitions that this fetch reads, sorted.
+    /// Adds and forgets partitions as a request asks. Returns the partitions that its fetch reads, sorted.
     pub(crate) fn change_partitions(
         &self,
         added: impl Iterator<Item = PartitionKey>,
@@ -85,15 +91,21 @@ impl Session {
     /// notes `has_error` for the next response.
     pub(crate) fn must_list(&self, key: PartitionKey, has_error: bool) -> bool {
         let mut partitions = self.partitions.lock();
-        let flag = partitions.get_mut(&key);
-        flag.is_none_or(|flag| std::mem::replace(flag, has_error)) || has_error
+        // A partition that the session has not kept is answered this once.
+        let Some(must_list_next) = partitions.get_mut(&key) else {
+            return true;
+        };
+        let must_list_now = *must_list_next || has_error;
+        *must_list_next = has_error;
+        must_list_now
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
+    /// The key is the group id and the member id.
     by_member: BTreeMap<(StrBytes, StrBytes), Arc<Session>>,
-    by_origin: BTreeMap<(u64, u64), Arc<Session>>,
+    by_origin: BTreeMap<SessionOrigin, Arc<Session>>,
     /// Counts the sessions that were ever opened, which gives each its number.
     opened: u64,
 }
@@ -108,18 +120,22 @@ impl Sessions {
         // The ids are copied, because they must not keep the request's frame in memory.
         let copy = |text: &str| StrBytes::from_string(text.to_owned());
         let key = (copy(group_id), copy(member_id));
+        let (group_id, member_id) = &key;
         let replaced = self.by_member.get(&key).cloned();
-        match &replaced {
-            Some(replaced) => drop(self.remove(replaced)),
-            None if self.by_member.len() >= sessions_max => return Err(ErrorCode::ShareSessionLimitReached),
-            None => {}
+        if let Some(replaced) = &replaced {
+            self.remove(replaced);
+        } else if self.by_member.len() >= sessions_max {
+            return Err(ErrorCode::ShareSessionLimitReached);
         }
         self.opened += 1;
         let session = Arc::new(Session {
-            group_id: key.0.clone(),
-            member_id: key.1.clone(),
+            group_id: group_id.clone(),
+            member_id: member_id.clone(),
             holder: replaced.map_or(Holder(self.opened), |replaced| replaced.holder),
-            origin: (connection_id, self.opened),
+            origin: SessionOrigin {
+                connection_id,
+                number: self.opened,
+            },
             is_over: AtomicBool::new(false),
             fetches: AtomicUsize::new(0),
             next_epoch: Mutex::new(INITIAL_EPOCH + 1),
@@ -152,9 +168,11 @@ impl Sessions {
     }
 
     pub(super) fn of_connection(&self, connection_id: u64) -> Vec<Arc<Session>> {
-        let opened_by_it = self
-            .by_origin
-            .range((connection_id, 0)..=(connection_id, u64::MAX));
+        let origin = |number| SessionOrigin {
+            connection_id,
+            number,
+        };
+        let opened_by_it = self.by_origin.range(origin(0)..=origin(u64::MAX));
         opened_by_it.map(|(_, session)| session.clone()).collect()
     }
 

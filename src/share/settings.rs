@@ -39,7 +39,8 @@ impl Bounded {
         }
     }
 
-    /// A stored value may have been checked by a broker with wider bounds.
+    /// The group's value, or the default. The value is clamped, because the broker that has accepted it may
+    /// have had wider bounds.
     fn of(&self, configs: &GroupConfigs) -> i32 {
         let own = configs.get(self.key).and_then(|text| text.parse::<i32>().ok());
         own.map_or(self.default, |own| own.min(self.max).max(self.min))
@@ -88,7 +89,7 @@ impl BrokerSettings {
         let configs = GroupConfigs(image.configs.get(&resource).cloned());
         let rules = Rules {
             lock_duration_ms: self.lock_duration_ms.of(&configs),
-            // The broker's bounds are at most 25.
+            // The cast loses nothing, because the broker's bounds are at most 25.
             delivery_count_limit: self.delivery_count_limit.of(&configs) as i16,
             record_locks_max: self.record_locks_max.of(&configs).into(),
             allows_renewal: !configs.is("share.renew.acknowledge.enable", "false"),
@@ -126,8 +127,10 @@ impl GroupSettings {
     }
 
     pub(super) fn dead_letter_topic(&self) -> Option<&str> {
-        let name = self.configs.dead_letter_topic();
-        name.filter(|_| self.rules.has_dead_letters)
+        if !self.rules.has_dead_letters {
+            return None;
+        }
+        self.configs.dead_letter_topic()
     }
 
     pub(super) fn copies_records_to_letters(&self) -> bool {

@@ -30,24 +30,31 @@ pub(super) type Outcome = Result<(), ApiError>;
 /// The answer to the acknowledgements for one partition, which may have to wait for a write.
 pub(crate) struct Confirmation {
     pub(super) acknowledgements: Vec<Acknowledgement>,
-    /// The refusal, or the outcome of the write if the answer has to wait for one.
-    write: Result<Option<oneshot::Receiver<Outcome>>, ApiError>,
+    progress: ConfirmationState,
+}
+
+enum ConfirmationState {
+    AwaitsWrite(oneshot::Receiver<Outcome>),
+    NeedsNoWrite,
+    Refused(ApiError),
 }
 
 impl Confirmation {
     pub(super) fn refused(code: ErrorCode) -> Self {
         Self {
             acknowledgements: Vec::new(),
-            write: Err(code.into()),
+            progress: ConfirmationState::Refused(code.into()),
         }
     }
 
     pub(super) async fn outcome(&mut self) -> Outcome {
-        match &mut self.write {
+        match &mut self.progress {
             // The keeper drops the sender if the share partition is closed first.
-            Ok(Some(write)) => write.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into())),
-            Ok(None) => Ok(()),
-            Err(error) => Err(error.clone()),
+            ConfirmationState::AwaitsWrite(write) => {
+                write.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()))
+            }
+            ConfirmationState::NeedsNoWrite => Ok(()),
+            ConfirmationState::Refused(error) => Err(error.clone()),
         }
     }
 }
@@ -83,7 +90,7 @@ pub(super) struct State {
     pub alarm_ms: i64,
     /// A task is copying records that were given up to the group's dead-letter topic.
     pub is_writing_letters: bool,
-    /// Since when that task fails, on the monotonic clock, and why it did the last time.
+    /// While the writing of dead letters fails: the monotonic time of the first failure, and the last cause.
     pub letter_obstacle: Option<(i64, DeadLetterObstacle)>,
     /// The fetches, by the order of their arrival.
     pub waiting: BTreeMap<u64, WaitingFetch>,
@@ -108,9 +115,12 @@ impl State {
     /// release of their locks, which would count the delivery.
     pub(super) fn take_back(&mut self, is_chosen: impl Fn(&UnsentRange) -> bool) {
         let mut chosen = Vec::from_iter(self.unsent.extract_if(.., |unsent| is_chosen(unsent)));
+        if chosen.is_empty() {
+            return;
+        }
         // This applies to a closed window too: its locks still expire, and its last write would store the
         // counts.
-        if let Some(window) = self.window.as_mut().filter(|_| !chosen.is_empty()) {
+        if let Some(window) = &mut self.window {
             chosen.sort_by_key(|unsent| unsent.delivery);
             for delivery in chosen.chunk_by(|one, next| one.delivery == next.delivery) {
                 let ranges = Vec::from_iter(delivery.iter().map(|unsent| unsent.range.clone()));
@@ -122,7 +132,10 @@ impl State {
 
     /// Returns `None` while the window is loading, and after it is closed.
     pub(super) fn open_window(&mut self) -> Option<&mut Window> {
-        self.window.as_mut().filter(|_| self.closed.is_none())
+        if self.closed.is_some() {
+            return None;
+        }
+        self.window.as_mut()
     }
 }
 
@@ -175,7 +188,8 @@ impl SharePartition {
         self.wake_keeper.notify_one();
     }
 
-    /// Closes the share partition if its leader epoch is over. Another broker may have led meanwhile.
+    /// Returns the offsets of the partition's log. Any error also closes the share partition. A new leader
+    /// epoch is such an error even if this broker leads again, because another may have led in between.
     pub(super) fn leader_offsets(&self) -> Result<LeaderOffsets, ErrorCode> {
         let offsets = match self.partition.leader_offsets() {
             Ok(_) if self.partition.leader_epoch() != self.leader_epoch => {
@@ -183,7 +197,10 @@ impl SharePartition {
             }
             offsets => offsets.map_err(|error| error_code(&error)),
         };
-        offsets.inspect_err(|code| self.close(*code))
+        if let Err(code) = &offsets {
+            self.close(*code);
+        }
+        offsets
     }
 
     pub(super) fn acknowledge(
@@ -193,7 +210,7 @@ impl SharePartition {
         rules: &Rules,
         now_ms: i64,
     ) -> Confirmation {
-        // This closes the share partition if need be.
+        // This closes the share partition if its leader epoch is over.
         let _ = self.leader_offsets();
         let mut state = self.state.lock();
         let awaits_write = match (state.closed, &mut state.window) {
@@ -201,18 +218,20 @@ impl SharePartition {
             (None, Some(window)) => window.acknowledge(holder, &acknowledgements, rules, now_ms),
             (None, None) => Err(Window::nothing_in_flight()),
         };
-        let write = awaits_write.map(|awaits_write| {
-            awaits_write.then(|| {
+        let progress = match awaits_write {
+            Ok(true) => {
                 let (sender, receiver) = oneshot::channel();
                 state.unconfirmed.push(sender);
-                receiver
-            })
-        });
+                ConfirmationState::AwaitsWrite(receiver)
+            }
+            Ok(false) => ConfirmationState::NeedsNoWrite,
+            Err(error) => ConfirmationState::Refused(error),
+        };
         drop(state);
         self.wake_keeper.notify_one();
         Confirmation {
             acknowledgements,
-            write,
+            progress,
         }
     }
 

@@ -19,6 +19,7 @@ use crate::common::trouble_list::TroubleList;
 use crate::coordinator::share::{SharePartitionKey, StateOperation};
 use crate::protocol::StrBytes;
 
+/// A loss is reported for this long.
 const MEMORY_MS: i64 = 3_600_000;
 /// The losses within this time are counted together.
 const STEP_MS: i64 = 60_000;
@@ -27,8 +28,10 @@ const LETTER_PATIENCE_MS: i64 = 2000;
 
 #[derive(Default)]
 pub(super) struct TopicLosses {
-    /// The partition of the latest loss and its state epoch, which a reset of the group raises.
-    latest: (i32, i32),
+    /// The partition of the latest loss.
+    partition: i32,
+    /// That partition's state epoch at the time. A reset of the group raises it.
+    state_epoch: i32,
     /// The beginning of each step with the number of its records, the oldest first.
     steps: VecDeque<(i64, u64)>,
 }
@@ -49,8 +52,12 @@ impl SharePartitionService {
         self.settings_of(group_id).dead_letter_topic().is_some()
     }
 
+    /// Counts `records` if they are a loss.
     pub(super) fn note_given_up(&self, key: &SharePartitionKey, state_epoch: i32, records: &GivenUp) {
-        let is_at_limit = !matches!(records.reason, GiveUpReason::Rejected | GiveUpReason::Deleted);
+        let is_at_limit = matches!(
+            records.reason,
+            GiveUpReason::Released | GiveUpReason::LockExpired | GiveUpReason::SessionEnded
+        );
         if !is_at_limit || self.has_dead_letters(&key.group_id) {
             return;
         }
@@ -59,6 +66,7 @@ impl SharePartitionService {
             self.parts.clock.monotonic_ms(),
         );
         let mut recent = self.recent_losses.lock();
+        // A new entry needs room. If forgetting the old losses makes none, this loss is not reported.
         if !recent.contains_key(&name) {
             recent.retain(|_, losses| losses.forget_old(now_ms));
             if recent.len() >= TROUBLES_OF_A_KIND_MAX {
@@ -66,11 +74,12 @@ impl SharePartitionService {
             }
         }
         let losses = recent.entry(name).or_default();
-        // The group has been reset since the earlier losses.
-        if losses.latest.0 == key.partition && losses.latest.1 != state_epoch {
+        // Another state epoch shows that the group has been reset, so its earlier losses no longer count.
+        // Each partition has its own state epoch, so only those of the same partition can be compared.
+        if losses.partition == key.partition && losses.state_epoch != state_epoch {
             losses.steps.clear();
         }
-        losses.latest = (key.partition, state_epoch);
+        (losses.partition, losses.state_epoch) = (key.partition, state_epoch);
         losses.forget_old(now_ms);
         let count = records.offsets.end.abs_diff(records.offsets.start);
         match losses.steps.back_mut() {
@@ -79,15 +88,23 @@ impl SharePartitionService {
         }
     }
 
-    /// It waits at most for `patience`.
+    /// `patience` limits the wait for the share coordinators.
     pub(crate) async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
         self.add_waiting_letters(list);
         self.add_unfit_topics(list);
         self.forget_losses_of_reset_groups(patience).await;
+        self.report_or_forget_losses(list);
+    }
+
+    /// Forgets the losses that are old, whose topic is deleted, or whose group now has a dead-letter topic.
+    fn report_or_forget_losses(&self, list: &mut TroubleList) {
         let image = self.parts.metadata.image();
         self.recent_losses.lock().retain(|(group_id, topic_id), losses| {
-            let holds = losses.forget_old(list.monotonic_ms) && !self.has_dead_letters(group_id);
-            let Some(topic) = image.topics.by_id(*topic_id).filter(|_| holds) else {
+            let has_recent = losses.forget_old(list.monotonic_ms);
+            if !has_recent || self.has_dead_letters(group_id) {
+                return false;
+            }
+            let Some(topic) = image.topics.by_id(*topic_id) else {
                 return false;
             };
             let kind = TroubleKind::ShareGivesUp {
@@ -104,20 +121,24 @@ impl SharePartitionService {
     /// of a group stay if its coordinator does not answer in time.
     async fn forget_losses_of_reset_groups(&self, patience: Duration) {
         let deadline = Instant::now() + patience;
-        let latest = |(name, losses): (&(StrBytes, Uuid), &TopicLosses)| (name.clone(), losses.latest);
-        let known = Vec::from_iter(self.recent_losses.lock().iter().map(latest));
-        let mut checks = Vec::new();
-        for (name, (partition, state_epoch)) in known {
+        let latest_loss = |((group_id, topic_id), losses): (&(StrBytes, Uuid), &TopicLosses)| {
             let key = SharePartitionKey {
-                group_id: name.0.clone(),
-                topic_id: name.1,
-                partition,
+                group_id: group_id.clone(),
+                topic_id: *topic_id,
+                partition: losses.partition,
             };
+            (key, losses.state_epoch)
+        };
+        let known = Vec::from_iter(self.recent_losses.lock().iter().map(latest_loss));
+        let mut checks = Vec::new();
+        for (key, state_epoch) in known {
+            let name = (key.group_id.clone(), key.topic_id);
             checks.push(async move {
                 let read = self
                     .parts
                     .persister
                     .execute(&key, StateOperation::ReadSummary, deadline);
+                // A deletion leaves no start offset, and a reset raises the state epoch.
                 if let Ok(Ok(stored)) = timeout_at(deadline, read).await
                     && (stored.start_offset < 0 || stored.state_epoch != state_epoch)
                 {
@@ -128,7 +149,8 @@ impl SharePartitionService {
         join_all(checks).await;
     }
 
-    /// A group may name any topic, so its first letter would be the first sign that the topic is unfit.
+    /// Reports the groups whose dead-letter topic would take no letters. A group may name any topic, so
+    /// without this check, nobody would notice before the first letter fails.
     fn add_unfit_topics(&self, list: &mut TroubleList) {
         let (config, image) = (self.parts.config.load(), self.parts.metadata.image());
         let resources = image.configs.iter().map(|(resource, _)| resource);
@@ -156,7 +178,10 @@ impl SharePartitionService {
         for of_group in partitions.chunk_by(|one, other| one.key.group_id == other.key.group_id) {
             let obstacles = of_group.iter().filter_map(|shared| {
                 let state = shared.state.lock();
-                state.letter_obstacle.clone().filter(|_| state.closed.is_none())
+                match state.closed {
+                    None => state.letter_obstacle.clone(),
+                    Some(_) => None,
+                }
             });
             let group_id = &of_group[0].key.group_id;
             if let Some((since_ms, obstacle)) = obstacles.min_by_key(|(since_ms, _)| *since_ms)

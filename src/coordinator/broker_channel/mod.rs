@@ -75,6 +75,7 @@ impl BrokerDirectory {
         })
     }
 
+    /// Returns when the broker is fenced, or has another address.
     async fn until_gone(&self, broker_id: i32, address: &Address) {
         while self.address_of(broker_id).as_ref() == Some(address) {
             tokio::time::sleep(FENCING_POLL).await;
@@ -117,8 +118,10 @@ impl<E: RequestEntry> BrokerChannel<E> {
         });
         let (sender, receiver) = oneshot::channel();
         let mut destination = shared.lock();
+        // A full queue drops `sender`, which tells the caller that the request failed.
         destination.queue.push((entry, sender));
-        if !std::mem::replace(&mut destination.has_sending_task, true) {
+        if !destination.has_sending_task {
+            destination.has_sending_task = true;
             tokio::spawn(send_until_empty(self.brokers.clone(), broker_id, shared.clone()));
         }
         receiver
@@ -155,7 +158,8 @@ async fn send_until_empty<E: RequestEntry>(
         };
         let response = tokio::select! {
             response = E::send(&mut peer, brokers.request_timeout, &entries) => response,
-            // The partitions of a broker that hangs get other leaders long before the request times out.
+            // A broker that hangs is fenced, and its partitions get other leaders, long before the request
+            // times out. The request is then given up, so that the callers can turn to the new leaders.
             () = brokers.until_gone(broker_id, &address) => continue,
         };
         destination.lock().idle_connection = Some(peer);

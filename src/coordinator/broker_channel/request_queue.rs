@@ -30,15 +30,20 @@ impl<T> RequestQueue<T> {
         key_of: impl Fn(&T) -> Option<K>,
         goes_with: impl Fn(&T, &T) -> bool,
     ) -> Vec<T> {
-        let (mut batch, mut keys, mut postponed) = (Vec::new(), HashSet::new(), Vec::new());
+        let (mut batch, mut postponed) = (Vec::new(), Vec::new());
+        let mut keys: HashSet<K> = HashSet::new();
         while batch.len() < BATCH_MAX
             && let Some(entry) = self.0.pop_front()
         {
             let fits = batch.first().is_none_or(|oldest| goes_with(&entry, oldest));
-            match key_of(&entry).map(|key| fits && keys.insert(key)) {
-                Some(true) => batch.push(entry),
-                Some(false) => postponed.push(entry),
-                None => {}
+            let Some(key) = key_of(&entry) else {
+                continue;
+            };
+            if fits && !keys.contains(&key) {
+                keys.insert(key);
+                batch.push(entry);
+            } else {
+                postponed.push(entry);
             }
         }
         for entry in postponed.into_iter().rev() {

@@ -42,6 +42,7 @@ pub struct BoundedSetting {
 }
 
 impl BoundedSetting {
+    /// `own` is the group's own config. It is brought within the bounds, and ignored if it is no number.
     pub fn with_override(self, own: Option<&String>) -> i64 {
         let own = own.and_then(|text| text.trim().parse::<i32>().ok());
         let own = own.map(|value| value.min(self.max_ms).max(self.min_ms));
@@ -121,7 +122,7 @@ pub fn configs_of_group<'a>(
     let own = image
         .configs
         .get(&ConfigResource::new(ConfigResourceType::Group, group_id));
-    move |key| own?.get(key)
+    move |key| own.and_then(|configs| configs.get(key))
 }
 
 impl GroupConfig {

@@ -1,11 +1,14 @@
 //! The metrics of the group coordinator, under the names of Kafka's `group-coordinator-metrics`, and the
-//! troubles that it reports.
+//! groups that it reports as troubles of the node, which are those that keep rebalancing.
+//!
+//! A *shard* holds the groups of one partition of `__consumer_offsets`, and runs one operation at a time.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
@@ -16,7 +19,7 @@ use crate::metrics::Page;
 /// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A shard copies this many offsets in one turn, so that its requests do not wait long.
+/// A shard copies this many offsets in one operation, so that its requests do not wait long.
 const OFFSETS_AT_ONCE: usize = 1024;
 
 /// Kafka's states of each type of group. No group is ever Dead here, but dashboards ask for that state.
@@ -54,48 +57,59 @@ impl GroupShard {
     }
 }
 
+fn count_of(counts: &GroupCounts, kind: &'static str, state: &'static str) -> f64 {
+    counts.get(&(kind, state)).copied().unwrap_or(0) as f64
+}
+
+/// Writes the metrics of Kafka's `GroupMetadataManager`, which count only classic groups.
+fn write_manager_metrics(page: &mut Page, counts: &GroupCounts, offsets: usize) {
+    let mut write = |name: &str, value: f64| {
+        page.value(("kafka.coordinator.group", "GroupMetadataManager", name), value);
+    };
+    let classic_groups = |state: &'static str| count_of(counts, "classic", state);
+    write("NumOffsets", offsets as f64);
+    write(
+        "NumGroups",
+        CLASSIC_STATES.iter().copied().map(classic_groups).sum(),
+    );
+    for &state in CLASSIC_STATES {
+        write(&format!("NumGroups{state}"), classic_groups(state));
+    }
+}
+
+/// Writes the number of groups of each type, and then for each type the number in each state.
+fn write_group_counts(page: &mut Page, counts: &GroupCounts) {
+    let mut totals: Vec<(&str, f64)> = Vec::new();
+    for &(kind, states) in STATES {
+        totals.push((
+            kind,
+            states.iter().map(|&state| count_of(counts, kind, state)).sum(),
+        ));
+    }
+    write_gauge(page, "group-count", "protocol", &totals);
+    for &(kind, states) in STATES {
+        let by_state = Vec::from_iter(states.iter().map(|&state| (state, count_of(counts, kind, state))));
+        write_gauge(page, &format!("{kind}-group-count"), "state", &by_state);
+    }
+}
+
+/// Writes a gauge with one label. Each of `counts` is a value of that label with its count.
+fn write_gauge(page: &mut Page, name: &str, label: &str, counts: &[(&str, f64)]) {
+    let labelled = Vec::from_iter(counts.iter().map(|&(value, count)| ([(label, value)], count)));
+    let samples = labelled.iter().map(|(labels, count)| (&labels[..], *count));
+    page.gauge(("kafka.server", "group-coordinator-metrics", name), samples);
+}
+
 impl GroupCoordinatorService {
     /// Blocks until the shards have answered, so it must not be called from a task.
     pub(crate) fn collect_metrics(&self, page: &mut Page) {
-        let (counts, offsets) = self.executor.block_on(self.count_groups());
-        let count =
-            |kind: &'static str, state: &'static str| counts.get(&(kind, state)).copied().unwrap_or(0) as f64;
-        let write_of_manager = |name: &str, count: f64, page: &mut Page| {
-            page.value(
-                (
-                    "kafka.coordinator.group",
-                    "GroupMetadataManager",
-                    &format!("Num{name}"),
-                ),
-                count,
-            );
-        };
-        write_of_manager("Offsets", offsets as f64, page);
-        write_of_manager(
-            "Groups",
-            CLASSIC_STATES.iter().map(|state| count("classic", state)).sum(),
-            page,
-        );
-        for state in CLASSIC_STATES {
-            write_of_manager(&format!("Groups{state}"), count("classic", state), page);
-        }
-        let mut write = |name: &str, samples: Vec<(Vec<(&str, &str)>, f64)>| {
-            let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
-            page.gauge(("kafka.server", "group-coordinator-metrics", name), samples);
-        };
-        let totals = STATES.iter().map(|&(kind, states)| {
-            (
-                vec![("protocol", kind)],
-                states.iter().map(|state| count(kind, state)).sum(),
-            )
-        });
-        write("group-count", totals.collect());
-        for &(kind, states) in STATES {
-            let by_state = states
-                .iter()
-                .map(|&state| (vec![("state", state)], count(kind, state)));
-            write(&format!("{kind}-group-count"), by_state.collect());
-        }
+        let (counts, offsets) = self.executor.block_on(self.count_groups_and_offsets());
+        write_manager_metrics(page, &counts, offsets);
+        write_group_counts(page, &counts);
+        self.write_counters(page);
+    }
+
+    fn write_counters(&self, page: &mut Page) {
         let streams = &self.streams_counters;
         for (name, counter) in [
             ("share-group-rebalance", &self.share.rebalances),
@@ -113,7 +127,8 @@ impl GroupCoordinatorService {
                 &streams.descriptions_read,
             ),
         ] {
-            let sample = (&[][..], counter.load(Relaxed) as f64);
+            let no_labels: &[(&str, &str)] = &[];
+            let sample = (no_labels, counter.load(Relaxed) as f64);
             page.counter(("kafka.server", "group-coordinator-metrics", name), [sample]);
         }
     }
@@ -125,25 +140,26 @@ impl GroupCoordinatorService {
             let read = self
                 .runtime
                 .read(partition, move |shard, _| shard.restless_groups(now_ms));
-            tokio::time::timeout(patience, read)
+            timeout(patience, read)
         });
-        let answers = join_all(Vec::from_iter(asked)).await;
-        for (since_ms, kind) in answers.into_iter().flatten().flatten().flatten() {
-            list.add_by_wall_clock(Some(since_ms), kind);
+        for answer in join_all(Vec::from_iter(asked)).await {
+            let Ok(Ok(groups)) = answer else { continue };
+            for (since_ms, kind) in groups {
+                list.add_by_wall_clock(Some(since_ms), kind);
+            }
         }
     }
 
-    /// Also returns the number of committed offsets.
-    async fn count_groups(&self) -> (GroupCounts, usize) {
-        let (mut counts, deadline) = (GroupCounts::new(), tokio::time::Instant::now() + SHARDS_TIMEOUT);
-        let mut offsets = 0;
+    async fn count_groups_and_offsets(&self) -> (GroupCounts, usize) {
+        let deadline = Instant::now() + SHARDS_TIMEOUT;
+        let (mut counts, mut offsets) = (GroupCounts::new(), 0);
         for partition in self.runtime.partition_ids() {
             let read = self.runtime.read(partition, |shard, _| {
                 (shard.count_groups(), shard.offsets.count())
             });
-            if let Ok(Ok((found, offsets_of_shard))) = tokio::time::timeout_at(deadline, read).await {
+            if let Ok(Ok((counts_of_shard, offsets_of_shard))) = timeout_at(deadline, read).await {
                 offsets += offsets_of_shard;
-                for (key, count) in found {
+                for (key, count) in counts_of_shard {
                     *counts.entry(key).or_default() += count;
                 }
             }
@@ -151,8 +167,8 @@ impl GroupCoordinatorService {
         (counts, offsets)
     }
 
-    /// Returns each shard that answers, with its number of offsets. All are asked at once, so that one that
-    /// hangs does not use up the time of the others.
+    /// Returns the partition of each shard that answers, with its number of offsets. All are asked at once,
+    /// so that one that hangs does not use up the time of the others.
     async fn responsive_shards(&self) -> Vec<(i32, usize)> {
         let asked = self
             .runtime
@@ -160,10 +176,10 @@ impl GroupCoordinatorService {
             .into_iter()
             .map(|partition| async move {
                 let read = self.runtime.read(partition, |shard, _| shard.offsets.count());
-                Some((
-                    partition,
-                    tokio::time::timeout(SHARDS_TIMEOUT, read).await.ok()?.ok()?,
-                ))
+                match timeout(SHARDS_TIMEOUT, read).await {
+                    Ok(Ok(count)) => Some((partition, count)),
+                    _ => None,
+                }
             });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -174,32 +190,47 @@ impl GroupCoordinatorService {
         self.executor.block_on(async {
             let (mut all, mut unread) = (Vec::new(), 0);
             let responsive = self.responsive_shards().await;
-            let deadline = tokio::time::Instant::now() + SHARDS_TIMEOUT;
-            // Each shard is read in slices, each of which begins after the `last` key of the one before.
-            for (partition, mut total) in responsive {
-                let (before, mut last) = (all.len(), None);
-                loop {
-                    let (after, wanted) = (last.take(), OFFSETS_AT_ONCE.min(limit - all.len()));
-                    let read = self.runtime.read(partition, move |shard, _| {
-                        (
-                            shard.offsets.positions_after(after, wanted),
-                            shard.offsets.count(),
-                        )
-                    });
-                    let Ok(Ok((slice, count))) = tokio::time::timeout_at(deadline, read).await else {
-                        break;
-                    };
-                    // Only after a full slice can there be more to read, so `last` is `None` after a shorter
-                    // one.
-                    (last, total) = (slice.get(OFFSETS_AT_ONCE - 1).map(|(key, _)| key.clone()), count);
-                    all.extend(slice);
-                    if last.is_none() {
-                        break;
-                    }
-                }
-                unread += total.saturating_sub(all.len() - before);
+            let deadline = Instant::now() + SHARDS_TIMEOUT;
+            for (partition, earlier_count) in responsive {
+                let (offsets, latest_count) = self.read_offsets(partition, limit - all.len(), deadline).await;
+                unread += latest_count
+                    .unwrap_or(earlier_count)
+                    .saturating_sub(offsets.len());
+                all.extend(offsets);
             }
             (all, unread)
         })
+    }
+
+    /// Reads at most `limit` offsets of one shard, in slices, until `deadline`. Also returns how many offsets
+    /// the shard had at the last slice, or `None` if no slice was read.
+    async fn read_offsets(
+        &self,
+        partition: i32,
+        limit: usize,
+        deadline: Instant,
+    ) -> (Vec<(OffsetKey, i64)>, Option<usize>) {
+        let mut offsets: Vec<(OffsetKey, i64)> = Vec::new();
+        let mut latest_count = None;
+        loop {
+            let last_key = offsets.last().map(|(key, _)| key.clone());
+            let wanted = OFFSETS_AT_ONCE.min(limit - offsets.len());
+            let read = self.runtime.read(partition, move |shard, _| {
+                (
+                    shard.offsets.positions_after(last_key, wanted),
+                    shard.offsets.count(),
+                )
+            });
+            let Ok(Ok((slice, count))) = timeout_at(deadline, read).await else {
+                break;
+            };
+            latest_count = Some(count);
+            let is_last_slice = slice.len() < OFFSETS_AT_ONCE;
+            offsets.extend(slice);
+            if is_last_slice {
+                break;
+            }
+        }
+        (offsets, latest_count)
     }
 }

@@ -3,7 +3,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `service` | the async entry: finds a group's partition and runs an operation on its shard |
-//! | `offloading` | runs large assignments outside the shard's turn |
+//! | `offloading` | runs large assignments on another thread, so that they do not hold up the shard |
 //! | `shard/` | the state of one partition: its groups, replay, undo, timers; listing and deleting |
 //! | `kind` | the interface between the shard and each kind of group |
 //! | `membership/` | epochs, targets and deadlines, which all kinds but the classic one have |
@@ -64,7 +64,7 @@ fn owned_bytes(bytes: &Bytes) -> Bytes {
 /// For each name (of a protocol, an assignor or a pattern), the number of members that use it.
 pub type NameCounts = BTreeMap<StrBytes, usize>;
 
-/// Counts one member more or less for each of the names. A name without members is removed.
+/// Counts one member more (if `add`) or one less for each of the names. A name without members is removed.
 pub fn count_names<'a>(counts: &mut NameCounts, names: impl IntoIterator<Item = &'a StrBytes>, add: bool) {
     for name in names {
         let count = counts.entry(name.clone()).or_default();
@@ -75,10 +75,11 @@ pub fn count_names<'a>(counts: &mut NameCounts, names: impl IntoIterator<Item = 
     }
 }
 
-/// Returns the name with the most votes. Kafka breaks a tie by the iteration order of a Java `HashMap`.
+/// Returns the name with the most votes. Kafka breaks a tie by the iteration order of a Java `HashMap`, so
+/// among equals the name wins that such a map would put into its lowest bucket.
 pub fn most_voted(votes: impl ExactSizeIterator<Item = (StrBytes, usize)>) -> Option<StrBytes> {
-    let names = votes.len();
-    let bucket = |name: &str| bucket_of(java_hash(name), names, DEFAULT_CAPACITY);
+    let name_count = votes.len();
+    let bucket = |name: &str| bucket_of(java_hash(name), name_count, DEFAULT_CAPACITY);
     let winner = votes.min_by_key(|(name, count)| (std::cmp::Reverse(*count), bucket(name)));
     winner.map(|(name, _)| name)
 }

@@ -4,9 +4,12 @@
 //! `AssignorSlot`. The job runs on the pool, and the next *attempt* at the operation finds its result in that
 //! slot. The result is used only if the group has not changed in between.
 //!
-//! Other heartbeats of the group wait in line meanwhile, or each join would make the result stale. Clients
-//! therefore get the responses of Kafka 4.4, whose `*.assignor.offload.enable` settings have no effect yet.
-//! The deadlines of members run on, so the wait counts against a session as a delay in the network does.
+//! If other heartbeats of the group ran meanwhile, each join would make the result stale. So they wait in the
+//! group's *line*: a semaphore with one permit, which the request with the job holds. That wait counts
+//! against a member's session, as a delay in the network does.
+//!
+//! A heartbeat is thus answered only after its assignment is computed, as in Kafka 4.4, whose
+//! `*.assignor.offload.enable` settings have no effect yet.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -24,31 +27,30 @@ use crate::protocol::StrBytes;
 /// attempts, the shard runs the assignor itself (`AssignorSlot::Inline`), so that the request ends.
 const REPEATABLE_ATTEMPTS: usize = 4;
 
-/// The first place in a group's line, which is a semaphore with one permit. It is `None` without a line.
-type Head = Option<OwnedSemaphorePermit>;
-
 /// One attempt at an operation that may run an assignor.
 pub struct Attempt {
     slot: AssignorSlot,
-    head: Head,
-    /// Hands the job back, together with the place, if the operation has failed for want of its result.
-    wanted: oneshot::Sender<(AssignorJob, Head)>,
+    /// The permit of the group's line. It is `None` if the group had no line when the request arrived.
+    permit: Option<OwnedSemaphorePermit>,
+    /// Hands the job back, together with the permit, if the operation has failed for want of its result.
+    job_sender: oneshot::Sender<(AssignorJob, Option<OwnedSemaphorePermit>)>,
 }
 
 impl Attempt {
-    /// The line moves on when the operation has run, without waiting for its records to be committed.
+    /// Unless the operation leaves a job, the permit is dropped here. So the line moves on without waiting
+    /// for the operation's records to be committed.
     pub fn run<T>(self, shard: &mut GroupShard, operation: impl FnOnce(&mut GroupShard) -> T) -> T {
         shard.assignor_slot = self.slot;
         let result = operation(shard);
         if let AssignorSlot::Wanted(job) = std::mem::take(&mut shard.assignor_slot) {
             // The client may have disconnected.
-            let _ = self.wanted.send((job, self.head));
+            let _ = self.job_sender.send((job, self.permit));
         }
         result
     }
 }
 
-/// A line for each group whose assignor runs. It lasts while a request is in it.
+/// The line of each group whose assignor runs, by group id. A line lasts while a request is in it.
 #[derive(Default)]
 pub struct AssignorLines(Mutex<HashMap<StrBytes, Weak<Semaphore>>>);
 
@@ -60,43 +62,55 @@ impl AssignorLines {
         write: impl Fn(Attempt) -> F,
     ) -> T {
         let line = self.0.lock().get(group_id).and_then(Weak::upgrade);
-        let mut head = match line {
+        let mut permit = match line {
             Some(line) => line.acquire_owned().await.ok(),
             None => None,
         };
-        // `finished` is the result of this request's last job.
-        let (mut finished, mut attempts) = (None, 0);
+        let mut job_result = None;
+        let mut attempts = 0;
         loop {
             attempts += 1;
             let slot = match attempts <= REPEATABLE_ATTEMPTS {
-                true => AssignorSlot::Repeatable(finished.take()),
+                true => AssignorSlot::Repeatable(job_result.take()),
                 false => AssignorSlot::Inline,
             };
-            let (wanted, mut receiver) = oneshot::channel();
-            let response = write(Attempt { slot, head, wanted }).await;
-            let Ok((job, held)) = receiver.try_recv() else {
+            let (job_sender, mut job_receiver) = oneshot::channel();
+            let response = write(Attempt {
+                slot,
+                permit,
+                job_sender,
+            })
+            .await;
+            let Ok((job, returned_permit)) = job_receiver.try_recv() else {
                 return response;
             };
-            // The attempt needs a job. Only the request at the head of the line may run one.
-            let line = self.line_of(group_id);
-            let Some(held) = held.or_else(|| line.clone().try_acquire_owned().ok()) else {
+            // The attempt needs a job. Only the request with the permit may run one.
+            let line = self.line_or_new(group_id);
+            let own_permit = returned_permit.or_else(|| line.clone().try_acquire_owned().ok());
+            let Some(own_permit) = own_permit else {
                 // The request ahead is about to change the group, so this job is stale already.
-                head = line.acquire_owned().await.ok();
+                permit = line.acquire_owned().await.ok();
                 continue;
             };
-            // The job keeps the place, so a group never has two jobs, even if its clients disconnect.
-            (finished, head) = threads::spawn_blocking(move || (job(), held)).await.ok().unzip();
+            // The job takes the permit along, so a group never has two jobs, even if its clients disconnect.
+            (job_result, permit) = match threads::spawn_blocking(move || (job(), own_permit)).await {
+                Ok((finished, own_permit)) => (Some(finished), Some(own_permit)),
+                // The job has panicked or was cancelled, and its permit is gone with it.
+                Err(_) => (None, None),
+            };
         }
     }
 
-    fn line_of(&self, group_id: &StrBytes) -> Arc<Semaphore> {
+    fn line_or_new(&self, group_id: &StrBytes) -> Arc<Semaphore> {
         let mut lines = self.0.lock();
-        lines.get(group_id).and_then(Weak::upgrade).unwrap_or_else(|| {
-            lines.retain(|_, line| line.strong_count() > 0);
-            let line = Arc::new(Semaphore::new(1));
-            lines.insert(owned(group_id), Arc::downgrade(&line));
-            line
-        })
+        if let Some(line) = lines.get(group_id).and_then(Weak::upgrade) {
+            return line;
+        }
+        // This is also when the entries of lines that have ended are removed.
+        lines.retain(|_, line| line.strong_count() > 0);
+        let line = Arc::new(Semaphore::new(1));
+        lines.insert(owned(group_id), Arc::downgrade(&line));
+        line
     }
 }
 

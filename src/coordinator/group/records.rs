@@ -27,6 +27,9 @@ const OFFSET_COMMIT_VALUE_VERSION: i16 = 4;
 /// The only version with an expire timestamp, for commits that name their retention (OffsetCommit 2 to 4).
 const OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY: i16 = 1;
 
+/// What a record has in place of a timestamp that is not set.
+const NO_TIMESTAMP: i64 = -1;
+
 impl GroupRecord {
     /// For the records that have only version 0, which are all but those of classic groups and of offsets.
     pub fn new(key: impl Into<GroupRecordKey>, value: impl Into<GroupRecordValue>) -> Self {
@@ -45,7 +48,7 @@ impl GroupRecord {
 
     pub fn offset_commit(key: &OffsetKey, value: OffsetCommitValue) -> Self {
         let version = match value.expire_timestamp {
-            -1 => OFFSET_COMMIT_VALUE_VERSION,
+            NO_TIMESTAMP => OFFSET_COMMIT_VALUE_VERSION,
             _ => OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY,
         };
         Self {
@@ -83,7 +86,7 @@ impl GroupRecord {
             generation: group.generation_id(),
             protocol,
             leader: group.leader_id().cloned(),
-            current_state_timestamp: group.current_state_timestamp_ms().unwrap_or(-1),
+            current_state_timestamp: group.current_state_timestamp_ms().unwrap_or(NO_TIMESTAMP),
             members,
             ..Default::default()
         };
@@ -106,7 +109,9 @@ impl GroupRecord {
 /// True for the records of share groups and streams groups. The early access releases of these groups wrote
 /// other fields under the same version, so a value that cannot be read is skipped.
 pub fn had_early_access(key: &GroupRecordKey) -> bool {
-    matches!(key.record_type(), 10..=15 | 17..=23)
+    let is_of_share_group = matches!(key.record_type(), 10..=15);
+    let is_of_streams_group = matches!(key.record_type(), 17..=23);
+    is_of_share_group || is_of_streams_group
 }
 
 fn group_metadata_key(group_id: &StrBytes) -> GroupMetadataKey {
@@ -124,6 +129,7 @@ fn offset_commit_key(key: &OffsetKey) -> OffsetCommitKey {
 }
 
 impl OffsetAndMetadata {
+    /// Returns `None` if the value is no offset commit. `record_offset` is the record's place in the log.
     pub fn from_record(record_offset: i64, value: &GroupRecordValue) -> Option<Self> {
         match value {
             GroupRecordValue::OffsetCommit(value) => Some(Self {
@@ -132,7 +138,8 @@ impl OffsetAndMetadata {
                 leader_epoch: value.leader_epoch,
                 metadata: owned(&value.metadata),
                 commit_timestamp_ms: value.commit_timestamp,
-                expire_timestamp_ms: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
+                expire_timestamp_ms: (value.expire_timestamp != NO_TIMESTAMP)
+                    .then_some(value.expire_timestamp),
                 topic_id: value.topic_id,
             }),
             GroupRecordValue::LegacyOffsetCommit(value) => Some(Self {

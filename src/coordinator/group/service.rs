@@ -5,7 +5,7 @@
 //!
 //! A *shard* holds the groups of one partition of `__consumer_offsets`, and runs one operation at a time. A
 //! JoinGroup or SyncGroup is *parked* there under a token, until a later operation answers it. A parameter
-//! `knows_x` says that the request's version is new enough to be told x.
+//! such as `knows_member_epochs` says that the request's version is new enough for what the name mentions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +44,9 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
+/// At most this many partitions of `__consumer_offsets` are loaded at the same time.
+const LOADS_AT_ONCE: usize = 4;
+
 pub struct GroupCoordinatorService {
     node_id: i32,
     pub(super) streams_counters: StreamsCounters,
@@ -55,6 +58,7 @@ pub struct GroupCoordinatorService {
     /// assign wait in line here.
     assignor_lines: AssignorLines,
     pub(super) executor: Handle,
+    /// What the service keeps for share groups, outside the shards.
     pub(super) share: ShareGroupWork,
 }
 
@@ -73,11 +77,12 @@ impl GroupCoordinatorService {
             topic: GROUP_METADATA_TOPIC.into(),
             append: AppendConfig {
                 compression: config.offsets_topic_compression,
+                // Kafka's group coordinator writes this into every batch.
                 base_sequence: 0,
                 write_timeout_ms: i64::from(config.offsets_commit_timeout_ms),
             },
             load_buffer_bytes: config.offsets_load_buffer_size,
-            loads_at_once: 4,
+            loads_at_once: LOADS_AT_ONCE,
         };
         let shard_config = config.clone();
         let new_shard = move |_, _| GroupShard::new(shard_config.clone());
@@ -154,26 +159,28 @@ impl GroupCoordinatorService {
     }
 
     pub async fn join_group(&self, client: JoiningClient, request: JoinGroupRequest) -> JoinGroupResponse {
-        let error = |error: ErrorCode| {
+        let refused = |error: ErrorCode| {
             JoinGroupResponse::default()
                 .with_member_id(request.member_id.clone())
                 .with_error_code(error.code())
         };
         if request.group_id.is_empty() {
-            return error(ErrorCode::InvalidGroupId);
+            return refused(ErrorCode::InvalidGroupId);
         }
-        let sessions = self.config.group_min_session_timeout_ms..=self.config.group_max_session_timeout_ms;
-        if !sessions.contains(&request.session_timeout_ms) {
-            return error(ErrorCode::InvalidSessionTimeout);
+        let allowed_ms = self.config.group_min_session_timeout_ms..=self.config.group_max_session_timeout_ms;
+        if !allowed_ms.contains(&request.session_timeout_ms) {
+            return refused(ErrorCode::InvalidSessionTimeout);
         }
         let partition = self.partition_for(&request.group_id);
-        let join = Arc::new((client, request));
-        // A member of the classic protocol may join a consumer group, whose assignor then runs.
-        let joined = self.assignor_lines.run(&join.1.group_id, |attempt| {
-            let join = join.clone();
+        // A member of the classic protocol may join a consumer group, whose assignor then runs. So as in
+        // `write_assigning`, there may be several attempts, which share the client and the request.
+        let shared = Arc::new((client, request));
+        let (_, request) = &*shared;
+        let joined = self.assignor_lines.run(&request.group_id, |attempt| {
+            let shared = shared.clone();
             self.runtime
                 .write_parked(partition, move |shard, context, token| {
-                    let (client, request) = &*join;
+                    let (client, request) = &*shared;
                     let join = ParkedJoin {
                         client,
                         request,
@@ -212,6 +219,7 @@ impl GroupCoordinatorService {
             let sender = MemberClaim::new(&request.member_id, instance_id, request.generation_id);
             Ok(shard.heartbeat(context, &request.group_id, sender))
         });
+        // The shard answers with an error code, so `Ok` can hold an error too.
         match result.await {
             // As in Kafka, members are not disturbed while their group loads.
             Ok(ErrorCode::None) | Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
@@ -225,7 +233,7 @@ impl GroupCoordinatorService {
             shard.leave_group(context, &request.group_id, &request.members)
         });
         match result.await {
-            // An unknown group is reported for each member.
+            // The shard gives this error for an unknown group. The response repeats it for each member.
             Err(error @ ErrorCode::UnknownMemberId) => Ok(leave_each(&members, |_| Err(error))),
             result => result,
         }
@@ -234,10 +242,11 @@ impl GroupCoordinatorService {
     pub async fn commit_offsets(
         &self,
         request: OffsetCommitRequest,
-        knows_group_id_not_found: bool,
+        knows_member_epochs: bool,
     ) -> Result<OffsetCommitResponse, ErrorCode> {
-        let result = self.write(request.group_id.clone(), move |shard, operation| {
-            shard.commit_offsets(operation, &request, knows_group_id_not_found)
+        // As in Kafka, offsets may be committed for the empty group id.
+        let result = self.write(request.group_id.clone(), move |shard, context| {
+            shard.commit_offsets(context, &request, knows_member_epochs)
         });
         result.await
     }
@@ -248,8 +257,8 @@ impl GroupCoordinatorService {
         guard: Option<VerificationGuard>,
         knows_member_epochs: bool,
     ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
-        let result = self.write(not_empty(&request.group_id)?, move |shard, operation| {
-            shard.commit_transactional_offsets(operation, &request, guard, knows_member_epochs)
+        let result = self.write(not_empty(&request.group_id)?, move |shard, context| {
+            shard.commit_transactional_offsets(context, &request, guard, knows_member_epochs)
         });
         result.await
     }
@@ -272,29 +281,38 @@ impl GroupCoordinatorService {
     ) -> Result<OffsetFetchResponseGroup, ErrorCode> {
         let partition = self.partition_for(&request.group_id);
         if require_stable {
-            // A write without records waits until the state that it has read is committed.
-            let result = self.runtime.write(partition, move |shard, _| {
-                shard.fetch_offsets(&request, None).map(Outcome::of)
-            });
-            let response = result.await.map_err(|error| match error.code {
-                // These would become COORDINATOR_NOT_AVAILABLE, which consumers before 3.9 do not expect
-                // here.
-                ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::NotEnoughReplicas
-                | ErrorCode::RequestTimedOut => ErrorCode::NotCoordinator,
-                code => coordinator_error(code),
-            })?;
-            // Nothing was written, so only this check shows that no other coordinator has taken over.
-            self.runtime.confirm_leadership(partition).await?;
-            return Ok(response);
+            return self.fetch_stable_offsets(partition, request).await;
         }
-        let result = self.runtime.read(partition, move |shard, committed| {
-            shard.fetch_offsets(&request, Some(committed))
+        let result = self.runtime.read(partition, move |shard, high_watermark| {
+            shard.fetch_offsets(&request, Some(high_watermark))
         });
         match result.await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) | Err(error) => Err(error.code),
         }
+    }
+
+    /// Reads the latest offsets, not those at the high watermark, and waits until they are committed.
+    async fn fetch_stable_offsets(
+        &self,
+        partition: i32,
+        request: OffsetFetchRequestGroup,
+    ) -> Result<OffsetFetchResponseGroup, ErrorCode> {
+        // A write without records waits until the state that it has read is committed.
+        let result = self.runtime.write(partition, move |shard, _| {
+            shard.fetch_offsets(&request, None).map(Outcome::of)
+        });
+        let response = result.await.map_err(|error| match error.code {
+            // `coordinator_error` would turn these into COORDINATOR_NOT_AVAILABLE, which consumers before 3.9
+            // do not expect here.
+            ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::RequestTimedOut => ErrorCode::NotCoordinator,
+            code => coordinator_error(code),
+        })?;
+        // Nothing was written, so only this check shows that no other coordinator has taken over.
+        self.runtime.confirm_leadership(partition).await?;
+        Ok(response)
     }
 
     pub async fn list_groups(
@@ -381,6 +399,7 @@ impl GroupCoordinatorService {
         by_partition
     }
 
+    /// Has every shard remove the offsets of these topics, and take the topics out of its share groups.
     fn on_topics_deleted(&self, topics: Vec<DeletedTopic>) {
         let topics = Arc::new(topics);
         for partition in self.runtime.partition_ids() {
@@ -411,12 +430,15 @@ impl MetadataPublisher for GroupCoordinatorService {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
-        let changes = delta.topics_delta().local_changes(self.node_id);
-        self.runtime.on_local_changes(&changes);
-        let topics = TopicChanges::of(delta);
+        let local_changes = delta.topics_delta().local_changes(self.node_id);
+        self.runtime.on_local_changes(&local_changes);
+        let topic_changes = TopicChanges::of(delta);
+        let topics_changed = !topic_changes.topics.is_empty();
+        let configs_changed = !delta.changed_configs().is_empty();
+        // A subscription by pattern matches only the topics that a member may describe, so ACLs matter too.
         let acls_changed = delta.previous().acls != image.acls;
-        if !topics.topics.is_empty() || !delta.changed_configs().is_empty() || acls_changed {
-            self.runtime.on_metadata_update(image, &topics);
+        if topics_changed || configs_changed || acls_changed {
+            self.runtime.on_metadata_update(image, &topic_changes);
         }
         let deleted: Vec<DeletedTopic> = delta
             .topics_delta()
@@ -436,6 +458,7 @@ pub fn random_uuid() -> Uuid {
     uuid::Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid()
 }
 
+/// Returns a copy of the group id, or refuses an empty one.
 fn not_empty(group_id: &GroupId) -> Result<GroupId, ErrorCode> {
     match group_id.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),

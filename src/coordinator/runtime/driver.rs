@@ -7,12 +7,13 @@
 //!           high watermark      end of the log
 //! ```
 //!
-//! An operation's waiter moves from `batch` to `deferred` and then, with its result, to `completions`. A
-//! failed append is reverted in the shard. A timeout is not, because the records may still be committed.
-//!
 //! A *shard* is the state machine of one partition of a coordinator's topic. A *parked* reply is one that a
 //! later operation sends, as for a JoinGroup. A *turn* is one round of the task: the events that have
 //! arrived, the timers that are due, and `settle`.
+//!
+//! What an operation leaves to do after the commit is its `CommitWaiter`. The waiter moves from `batch` to
+//! `deferred` when the batch is appended, and to `finished` when its result is known. A failed append is
+//! reverted in the shard. A timeout is not, because the records may still be committed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -32,13 +33,14 @@ use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
 use crate::record::reader::DECODED_SIZE_MAX;
-use crate::record::{BatchBuilder, BatchOptions, Compression, RECORD_BATCH_OVERHEAD};
+use crate::record::{BatchBuilder, BatchOptions, Compression, NO_PRODUCER_ID, RECORD_BATCH_OVERHEAD};
 
 /// Receives the result of a write: committed, or the reason why not.
 pub type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
+/// The response of its `Outcome` is the callback that answers the caller, or `None` if nobody waits for one.
 pub type WriteOperation<S> =
     Box<dyn FnOnce(&mut S, &OperationContext) -> Outcome<S, Option<Completion>> + Send>;
-/// Is given the shard and the committed offset.
+/// A read is given the shard and the committed offset.
 pub type ReadOperation<S> = Box<dyn FnOnce(&S, i64) + Send>;
 
 pub enum ShardEvent<S: CoordinatorShard> {
@@ -98,6 +100,7 @@ pub struct AppendConfig {
 const RECORD_OVERHEAD_MAX: usize = 32;
 /// Batches are cut here even where the topic allows more.
 const BATCH_BYTES: usize = 512 * 1024;
+/// Further timers that are due wait for the next turn, so that events and commits are handled in between.
 const TIMERS_PER_TURN: usize = 1000;
 
 pub struct ShardDriver<S: CoordinatorShard> {
@@ -111,8 +114,10 @@ pub struct ShardDriver<S: CoordinatorShard> {
     parked: HashMap<Token, oneshot::Sender<S::Reply>>,
     batch: Option<OpenBatch<S>>,
     deferred: VecDeque<AwaitingCommit<S>>,
-    completions: VecDeque<(CommitWaiter<S>, Result<(), ErrorCode>)>,
+    finished: VecDeque<(CommitWaiter<S>, Result<(), ErrorCode>)>,
+    /// The high watermark, as far as the shard has been told.
     committed: i64,
+    /// The end of the log.
     written: i64,
     /// The offset of the next record. The shard has applied all records below it.
     next: i64,
@@ -143,7 +148,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             parked: HashMap::new(),
             batch: None,
             deferred: VecDeque::new(),
-            completions: VecDeque::new(),
+            finished: VecDeque::new(),
             committed: written,
             written,
             next: written,
@@ -172,7 +177,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     pub fn start(&mut self, image: &Arc<MetadataImage>) {
         let context = self.begin_operation();
         let outcome = self.shard.on_loaded(&context, image);
-        self.apply(outcome.map(|()| None), None);
+        self.apply_without_caller(outcome);
     }
 
     pub fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
@@ -182,13 +187,14 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     pub fn handle(&mut self, event: ShardEvent<S>) {
         match event {
             ShardEvent::Write { parked, operation } => {
-                let parked = parked.map(|(token, sender)| {
+                let mut parked_token = None;
+                if let Some((token, sender)) = parked {
                     self.parked.insert(token, sender);
-                    token
-                });
+                    parked_token = Some(token);
+                }
                 let context = self.begin_operation();
                 let outcome = operation(&mut self.shard, &context);
-                self.apply(outcome, parked);
+                self.apply(outcome, parked_token);
             }
             ShardEvent::Read(operation) => operation(&self.shard, self.committed),
             ShardEvent::EndTransaction { end, answer } => self.end_transaction(end, answer),
@@ -204,7 +210,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             };
             let context = self.begin_operation();
             let outcome = self.shard.on_timer(&context, event);
-            self.apply(outcome.map(|()| None), None);
+            self.apply_without_caller(outcome);
         }
         let late = self.deferred.partition_point(|entry| entry.deadline_ms <= now_ms);
         self.complete_deferred(late, Err(ErrorCode::RequestTimedOut));
@@ -232,21 +238,24 @@ impl<S: CoordinatorShard> ShardDriver<S> {
 
     /// The monotonic time at which `on_time` should be called next.
     pub fn next_deadline_ms(&self) -> Option<i64> {
-        let waiting = self.deferred.front().map(|first| first.deadline_ms);
-        let timer = self.timers.next_deadline_ms();
-        waiting.into_iter().chain(timer).min()
+        let write_timeout = self.deferred.front().map(|first| first.deadline_ms);
+        match (write_timeout, self.timers.next_deadline_ms()) {
+            (Some(write_timeout), Some(timer)) => Some(write_timeout.min(timer)),
+            (write_timeout, timer) => write_timeout.or(timer),
+        }
     }
 
     /// Ends a turn: appends the batch and delivers the results. It repeats, since a result can cause new
     /// records.
     pub fn settle(&mut self, high_watermark: &dyn Fn() -> i64) -> Result<(), OutOfSync> {
         loop {
-            while let Some((waiting, result)) = self.completions.pop_front() {
-                self.notify(waiting, result);
+            while let Some((waiter, result)) = self.finished.pop_front() {
+                self.deliver(waiter, result);
             }
             if self.batch.is_none() {
                 break;
             }
+            // If the append fails, its waiters get the error in the next pass.
             let _ = self.flush();
             self.on_high_watermark(high_watermark());
         }
@@ -261,39 +270,40 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             self.complete(batch.waiting, Err(ErrorCode::NotCoordinator));
         }
         self.complete_deferred(self.deferred.len(), Err(ErrorCode::NotCoordinator));
-        for (waiting, result) in std::mem::take(&mut self.completions) {
-            if let Some(answer) = waiting.answer {
+        for (waiter, result) in std::mem::take(&mut self.finished) {
+            if let Some(answer) = waiter.answer {
                 answer(result);
             }
         }
-        // The remaining parked replies are dropped, which has the same effect.
+        // The remaining parked replies are dropped with `self`, so their callers return NOT_COORDINATOR too.
     }
 
+    /// Gives the result to the waiters of the oldest `count` entries of `deferred`.
     fn complete_deferred(&mut self, count: usize, result: Result<(), ErrorCode>) {
         let waiters = self.deferred.drain(..count).flat_map(|entry| entry.waiting);
-        self.completions.extend(waiters.map(|waiter| (waiter, result)));
+        self.finished.extend(waiters.map(|waiter| (waiter, result)));
     }
 
     fn complete(&mut self, waiting: Vec<CommitWaiter<S>>, result: Result<(), ErrorCode>) {
-        self.completions
-            .extend(waiting.into_iter().map(|waiting| (waiting, result)));
+        self.finished
+            .extend(waiting.into_iter().map(|waiter| (waiter, result)));
     }
 
-    fn notify(&mut self, waiting: CommitWaiter<S>, result: Result<(), ErrorCode>) {
-        if let Some(pending) = waiting.pending {
+    fn deliver(&mut self, waiter: CommitWaiter<S>, result: Result<(), ErrorCode>) {
+        if let Some(pending) = waiter.pending {
             let context = self.begin_operation();
             let outcome = self.shard.on_appended(&context, pending, result);
-            self.apply(outcome.map(|()| None), None);
+            self.apply_without_caller(outcome);
         }
-        if let Some(answer) = waiting.answer {
+        if let Some(answer) = waiter.answer {
             answer(result);
         }
         if result.is_err() {
-            self.forget_parked(waiting.parked);
+            self.forget_parked(waiter.parked);
         }
     }
 
-    /// Dropping the reply makes the caller return the error of the failed operation.
+    /// Drops a parked reply. The request that waits for it then returns the error of its operation instead.
     fn forget_parked(&mut self, parked: Option<Token>) {
         if let Some(token) = parked {
             self.parked.remove(&token);
@@ -322,35 +332,40 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         }
     }
 
+    /// For an operation that no request has started, such as a timer. It has no response or parked reply.
+    fn apply_without_caller(&mut self, outcome: Outcome<S, ()>) {
+        self.apply(outcome.map(|()| None), None);
+    }
+
     /// Runs an operation's effects at once, and adds its records to the batch.
     fn apply(&mut self, outcome: Outcome<S, Option<Completion>>, parked: Option<Token>) {
         self.run_effects(outcome.effects);
-        let waiting = CommitWaiter {
+        let waiter = CommitWaiter {
             pending: outcome.pending,
             answer: outcome.response,
             parked,
         };
         if outcome.records.is_empty() {
-            self.wait_for_earlier_records(waiting);
+            self.wait_for_earlier_records(waiter);
             return;
         }
         let is_transactional = outcome.transaction.is_some();
-        let gathered = self.add_to_batch(
+        let added = self.add_to_batch(
             outcome.records,
             outcome.replay,
             outcome.atomic,
             outcome.transaction,
         );
-        if let Err(error) = gathered {
-            // This undoes the changes that the operation made directly.
+        if let Err(error) = added {
+            // An operation may have changed the shard itself, instead of by replay. That is undone here.
             let effects = self.shard.revert(self.next);
             self.run_effects(effects);
-            self.completions.push_back((waiting, Err(error)));
+            self.finished.push_back((waiter, Err(error)));
             return;
         }
         match &mut self.batch {
-            Some(batch) => batch.waiting.push(waiting),
-            None => self.completions.push_back((waiting, Ok(()))),
+            Some(batch) => batch.waiting.push(waiter),
+            None => self.finished.push_back((waiter, Ok(()))),
         }
         if is_transactional {
             // The log may refuse this producer, so no other operation may share the batch.
@@ -359,18 +374,18 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     }
 
     /// An operation without records may have read uncommitted state, so it waits too.
-    fn wait_for_earlier_records(&mut self, waiting: CommitWaiter<S>) {
-        if waiting.pending.is_none() && waiting.answer.is_none() {
+    fn wait_for_earlier_records(&mut self, waiter: CommitWaiter<S>) {
+        if waiter.pending.is_none() && waiter.answer.is_none() {
             // Nobody waits: the operation was a timer, or it was refused and has already responded.
-            self.forget_parked(waiting.parked);
+            self.forget_parked(waiter.parked);
             return;
         }
         if let Some(batch) = &mut self.batch {
-            batch.waiting.push(waiting);
+            batch.waiting.push(waiter);
         } else if self.committed < self.written {
-            self.defer(vec![waiting]);
+            self.defer(vec![waiter]);
         } else {
-            self.completions.push_back((waiting, Ok(())));
+            self.finished.push_back((waiter, Ok(())));
         }
     }
 
@@ -384,6 +399,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         });
     }
 
+    /// Fails if the batch would be too large to append, or to load again.
     fn build_batch(&self, records: &[EncodedRecord], options: BatchOptions) -> Result<Bytes, ErrorCode> {
         let (partition, now_ms) = (&self.topic_partition, self.clock.now_ms());
         // A load refuses to decompress a record above this size, so such a record must never be written.
@@ -421,46 +437,68 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             tracing::error!(partition = %self.topic_partition, %error, "a record cannot be encoded");
             ErrorCode::UnknownServerError
         })?;
-        let bytes_max = self.log.max_message_bytes(&self.topic_partition);
-        let size: usize = encoded.iter().map(size_of_record).sum();
-        // Records that fit into one batch stay together, even if they need not.
-        let atomic = atomic || transaction.is_some() || RECORD_BATCH_OVERHEAD + size <= bytes_max;
-        let options = options(&self.config, transaction);
-        for together in encoded.chunks(if atomic { encoded.len().max(1) } else { 1 }) {
-            // Records that are too large are refused before they are applied, or they would fail the others
-            // in their batch. Compression may make them fit, so the batch is built on trial.
-            if RECORD_BATCH_OVERHEAD + together.iter().map(size_of_record).sum::<usize>() > bytes_max {
-                self.build_batch(together, options)?;
+        let max_message_bytes = self.log.max_message_bytes(&self.topic_partition);
+        let total_size: usize = encoded.iter().map(size_of_record).sum();
+        let fit_in_one_batch = RECORD_BATCH_OVERHEAD + total_size <= max_message_bytes;
+        let stay_together = atomic || transaction.is_some() || fit_in_one_batch;
+        let options = batch_options(&self.config, transaction);
+        if stay_together {
+            self.check_size(&encoded, max_message_bytes, options)?;
+        } else {
+            for record in &encoded {
+                self.check_size(std::slice::from_ref(record), max_message_bytes, options)?;
             }
         }
-        let max = bytes_max.min(BATCH_BYTES);
+
+        let batch_size_max = max_message_bytes.min(BATCH_BYTES);
         if transaction.is_some() {
+            // This keeps earlier records out of the transaction's batch. `apply` keeps later ones out.
             self.flush()?;
         }
-        if atomic {
-            self.make_room(size, max)?;
+        if stay_together {
+            self.make_room(total_size, batch_size_max)?;
         }
-        for (record, pair) in records.into_iter().zip(encoded) {
-            let size = size_of_record(&pair);
-            if !atomic {
-                self.make_room(size, max)?;
+        let producer_id = transaction.map_or(NO_PRODUCER_ID, |transaction| transaction.producer.producer_id);
+        for (record, encoded) in records.into_iter().zip(encoded) {
+            if !stay_together {
+                self.make_room(size_of_record(&encoded), batch_size_max)?;
             }
             if replay {
-                let producer_id = transaction.map_or(-1, |transaction| transaction.producer.producer_id);
                 self.shard.replay(self.next, producer_id, record);
             }
-            let batch = self.batch.get_or_insert_with(|| OpenBatch {
-                base_offset: self.next,
-                transaction,
-                records: Vec::new(),
-                size: RECORD_BATCH_OVERHEAD,
-                waiting: Vec::new(),
-            });
-            batch.records.push(pair);
-            batch.size += size;
-            self.next += 1;
+            self.push_record(encoded, transaction);
         }
         Ok(())
+    }
+
+    /// Refuses records that are too large for a batch of their own. This must precede their replay, or they
+    /// would fail the other operations in their batch.
+    fn check_size(
+        &self,
+        records: &[EncodedRecord],
+        max_message_bytes: usize,
+        options: BatchOptions,
+    ) -> Result<(), ErrorCode> {
+        let size: usize = records.iter().map(size_of_record).sum();
+        if RECORD_BATCH_OVERHEAD + size > max_message_bytes {
+            // Compression may still make them fit, so the batch is built on trial.
+            self.build_batch(records, options)?;
+        }
+        Ok(())
+    }
+
+    /// Opens a batch if none is open.
+    fn push_record(&mut self, record: EncodedRecord, transaction: Option<TransactionalAppend>) {
+        let batch = self.batch.get_or_insert_with(|| OpenBatch {
+            base_offset: self.next,
+            transaction,
+            records: Vec::new(),
+            size: RECORD_BATCH_OVERHEAD,
+            waiting: Vec::new(),
+        });
+        batch.size += size_of_record(&record);
+        batch.records.push(record);
+        self.next += 1;
     }
 
     /// Appends the batch if `size` more bytes would not fit.
@@ -481,7 +519,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             guard: batch.transaction.and_then(|transaction| transaction.guard),
             ..Default::default()
         };
-        let options = options(&self.config, batch.transaction);
+        let options = batch_options(&self.config, batch.transaction);
         let built = self.build_batch(&batch.records, options);
         let appended = built.and_then(|bytes| self.append(bytes, check, self.next));
         if appended.is_ok() {
@@ -521,7 +559,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
 
     /// Appends the open batch and then a transaction marker, and applies the marker.
     fn end_transaction(&mut self, end: TransactionEnd, answer: Completion) {
-        let waiting = CommitWaiter {
+        let waiter = CommitWaiter {
             pending: None,
             answer: Some(answer),
             parked: None,
@@ -532,16 +570,16 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             ..Default::default()
         };
         let marker = marker_batch(end, self.clock.now_ms());
-        match marker.and_then(|batch| self.append(batch, check, self.next + 1)) {
+        let end_after_marker = self.next + 1;
+        match marker.and_then(|batch| self.append(batch, check, end_after_marker)) {
             Ok(()) => {
                 let producer_id = end.producer.producer_id;
                 self.shard
                     .replay_end_transaction_marker(self.next, producer_id, end.committed);
-                self.next += 1;
-                self.defer(vec![waiting]);
+                self.next = end_after_marker;
+                self.defer(vec![waiter]);
             }
-
-            Err(error) => self.complete(vec![waiting], Err(error)),
+            Err(error) => self.complete(vec![waiter], Err(error)),
         }
     }
 }
@@ -572,7 +610,7 @@ fn size_of_record((key, value): &EncodedRecord) -> usize {
     RECORD_OVERHEAD_MAX + key.len() + value.as_ref().map_or(0, Bytes::len)
 }
 
-fn options(config: &AppendConfig, transaction: Option<TransactionalAppend>) -> BatchOptions {
+fn batch_options(config: &AppendConfig, transaction: Option<TransactionalAppend>) -> BatchOptions {
     let options = BatchOptions {
         compression: config.compression,
         base_sequence: config.base_sequence,

@@ -1,4 +1,4 @@
-//! Replays a partition's log into a shard.
+//! Replays a partition's log into its shard, which is the coordinator's state machine for that partition.
 
 use bytes::Bytes;
 
@@ -44,12 +44,12 @@ pub fn load<S: CoordinatorShard>(
     buffer_bytes: usize,
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<LoadResult, LoadError> {
-    let offsets = |log: &dyn PartitionLog| {
+    let offsets = || {
         log.leader_offsets(topic_partition)
             .map_err(|error| LoadError::Log(error_code(&error)))
     };
     let mut loaded = LoadResult {
-        end_offset: offsets(log)?.log_start_offset,
+        end_offset: offsets()?.log_start_offset,
         high_watermark: 0,
         records: 0,
     };
@@ -63,8 +63,9 @@ pub fn load<S: CoordinatorShard>(
         if bytes.is_empty() {
             break;
         }
-        // The commit comes first, so that the shard keeps no undo entries for committed records.
-        shard.commit(offsets(log)?.high_watermark);
+        // The shard remembers how to undo each record above the committed offset. So it is told the high
+        // watermark before the replay.
+        shard.commit(offsets()?.high_watermark);
         for batch in Batches::of_bytes(&bytes) {
             let (header, batch) = match batch {
                 Ok(batch) => batch,
@@ -73,34 +74,44 @@ pub fn load<S: CoordinatorShard>(
                 Err(error) => return Err(error.into()),
             };
             if header.is_control() {
-                if let Some(marker) = end_transaction_marker_of(&batch)? {
-                    let committed = marker.control_type == ControlRecordType::Commit;
-                    shard.replay_end_transaction_marker(header.base_offset, header.producer_id, committed);
-                }
+                replay_control_batch(shard, &header, &batch)?;
             } else {
-                let producer_id = if header.is_transactional() {
-                    header.producer_id
-                } else {
-                    NO_TRANSACTION
-                };
-                loaded.records += replay_batch(shard, &header, &batch, producer_id)?;
+                loaded.records += replay_data_batch(shard, &header, &batch)?;
             }
             loaded.end_offset = header.next_offset();
         }
     }
-    loaded.high_watermark = offsets(log)?.high_watermark.min(loaded.end_offset);
+    loaded.high_watermark = offsets()?.high_watermark.min(loaded.end_offset);
     shard.commit(loaded.high_watermark);
     Ok(loaded)
 }
 
-fn replay_batch<S: CoordinatorShard>(
+fn replay_control_batch<S: CoordinatorShard>(
     shard: &mut S,
     header: &BatchHeader,
     batch: &Bytes,
-    producer_id: i64,
+) -> Result<(), LoadError> {
+    if let Some(marker) = end_transaction_marker_of(batch)? {
+        let committed = marker.control_type == ControlRecordType::Commit;
+        shard.replay_end_transaction_marker(header.base_offset, header.producer_id, committed);
+    }
+    Ok(())
+}
+
+/// Returns the number of records.
+fn replay_data_batch<S: CoordinatorShard>(
+    shard: &mut S,
+    header: &BatchHeader,
+    batch: &Bytes,
 ) -> Result<u64, LoadError> {
-    if header.magic < 2 || header.is_compressed() || header.records_count < 0 {
-        return replay_records(shard, batch, producer_id);
+    let producer_id = if header.is_transactional() {
+        header.producer_id
+    } else {
+        NO_TRANSACTION
+    };
+    let can_parse_in_place = header.magic >= 2 && !header.is_compressed() && header.records_count >= 0;
+    if !can_parse_in_place {
+        return replay_with_reader(shard, batch, producer_id);
     }
     // There can be millions of records, so they are parsed in place.
     let mut rest = &batch[RECORD_BATCH_OVERHEAD..];
@@ -112,7 +123,7 @@ fn replay_batch<S: CoordinatorShard>(
         // `replay_raw` is the shard's fast path, which returns false for a record that must be decoded.
         if !shard.replay_raw(offset, producer_id, key, record.value) {
             let value = record.value.map(|value| batch.slice_ref(value));
-            replay_record(shard, offset, producer_id, batch.slice_ref(key), value)?;
+            decode_and_replay(shard, offset, producer_id, batch.slice_ref(key), value)?;
         }
     }
     if header.records_count > 0 && !rest.is_empty() {
@@ -121,8 +132,8 @@ fn replay_batch<S: CoordinatorShard>(
     Ok(u64::from(header.records_count.unsigned_abs()))
 }
 
-/// The slower path for batches that are compressed or of an old format.
-fn replay_records<S: CoordinatorShard>(
+/// The slower path for batches that are compressed, of an old format, or have a negative record count.
+fn replay_with_reader<S: CoordinatorShard>(
     shard: &mut S,
     batch: &Bytes,
     producer_id: i64,
@@ -134,14 +145,14 @@ fn replay_records<S: CoordinatorShard>(
         let offset = record.offset;
         let key = record.key.ok_or(LoadError::NoKey(offset))?;
         if !shard.replay_raw(offset, producer_id, &key, record.value.as_deref()) {
-            replay_record(shard, offset, producer_id, key, record.value)?;
+            decode_and_replay(shard, offset, producer_id, key, record.value)?;
         }
         count += 1;
     }
     Ok(count)
 }
 
-fn replay_record<S: CoordinatorShard>(
+fn decode_and_replay<S: CoordinatorShard>(
     shard: &mut S,
     offset: i64,
     producer_id: i64,

@@ -30,7 +30,8 @@ pub trait PartitionLog: Send + Sync + 'static {
     fn leader_offsets(&self, topic_partition: &TopicPartition) -> Result<LeaderOffsets, ReplicaError>;
     /// The leader epoch of the local replica, or an error if it does not lead.
     fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError>;
-    /// Succeeds once the followers have shown that no other leader had committed anything before this call.
+    /// Succeeds once the followers have confirmed that this replica still leads. No newer leader can then
+    /// have committed anything before this call.
     fn confirm_leadership(
         &self,
         _topic_partition: &TopicPartition,
@@ -98,8 +99,9 @@ impl PartitionLog for ReplicaLog {
     fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError> {
         let partition = self.replica_manager.get_partition(topic_partition)?;
         let leader_epoch = partition.leader_epoch();
-        // The offsets are asked for only because that fails on a follower.
-        partition.leader_offsets().map(|_| leader_epoch)
+        // This call fails on a follower. The offsets themselves are not needed.
+        partition.leader_offsets()?;
+        Ok(leader_epoch)
     }
 
     fn confirm_leadership(
@@ -152,6 +154,7 @@ pub fn error_code(error: &ReplicaError) -> ErrorCode {
         ReplicaError::FencedLeaderEpoch { .. } | ReplicaError::UnknownLeaderEpoch { .. } => {
             ErrorCode::NotLeaderOrFollower
         }
+        // `ReplicaError::code` does not translate a `LogError`, but hands it back as its `Err`.
         error => error.code().unwrap_or_else(log_error_code),
     }
 }

@@ -1,8 +1,8 @@
 //! The partitions that this node coordinates. Starts and stops a task for each as its leadership comes and
 //! goes, and hands operations to those tasks.
 //!
-//! Each task owns a *shard*: the state machine `S`, which holds what one partition of the internal topic
-//! says.
+//! Each task owns a *shard*: the state machine `S`, which is built by replaying one partition of the
+//! coordinator's internal topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +34,7 @@ pub struct RuntimeConfig {
 /// When this many operations are queued for a partition, further callers wait.
 const QUEUE_LENGTH: usize = 1024;
 
+/// Dropping the handle stops the partition's task.
 struct PartitionHandle<S: CoordinatorShard> {
     control: Arc<TaskControl>,
     events: mpsc::Sender<ShardEvent<S>>,
@@ -99,7 +100,8 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         let summary = Arc::new(LoadSummary::new(topic.clone(), self.environment.clock.clone()));
         let mut partitions = self.partitions.lock();
         for (partition, leader_epoch) in elected {
-            // The loaded state stays valid only if no other broker can have led in between.
+            // A running task is kept if no epoch was skipped, as from 5 to 6. From 5 to 7, another broker may
+            // have led in epoch 6. A new task then replaces the old one, and loads the log again.
             if let Some(handle) = partitions.get(&partition)
                 && leader_epoch <= handle.control.leader_epoch().saturating_add(1)
             {
@@ -121,6 +123,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
     }
 
     /// Stops coordinating a partition. `leader_epoch` is the next leader's, or `None` if the replica is gone.
+    /// An epoch that is not above the task's own is outdated, and is ignored.
     pub fn resign(&self, partition: i32, leader_epoch: Option<i32>) {
         let mut partitions = self.partitions.lock();
         if let Some(handle) = partitions.get(&partition)
@@ -135,7 +138,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         self.partitions.lock().keys().copied().collect()
     }
 
-    /// Those that have loaded, and serve requests.
+    /// The partitions that have loaded, and serve requests.
     pub(crate) fn active_partition_ids(&self) -> Vec<i32> {
         let partitions = self.partitions.lock();
         let active = partitions
@@ -200,21 +203,23 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         + 'static,
     ) -> Result<S::Reply, ApiError> {
         let token = self.next_token.fetch_add(1, Ordering::Relaxed);
-        let (parked, reply) = oneshot::channel();
-        let (sender, written) = oneshot::channel();
+        let (reply_sender, reply) = oneshot::channel();
+        let (write_sender, write_result) = oneshot::channel();
         let event = ShardEvent::Write {
-            parked: Some((token, parked)),
+            parked: Some((token, reply_sender)),
             operation: Box::new(move |shard, context| {
-                respond_on_commit(operation(shard, context, token), sender)
+                respond_on_commit(operation(shard, context, token), write_sender)
             }),
         };
         self.send(partition, event).await?;
         if let Ok(reply) = reply.await {
             return Ok(reply);
         }
-        // The driver drops the parked reply when the operation fails or the shard is unloaded.
-        let error = written.await.ok().and_then(Result::err);
-        Err(error.unwrap_or(ErrorCode::NotCoordinator.into()))
+        // The task has dropped the parked reply, because the operation failed or the shard was unloaded.
+        match write_result.await {
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(())) | Err(_) => Err(ErrorCode::NotCoordinator.into()),
+        }
     }
 
     /// Writes a transaction marker and applies it to the shard. Returns once the marker is committed.
@@ -245,6 +250,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         for partition in self.partition_ids() {
             match self.read(partition, operation.clone()).await {
                 Ok(found) => all.extend(found),
+                // The partition has moved away meanwhile or has failed to load, so it is left out.
                 Err(error) if error.code == ErrorCode::NotCoordinator => {}
                 Err(error) => return Err(coordinator_error(error.code)),
             }
@@ -268,7 +274,8 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
     }
 }
 
-/// Sends an operation's error at once, or its response when its records are committed.
+/// Sends an operation's error at once, or its response when its records are committed. For the latter, the
+/// response is wrapped in a `Completion`, which the task calls with the result of the write.
 fn respond_on_commit<S: CoordinatorShard, T: Send + 'static>(
     result: Result<Outcome<S, T>, ApiError>,
     sender: oneshot::Sender<Result<T, ApiError>>,

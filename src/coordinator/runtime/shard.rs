@@ -16,8 +16,8 @@ use crate::log::VerificationGuard;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::protocol::{ErrorCode, WireError};
 
-/// One step of an expiry examines at most this many entries. The next step follows when its tombstones are
-/// committed, so that requests are served in between and the undo logs stay small.
+/// A shard looks for expired entries in slices of at most this many. Requests are served between two slices,
+/// and the shard has few uncommitted tombstones that it must be able to `revert`.
 pub(crate) const EXPIRY_SLICE: usize = 1000;
 
 /// Identifies a parked reply: the response to a request that waits for a later operation, such as JoinGroup.
@@ -42,7 +42,8 @@ impl ProducerIdAndEpoch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionalAppend {
     pub producer: ProducerIdAndEpoch,
-    /// Allows the records to open the transaction on this partition. It is `None` if that is already open.
+    /// Shows the log that the transaction was verified with its coordinator (KIP-890), so that the records
+    /// may open it on this partition. The guard is `None` if the transaction is already open there.
     pub guard: Option<VerificationGuard>,
 }
 
@@ -64,6 +65,7 @@ pub struct OperationContext {
 }
 
 /// An action that the runtime takes at once, whether or not the operation's records are committed.
+/// `T` is the shard's timer event, and `R` its parked reply.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect<T, R> {
     /// Starts a timer, replacing one with the same key.
@@ -114,10 +116,10 @@ pub struct Outcome<S: CoordinatorShard, T> {
     pub atomic: bool,
     /// Set if the records are part of a producer's transaction.
     pub transaction: Option<TransactionalAppend>,
-    /// Is handed to `on_appended` when the records are committed or have failed.
+    /// The runtime hands this to `on_appended` when the records are committed or have failed.
     pub pending: Option<S::Pending>,
     pub effects: Vec<Effect<S::Timer, S::Reply>>,
-    /// Is sent when the records are committed.
+    /// The caller gets this when the records are committed.
     pub response: T,
 }
 
@@ -160,7 +162,8 @@ impl<S: CoordinatorShard, T> Outcome<S, T> {
 }
 
 impl<S: CoordinatorShard> Outcome<S, ()> {
-    /// For records that may be too many for one batch. Any first part of them must leave a valid state.
+    /// For records that may be too many for one batch. Their later batches may fail, so every prefix of the
+    /// records must leave the shard in a valid state.
     pub fn splittable(records: Vec<S::Record>) -> Self {
         Self {
             atomic: false,

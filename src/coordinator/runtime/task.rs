@@ -1,4 +1,5 @@
-//! The task that coordinates one partition: it loads the shard from the log and then runs its operations.
+//! The task that coordinates one partition. It loads the partition's state machine, the *shard*, from the log
+//! and then runs its operations.
 //!
 //! | state | lasts | operations get |
 //! | --- | --- | --- |
@@ -44,6 +45,7 @@ const LOAD_RETRY_MAX: Duration = Duration::from_secs(60);
 const LEADERSHIP_POLL: Duration = Duration::from_millis(10);
 /// How often a loaded coordinator logs that it still waits for its followers.
 const REPLICATION_WARNING: Duration = Duration::from_secs(60);
+/// How long an active task sleeps if it has no deadline and nothing wakes it.
 const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -121,7 +123,8 @@ struct CoordinatorTerm {
     control: Arc<TaskControl>,
     high_watermark: AtomicI64,
     is_lost: AtomicBool,
-    /// Set during a turn. The task reads the high watermark afterwards, so its own appends need not wake it.
+    /// True during a turn. The task reads the high watermark after each turn, so a change during the turn
+    /// need not wake it.
     is_task_awake: AtomicBool,
 }
 
@@ -155,7 +158,8 @@ impl PartitionListener for CoordinatorTerm {
     }
 }
 
-/// Logs one line for all partitions that were elected together, when the last of their tasks drops it.
+/// The tasks of partitions that were elected together share one summary. When the last of them drops it, it
+/// logs one line for all their loads.
 pub(super) struct LoadSummary {
     topic: Arc<str>,
     started_ms: i64,
@@ -207,10 +211,43 @@ pub(super) struct PartitionTask<S: CoordinatorShard> {
     pub summary: Option<Arc<LoadSummary>>,
 }
 
+/// What a task remembers of its failures since it was last active.
+struct FailureSeries {
+    last_logged: String,
+    next_panic_pause: Duration,
+}
+
+impl FailureSeries {
+    fn new() -> Self {
+        Self {
+            last_logged: String::new(),
+            next_panic_pause: LOAD_RETRY,
+        }
+    }
+
+    /// A disk that stays full is logged once, not every second.
+    fn log_unless_repeated(&mut self, partition: &TopicPartition, error: &LoadError) {
+        if self.last_logged != error.to_string() {
+            self.last_logged = error.to_string();
+            tracing::error!(%partition, %error, "the coordinator cannot be loaded");
+        }
+    }
+
+    /// Logs the panic, and returns the pause before the next load.
+    fn on_panic(&mut self, partition: &TopicPartition) -> Duration {
+        let pause = self.next_panic_pause;
+        self.next_panic_pause = (2 * pause).min(LOAD_RETRY_MAX);
+        tracing::error!(
+            %partition,
+            "the coordinator panicked, which is a bug in kavka; it is loaded again in {pause:?}"
+        );
+        pause
+    }
+}
+
 impl<S: CoordinatorShard> PartitionTask<S> {
     pub async fn run(mut self) {
-        let mut last_logged = String::new();
-        let mut panic_pause = LOAD_RETRY;
+        let mut failures = FailureSeries::new();
         while !self.control.is_stopped.load(SeqCst) {
             let leader_epoch = self.control.leader_epoch();
             let term = Arc::new(CoordinatorTerm {
@@ -220,41 +257,33 @@ impl<S: CoordinatorShard> PartitionTask<S> {
             let ended = without_panic(self.load_and_serve(leader_epoch, &term)).await;
             let listener: Arc<dyn PartitionListener> = term;
             self.environment.log.remove_listener(&self.partition, &listener);
-            if self.control.check_active().is_ok() {
-                last_logged.clear();
-                panic_pause = LOAD_RETRY;
+            let was_active = self.control.check_active().is_ok();
+            if was_active {
+                failures = FailureSeries::new();
             }
-            // The term is over or has not begun, the load has failed, or (`None`) the task has panicked.
             let (state, pause) = match ended {
+                // Nothing is broken: the replica does not lead yet or any more, or the shard is out of date.
                 Some(Ok(()) | Err(LoadError::Stopped | LoadError::Log(ErrorCode::NotLeaderOrFollower))) => {
                     (TaskState::Loading, Some(LEADERSHIP_POLL))
                 }
                 Some(Err(error)) => {
-                    // A disk that stays full is logged once, not every second.
-                    if last_logged != error.to_string() {
-                        last_logged = error.to_string();
-                        tracing::error!(partition = %self.partition, %error, "the coordinator cannot be loaded");
-                    }
+                    failures.log_unless_repeated(&self.partition, &error);
                     (TaskState::Failed, retry_after(&error))
                 }
-                None => {
-                    let pause = panic_pause;
-                    panic_pause = (2 * pause).min(LOAD_RETRY_MAX);
-                    tracing::error!(
-                        partition = %self.partition,
-                        "the coordinator panicked, which is a bug in kavka; it is loaded again in {pause:?}"
-                    );
-                    (TaskState::Failed, Some(pause))
-                }
+                // `without_panic` has caught a panic.
+                None => (TaskState::Failed, Some(failures.on_panic(&self.partition))),
             };
-            // A partition that has failed must not hold back the summary of the others.
-            self.summary.take_if(|_| state == TaskState::Failed);
+            if state == TaskState::Failed {
+                // A partition that has failed must not hold back the summary of the others.
+                self.summary = None;
+            }
             *self.control.state.lock() = state;
             self.wait_to_load_again(pause, leader_epoch).await;
         }
     }
 
-    /// Waits for the end of the pause (`None` never ends), for the next election, or to be stopped.
+    /// Waits for the next election, to be stopped, or for the end of the pause if there is one. The state
+    /// becomes Loading in the first two cases. A retry after the pause leaves a Failed partition Failed.
     async fn wait_to_load_again(&mut self, pause: Option<Duration>, leader_epoch: i32) {
         let mut sleep = pin!(tokio::time::sleep(pause.unwrap_or_default()));
         while !self.control.is_stopped.load(SeqCst) && self.control.leader_epoch() == leader_epoch {
@@ -276,9 +305,10 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         let log = self.environment.log.clone();
         // The listener comes first, so that no change after the check or during the load is missed.
         let is_listening = log.add_listener(&self.partition, term.clone());
-        let replica_epoch = log.leader_epoch(&self.partition);
-        if replica_epoch.map_err(|error| LoadError::Log(error_code(&error)))? < leader_epoch || !is_listening
-        {
+        let replica_epoch = log
+            .leader_epoch(&self.partition)
+            .map_err(|error| LoadError::Log(error_code(&error)))?;
+        if replica_epoch < leader_epoch || !is_listening {
             return Err(LoadError::Log(ErrorCode::NotLeaderOrFollower));
         }
         let (mut shard, loaded) = self.load(leader_epoch, term.clone()).await?;
@@ -286,18 +316,8 @@ impl<S: CoordinatorShard> PartitionTask<S> {
             summary.partitions.fetch_add(1, SeqCst);
             summary.records.fetch_add(loaded.records, SeqCst);
         }
-        // A new leader's high watermark lags. The records above it may have been acknowledged by the previous
-        // coordinator, or may yet be lost, so neither showing them nor hiding them would be right.
         term.high_watermark.fetch_max(loaded.high_watermark, SeqCst);
-        while term.high_watermark.load(SeqCst) < loaded.end_offset && !term.is_over() {
-            let woken = tokio::time::timeout(REPLICATION_WARNING, self.control.wake.notified());
-            if woken.await.is_err() {
-                tracing::warn!(
-                    partition = %self.partition,
-                    "the coordinator cannot serve until min.insync.replicas replicas have all of its log"
-                );
-            }
-        }
+        self.wait_until_committed(term, loaded.end_offset).await;
         if term.is_over() {
             return Ok(());
         }
@@ -316,6 +336,21 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         self.serve(&mut driver, term).await;
         driver.unload();
         Ok(())
+    }
+
+    /// Waits until the high watermark reaches `end_offset`, or the term is over. A new leader's high
+    /// watermark lags. The records above it may have been acknowledged by the previous coordinator, or may
+    /// yet be lost, so neither showing them nor hiding them would be right.
+    async fn wait_until_committed(&self, term: &CoordinatorTerm, end_offset: i64) {
+        while term.high_watermark.load(SeqCst) < end_offset && !term.is_over() {
+            let woken = tokio::time::timeout(REPLICATION_WARNING, self.control.wake.notified());
+            if woken.await.is_err() {
+                tracing::warn!(
+                    partition = %self.partition,
+                    "the coordinator cannot serve until min.insync.replicas replicas have all of its log"
+                );
+            }
+        }
     }
 
     async fn load(
@@ -342,57 +377,43 @@ impl<S: CoordinatorShard> PartitionTask<S> {
 
     /// Runs turns until the term is over or the shard disagrees with the log.
     async fn serve(&mut self, driver: &mut ShardDriver<S>, term: &CoordinatorTerm) {
-        let high_watermark = || term.high_watermark.load(SeqCst);
         let mut arrived = Vec::new();
         while !term.is_over() {
-            let turn = |report_progress: &dyn Fn()| {
-                // The term may have ended while the task waited in `run_behind_disk_gate`.
-                if term.is_over() {
-                    return false;
-                }
-                let metadata = term.control.metadata.lock().take();
-                if let Some((image, changes)) = metadata {
-                    driver.on_metadata_update(&image, &changes);
-                }
-                driver.set_leader_epoch(term.control.leader_epoch());
-                driver.on_high_watermark(high_watermark());
-                for event in arrived.drain(..) {
-                    driver.handle(event);
-                    report_progress();
-                }
-                driver.on_time();
-                report_progress();
-                // This appends the records and delivers the results. It fails if shard and log disagree.
-                driver.settle(&high_watermark).is_ok()
-            };
+            let turn = |report_progress: &dyn Fn()| run_turn(driver, term, &mut arrived, report_progress);
             term.is_task_awake.store(true, SeqCst);
             let may_go_on = self.run_behind_disk_gate(turn).await;
             term.is_task_awake.store(false, SeqCst);
             if !may_go_on {
                 return;
             }
-            if !driver.is_behind(high_watermark()) {
+            // If the high watermark has risen during the turn, the next turn follows at once to apply it.
+            if !driver.is_behind(term.high_watermark.load(SeqCst)) {
                 self.wait_for_work(driver.next_deadline_ms(), &mut arrived).await;
             }
         }
     }
 
-    /// A turn appends, so it may hang on a disk. The disk gate lets it run on this worker while the disk
-    /// makes progress, and otherwise has the worker hand its other tasks away. The turn reports progress
-    /// between operations, or the gate would take a long turn for a stalled disk. A single long operation
-    /// still looks like one.
+    /// A turn appends, so it may hang on a disk and block this tokio worker. The *disk gate* watches the log
+    /// directory. While that makes progress, the turn runs inline. Otherwise it runs in `block_in_place`,
+    /// which moves the worker's other tasks to another thread.
+    ///
+    /// `turn` gets a callback to report progress between operations, so that the gate does not take a long
+    /// turn for a stalled disk. A single long operation still looks like one.
     async fn run_behind_disk_gate<T>(&self, turn: impl FnOnce(&dyn Fn()) -> T) -> T {
         let Some((gate, log_dir)) = self.environment.log.gate(&self.partition) else {
             return turn(&|| {});
         };
-        // An append rarely waits for the disk (`false`), so the gate may let the turn run on this worker.
-        match &gate.pass(&log_dir, false).await {
+        // An append rarely waits for the disk, so the gate may let the turn run inline.
+        let waits_for_disk = false;
+        match &gate.pass(&log_dir, waits_for_disk).await {
             Some(Pass::Pooled(_permit)) => threads::block_in_place(|| turn(&|| {})),
             Some(Pass::Inline(inside)) => turn(&|| inside.report_progress()),
+            // The gate does not guard this directory.
             None => turn(&|| {}),
         }
     }
 
+    /// Waits for an operation, a wake-up or the deadline. Adds the next turn's operations to `arrived`.
     async fn wait_for_work(&mut self, deadline_ms: Option<i64>, arrived: &mut Vec<ShardEvent<S>>) {
         let wait = deadline_ms.map_or(IDLE_WAIT, |deadline_ms| {
             Duration::from_millis((deadline_ms - self.environment.clock.monotonic_ms()).max(0) as u64)
@@ -401,7 +422,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
             biased;
             Some(event) = self.events.recv() => {
                 arrived.push(event);
-                // The other connections of this worker get to queue their operations: one append serves all.
+                // This lets other connections queue their operations too, so that one append serves them all.
                 tokio::task::yield_now().await;
                 while arrived.len() < OPERATIONS_PER_TURN
                     && let Ok(event) = self.events.try_recv()
@@ -415,7 +436,40 @@ impl<S: CoordinatorShard> PartitionTask<S> {
     }
 }
 
+/// Returns false if the task must stop serving, because the term is over or the shard disagrees with the log.
+fn run_turn<S: CoordinatorShard>(
+    driver: &mut ShardDriver<S>,
+    term: &CoordinatorTerm,
+    arrived: &mut Vec<ShardEvent<S>>,
+    report_progress: &dyn Fn(),
+) -> bool {
+    // The term may have ended while the task waited for the disk gate.
+    if term.is_over() {
+        return false;
+    }
+    let high_watermark = || term.high_watermark.load(SeqCst);
+    let metadata = term.control.metadata.lock().take();
+    if let Some((image, changes)) = metadata {
+        driver.on_metadata_update(&image, &changes);
+    }
+    driver.set_leader_epoch(term.control.leader_epoch());
+    driver.on_high_watermark(high_watermark());
+    for event in arrived.drain(..) {
+        driver.handle(event);
+        report_progress();
+    }
+    driver.on_time();
+    report_progress();
+    // This appends the records and delivers the results.
+    driver.settle(&high_watermark).is_ok()
+}
+
 /// Returns `None` for a damaged log, which would fail the same way again. Only the next election retries it.
 pub(super) fn retry_after(error: &LoadError) -> Option<Duration> {
-    matches!(error, LoadError::Log(code) if *code != ErrorCode::UnknownServerError).then_some(LOAD_RETRY)
+    match error {
+        // The log reports its own damage with this code.
+        LoadError::Log(ErrorCode::UnknownServerError) => None,
+        LoadError::Log(_) => Some(LOAD_RETRY),
+        _ => None,
+    }
 }

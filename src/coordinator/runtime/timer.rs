@@ -2,6 +2,8 @@
 //!
 //! Heartbeats postpone timers far more often than timers fire. Postponing therefore only updates the map. The
 //! entry in the heap keeps its old deadline, and is queued again when that is reached.
+//!
+//! An entry of the heap is *stale* if its timer was cancelled, or was queued again for an earlier deadline.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -10,7 +12,12 @@ use std::hash::Hash;
 
 use super::Effect;
 
+/// The heap is not rebuilt for this few stale entries.
 const STALE_ENTRIES_TOLERATED: usize = 64;
+/// The map shrinks when it has room for more than this many times its timers.
+const OVERSIZE_FACTOR: usize = 8;
+/// A map with fewer timers counts as having this many, so that a small map never shrinks.
+const SMALL_MAP_TIMERS: usize = 64;
 
 /// The event that a timer delivers. Two events with the same key are the same timer.
 pub trait TimerEvent: Clone + Debug + Send + 'static {
@@ -18,6 +25,7 @@ pub trait TimerEvent: Clone + Debug + Send + 'static {
 
     fn key(&self) -> Self::Key;
 
+    /// This and the next two methods make the `Effect` by which a shard starts or cancels this timer.
     fn after<R>(self, ms: impl Into<i64>) -> Effect<Self, R> {
         let (after_ms, event) = (ms.into(), self);
         Effect::Schedule { after_ms, event }
@@ -90,37 +98,37 @@ impl<T: TimerEvent> TimerQueue<T> {
         self.compact();
     }
 
-    /// Gives back unused memory, and rebuilds the heap when most of its entries are stale. Those of cancelled
-    /// timers could stay for weeks.
+    /// Gives back unused memory, and rebuilds the heap when most of its entries are stale. A stale entry
+    /// would otherwise stay until its deadline, which can be weeks away.
     fn compact(&mut self) {
-        if self.timers.capacity() > 8 * self.timers.len().max(STALE_ENTRIES_TOLERATED) {
+        let capacity_max = OVERSIZE_FACTOR * self.timers.len().max(SMALL_MAP_TIMERS);
+        let is_map_oversized = self.timers.capacity() > capacity_max;
+        if is_map_oversized {
             self.timers.shrink_to(2 * self.timers.len());
             self.heap.shrink_to_fit();
         }
-        if self.heap.len() <= 2 * self.timers.len() + STALE_ENTRIES_TOLERATED {
+        let is_heap_mostly_stale = self.heap.len() > 2 * self.timers.len() + STALE_ENTRIES_TOLERATED;
+        if !is_heap_mostly_stale {
             return;
         }
         let queued = |(key, timer): (&T::Key, &ScheduledTimer<T>)| Reverse((timer.queued_ms, key.clone()));
         self.heap = self.timers.iter().map(queued).collect();
     }
 
-    /// No timer is due before this time, although none may be due then either.
+    /// No timer is due before this time. The time can be too early, if its timer was postponed or cancelled.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
 
     /// Takes the next timer that is due.
     pub fn pop_due(&mut self, now_ms: i64) -> Option<T> {
-        loop {
-            match self.heap.peek() {
-                Some(Reverse((queued_ms, _))) if *queued_ms <= now_ms => {}
-                _ => return None,
-            }
+        while self.next_deadline_ms()? <= now_ms {
             let Reverse((queued_ms, key)) = self.heap.pop()?;
             match self.timers.get_mut(&key) {
                 // The entry is stale: its timer was cancelled or brought forward.
                 None => {}
                 Some(timer) if timer.queued_ms != queued_ms => {}
+                // The timer was postponed, so it is queued again.
                 Some(timer) if timer.deadline_ms > now_ms => {
                     timer.queued_ms = timer.deadline_ms;
                     self.heap.push(Reverse((timer.deadline_ms, key)));
@@ -132,6 +140,7 @@ impl<T: TimerEvent> TimerQueue<T> {
                 }
             }
         }
+        None
     }
 
     pub fn len(&self) -> usize {

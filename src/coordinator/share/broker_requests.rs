@@ -17,6 +17,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 
+/// One share partition's part of a request. The channel to a broker batches entries that `goes_with` allows.
 pub(super) struct StateEntry {
     pub key: SharePartitionKey,
     pub operation: StateOperation,
@@ -40,6 +41,7 @@ impl RequestEntry for StateEntry {
         let Some(StateEntry { key, operation }) = entries.first() else {
             return Ok(Answers::new());
         };
+        // All entries have the group and the kind of operation of the first one.
         let request = GroupRequest {
             api_key: operation.api_key(),
             group_id: &key.group_id,
@@ -64,32 +66,34 @@ struct GroupRequest<'a> {
     timeout: Duration,
 }
 
-/// Builds one of the five requests, which differ only in what they say about a partition.
+/// Builds one of the five requests, which have the same fields but share no trait. `$group` is the
+/// `GroupRequest`, `$request` and `$topic` are wire types, and `$partition` is the `to_wire` of `by_topic`.
 macro_rules! request {
-    ($batch:ident, $request:ty, $topic:ty, $partition:expr) => {{
-        let topics = $batch.by_topic($partition).map(|(topic_id, partitions)| {
+    ($group:ident, $request:ty, $topic:ty, $partition:expr) => {{
+        let topics = $group.by_topic($partition).map(|(topic_id, partitions)| {
             <$topic>::default()
                 .with_topic_id(topic_id)
                 .with_partitions(partitions)
         });
         <$request>::default()
-            .with_group_id($batch.group_id.clone())
+            .with_group_id($group.group_id.clone())
             .with_topics(topics.collect())
     }};
 }
 
-/// Reads one of the five responses. `$answer` is the answer for a `$result` without an error.
+/// Reads one of the five responses. `$result` names each partition's result, like a closure's parameter, and
+/// `$answer` makes the `StateAnswer` from it if it has no error.
 macro_rules! answers {
-    ($batch:ident, $response:expr, $result:ident => $answer:expr) => {{
+    ($group:ident, $response:expr, $result:ident => $answer:expr) => {{
         let mut answers = Answers::new();
         for topic in $response.results {
             for $result in topic.partitions {
                 let key = SharePartitionKey {
-                    group_id: $batch.group_id.clone(),
+                    group_id: $group.group_id.clone(),
                     topic_id: topic.topic_id,
                     partition: $result.partition,
                 };
-                let checked = $batch.check($result.error_code, $result.error_message.as_deref());
+                let checked = $group.check($result.error_code, $result.error_message.as_deref());
                 answers.insert(key, checked.map(|()| $answer));
             }
         }
@@ -98,16 +102,18 @@ macro_rules! answers {
 }
 
 impl GroupRequest<'_> {
+    /// `to_wire` converts a partition's index and operation. It returns `None` for another kind of operation,
+    /// which does not occur in one `GroupRequest`.
     fn by_topic<P>(
         &self,
         to_wire: impl Fn(i32, &StateOperation) -> Option<P>,
     ) -> btree_map::IntoIter<Uuid, Vec<P>> {
         let mut topics: BTreeMap<Uuid, Vec<P>> = BTreeMap::new();
         for StateEntry { key, operation } in self.entries {
-            topics
-                .entry(key.topic_id)
-                .or_default()
-                .extend(to_wire(key.partition, operation));
+            let partitions = topics.entry(key.topic_id).or_default();
+            if let Some(partition) = to_wire(key.partition, operation) {
+                partitions.push(partition);
+            }
         }
         topics.into_iter()
     }
@@ -124,7 +130,7 @@ impl GroupRequest<'_> {
     }
 
     async fn initialize(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        let partition = |partition, operation: &StateOperation| match *operation {
+        let to_wire = |partition, operation: &StateOperation| match *operation {
             StateOperation::Initialize {
                 state_epoch,
                 start_offset,
@@ -140,14 +146,14 @@ impl GroupRequest<'_> {
             self,
             InitializeShareGroupStateRequest,
             initialize::InitializeStateData,
-            partition
+            to_wire
         );
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer::default())
     }
 
     async fn read(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        let partition = |partition, operation: &StateOperation| match *operation {
+        let to_wire = |partition, operation: &StateOperation| match *operation {
             StateOperation::Read { leader_epoch } => Some(
                 read::PartitionData::default()
                     .with_partition(partition)
@@ -155,7 +161,7 @@ impl GroupRequest<'_> {
             ),
             _ => None,
         };
-        let request = request!(self, ReadShareGroupStateRequest, read::ReadStateData, partition);
+        let request = request!(self, ReadShareGroupStateRequest, read::ReadStateData, to_wire);
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer {
             state_epoch: result.state_epoch,
@@ -167,13 +173,13 @@ impl GroupRequest<'_> {
 
     async fn write(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
         let request = |version| {
-            let partition = |partition, operation: &StateOperation| match operation {
+            let to_wire = |partition, operation: &StateOperation| match operation {
                 StateOperation::Write(update) => Some(write::PartitionData {
                     partition,
                     state_epoch: update.state_epoch,
                     leader_epoch: update.leader_epoch,
                     start_offset: update.start_offset,
-                    // Version 0 has no such field, so it must have its default.
+                    // Version 0 cannot encode this field, so there it must keep its default, -1.
                     delivery_complete_count: if version >= 1 {
                         update.delivery_complete_count
                     } else {
@@ -184,38 +190,33 @@ impl GroupRequest<'_> {
                 }),
                 _ => None,
             };
-            request!(
-                self,
-                WriteShareGroupStateRequest,
-                write::WriteStateData,
-                partition
-            )
+            request!(self, WriteShareGroupStateRequest, write::WriteStateData, to_wire)
         };
         let response = peer.send(self.timeout, request).await?;
         answers!(self, response, result => StateAnswer::default())
     }
 
     async fn delete(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        let partition =
+        let to_wire =
             |partition, _: &StateOperation| Some(delete::PartitionData::default().with_partition(partition));
         let request = request!(
             self,
             DeleteShareGroupStateRequest,
             delete::DeleteStateData,
-            partition
+            to_wire
         );
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer::default())
     }
 
     async fn read_summary(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        let partition =
+        let to_wire =
             |partition, _: &StateOperation| Some(summary::PartitionData::default().with_partition(partition));
         let request = request!(
             self,
             ReadShareGroupStateSummaryRequest,
             summary::ReadStateSummaryData,
-            partition
+            to_wire
         );
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer {

@@ -40,10 +40,14 @@ impl LatestOffsets {
             return answer.ok_or(ErrorCode::NetworkException)?;
         }
         let isolation = Some(FetchIsolation::HighWatermark);
-        // In any leader epoch (`None`), but only as the leader (`true`).
-        let found = self
-            .replica_manager
-            .find_offset(&partition, OffsetSpec::Latest, isolation, None, true);
+        let (current_leader_epoch, only_from_leader) = (None, true);
+        let found = self.replica_manager.find_offset(
+            &partition,
+            OffsetSpec::Latest,
+            isolation,
+            current_leader_epoch,
+            only_from_leader,
+        );
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.ok_or(ErrorCode::OffsetNotAvailable)?.offset)
     }
@@ -55,6 +59,7 @@ impl LatestOffsets {
     }
 }
 
+/// One partition of a ListOffsets request. The `BrokerChannel` batches the entries for the same broker.
 struct LatestOffsetEntry(TopicPartition);
 
 impl RequestEntry for LatestOffsetEntry {

@@ -13,6 +13,7 @@ const WINDOW_MS: i64 = 30_000;
 
 #[derive(Default, Clone, Copy)]
 struct LatencyWindow {
+    /// The time of the window's writes, divided by `WINDOW_MS`.
     index: i64,
     count: u64,
     sum: Duration,
@@ -22,6 +23,7 @@ struct LatencyWindow {
 #[derive(Default)]
 struct Writes {
     total: u64,
+    /// Windows with an even index use the first slot, and those with an odd index the second.
     windows: [LatencyWindow; 2],
 }
 
@@ -54,42 +56,54 @@ impl ShareCoordinatorMetrics {
 
     /// `states` has the state of each partition that this node coordinates.
     pub fn collect(&self, page: &mut Page, now_ms: i64, states: &BTreeMap<i32, &str>) {
-        let name = |name| ("kafka.server", "share-coordinator-metrics", name);
-        let labels = ["loading", "active", "failed"].map(|state| [("state", state)]);
-        let count = |state: &str| states.values().filter(|other| **other == state).count() as f64;
-        page.gauge(
-            name("num-partitions"),
-            labels.iter().map(|labels| (&labels[..], count(labels[0].1))),
-        );
+        collect_partition_counts(page, states);
+        self.collect_writes(page, now_ms);
+        let mut pruned = self.pruned_offsets.lock();
+        // A partition that has moved to another node is forgotten.
+        pruned.retain(|partition, _| states.contains_key(partition));
+        collect_pruned_offsets(page, &pruned);
+    }
 
+    fn collect_writes(&self, page: &mut Page, now_ms: i64) {
         let (total, windows) = {
             let writes = self.writes.lock();
             (writes.total, writes.windows)
         };
-        let recent = || {
-            windows
-                .iter()
-                .filter(|window| window.index >= now_ms / WINDOW_MS - 1)
-        };
+        let previous_index = now_ms / WINDOW_MS - 1;
+        let recent = || windows.iter().filter(|window| window.index >= previous_index);
         let writes: u64 = recent().map(|window| window.count).sum();
         let sum: Duration = recent().map(|window| window.sum).sum();
         let max = recent().map(|window| window.max).max().unwrap_or_default();
-        page.gauge(name("write-total"), [(&[][..], total as f64)]);
         let average_ms = sum.as_secs_f64() * 1000.0 / writes.max(1) as f64;
-        page.gauge(name("write-latency-avg"), [(&[][..], average_ms)]);
-        page.gauge(name("write-latency-max"), [(&[][..], max.as_secs_f64() * 1000.0)]);
-
-        let mut pruned = self.pruned_offsets.lock();
-        pruned.retain(|partition, _| states.contains_key(partition));
-        let partitions: Vec<String> = pruned.keys().map(i32::to_string).collect();
-        let labels: Vec<_> = partitions
-            .iter()
-            .map(|index| [("topic", SHARE_GROUP_STATE_TOPIC), ("partition", index.as_str())])
-            .collect();
-        let samples = labels.iter().zip(pruned.values());
-        page.gauge(
-            name("last-pruned-offset"),
-            samples.map(|(labels, offset)| (&labels[..], *offset as f64)),
-        );
+        page.value(mbean("write-total"), total as f64);
+        page.value(mbean("write-latency-avg"), average_ms);
+        page.value(mbean("write-latency-max"), max.as_secs_f64() * 1000.0);
     }
+}
+
+/// The domain, the type and the name of a metric.
+fn mbean(name: &str) -> (&str, &str, &str) {
+    ("kafka.server", "share-coordinator-metrics", name)
+}
+
+fn collect_partition_counts(page: &mut Page, states: &BTreeMap<i32, &str>) {
+    let counts = ["loading", "active", "failed"].map(|state| {
+        let count = states.values().filter(|other| **other == state).count();
+        ([("state", state)], count as f64)
+    });
+    let samples = counts.iter().map(|(labels, count)| (&labels[..], *count));
+    page.gauge(mbean("num-partitions"), samples);
+}
+
+fn collect_pruned_offsets(page: &mut Page, pruned: &BTreeMap<i32, i64>) {
+    let partitions: Vec<String> = pruned.keys().map(i32::to_string).collect();
+    let labels: Vec<_> = partitions
+        .iter()
+        .map(|index| [("topic", SHARE_GROUP_STATE_TOPIC), ("partition", index.as_str())])
+        .collect();
+    let samples = labels.iter().zip(pruned.values());
+    page.gauge(
+        mbean("last-pruned-offset"),
+        samples.map(|(labels, offset)| (&labels[..], *offset as f64)),
+    );
 }

@@ -1,5 +1,5 @@
 //! The share coordinator, which stores in `__share_group_state` how far each share group has come in each
-//! partition (KIP-932), and the way to it.
+//! partition (KIP-932), and the client by which brokers reach it.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! | `shard` | the share partitions of one partition of the topic: epochs, snapshots and updates |
 //! | `persister` | for partition leaders and group coordinators: finds the coordinator and retries |
 //! | `broker_requests` | the operations as requests to another broker |
-//! | `latest_offsets` | asks leaders for the ends of their partitions, which a lag is counted from |
+//! | `latest_offsets` | asks leaders for their high watermarks, to compute a group's lag |
 //! | `records`, `config`, `metrics` | the record format, the settings and the metrics |
 
 mod broker_requests;

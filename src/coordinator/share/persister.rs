@@ -1,4 +1,4 @@
-//! The way from a partition's leader or a group's coordinator to the share coordinator, wherever that is.
+//! The client by which a partition's leader or a group's coordinator reaches the share coordinator.
 //!
 //! A coordinator on this node is called directly. Operations for another broker are batched. An operation is
 //! repeated while its coordinator moves or loads, so one that fails may still have been applied.
@@ -22,7 +22,7 @@ use crate::protocol::{ApiError, ErrorCode};
 /// The time for a partition leader's read or write. It outlasts the fail-over of a broker, and ends before a
 /// client gives up its request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
-/// An operation that begins late, when others have used up their common deadline, still gets this long.
+/// A caller may give several operations the same deadline. One that begins late still gets this much time.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 /// A request names one group, and a connection serves one request at a time. So the groups are spread over
@@ -30,9 +30,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 const CONNECTIONS: i32 = 16;
 
 #[derive(Clone)]
-pub(crate) struct SharePersister(Arc<Routes>);
+pub(crate) struct SharePersister(Arc<PersisterRoutes>);
 
-struct Routes {
+struct PersisterRoutes {
     local: Arc<ShareCoordinatorService>,
     brokers: BrokerDirectory,
     remote: Vec<BrokerChannel<StateEntry>>,
@@ -41,7 +41,7 @@ struct Routes {
 
 impl SharePersister {
     pub(crate) fn new(local: Arc<ShareCoordinatorService>, brokers: BrokerDirectory) -> Self {
-        Self(Arc::new(Routes {
+        Self(Arc::new(PersisterRoutes {
             local,
             remote: (0..CONNECTIONS)
                 .map(|_| BrokerChannel::new(brokers.clone()))
@@ -128,18 +128,20 @@ impl SharePersister {
         operation: StateOperation,
     ) -> Result<StateAnswer, ApiError> {
         let routes = &*self.0;
-        // Too few brokers may be running to create the topic. A group must be deletable all the same.
+        // Without the topic no state exists, so there is nothing to delete or to summarize. These operations
+        // do not wait for its creation, because too few brokers may be running for that.
         if matches!(operation, StateOperation::Delete | StateOperation::ReadSummary) && !self.has_topic() {
             return Ok(StateAnswer::default());
         }
         let partition = routes.local.partition_for(&key.to_string());
         let leader = self
-            .leader_of(partition)
+            .leader_or_create_topic(partition)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let key = key.clone();
         if leader == routes.brokers.node_id {
             return routes.local.execute_in(partition, key, operation).await;
         }
+        // The hash that maps a key to its partition also serves to pick the group's connection.
         let channel = &routes.remote[partition_for(&key.group_id, CONNECTIONS) as usize];
         let answer = channel.send(leader, StateEntry { key, operation }).await;
         answer.ok_or(ErrorCode::CoordinatorNotAvailable)?
@@ -150,13 +152,16 @@ impl SharePersister {
         image.topics.by_name(SHARE_GROUP_STATE_TOPIC).is_some()
     }
 
-    /// If the topic is missing, this starts its creation.
-    fn leader_of(&self, partition: i32) -> Option<i32> {
+    /// Returns `None` if the partition has no leader. If the topic is missing, this also starts its creation.
+    fn leader_or_create_topic(&self, partition: i32) -> Option<i32> {
         let image = self.0.brokers.metadata.load();
         let Some(topic) = image.topics.by_name(SHARE_GROUP_STATE_TOPIC) else {
-            self.0.create_topic.get()?();
+            if let Some(start_creation) = self.0.create_topic.get() {
+                start_creation();
+            }
             return None;
         };
-        Some(topic.partitions.get(&partition)?.leader).filter(|leader| *leader != NO_LEADER)
+        let leader = topic.partitions.get(&partition)?.leader;
+        (leader != NO_LEADER).then_some(leader)
     }
 }

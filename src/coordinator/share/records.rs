@@ -52,6 +52,7 @@ impl ShareRecord {
                 partition,
             }
             .into(),
+            // A tombstone has the key of a snapshot.
             _ => ShareSnapshotKey {
                 group_id,
                 topic_id,
@@ -75,7 +76,7 @@ impl ShareRecord {
             _ => return Ok(None),
         };
         let value = value.map(|value| ShareRecordValue::decode(record_type, value));
-        // The copy lets go of the buffer that the log was read into.
+        // The id is copied, so that the stored key does not keep the log's read buffer alive.
         let group_id = StrBytes::from_string(group_id.to_string());
         Ok(Some(Self {
             key: SharePartitionKey {
@@ -83,7 +84,7 @@ impl ShareRecord {
                 topic_id,
                 partition,
             },
-            value: value.transpose()?.map(|(value, _)| value),
+            value: value.transpose()?.map(|(value, _version)| value),
         }))
     }
 }

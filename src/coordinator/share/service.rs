@@ -1,5 +1,6 @@
-//! The async entry to the share coordinator: finds a key's partition and runs an operation on its shard. It
-//! also prunes the logs.
+//! The async entry to the share coordinator: finds a key's partition and runs an operation on its *shard*,
+//! the state machine of that partition of `__share_group_state`. It also prunes the logs, which means that it
+//! deletes the records before the oldest snapshot that is still needed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,6 +38,13 @@ pub(crate) struct ShareCoordinatorService {
     metrics: ShareCoordinatorMetrics,
 }
 
+/// What a shard has made of an operation. A refusal travels in `result`, and not as an error of the write, so
+/// that the caller gets a refusal only when the state behind it is committed.
+struct DecidedOperation {
+    has_written: bool,
+    result: Result<StateAnswer, ApiError>,
+}
+
 impl ShareCoordinatorService {
     /// Register the service as a metadata publisher after the replica manager.
     pub(crate) fn new(
@@ -63,7 +71,7 @@ impl ShareCoordinatorService {
             clock.clone(),
             metadata.clone(),
             executor.clone(),
-            move |_, _| ShareShard::new(config),
+            move |_partition, _leader_epoch| ShareShard::new(config),
         );
         let service = Arc::new(Self {
             node_id,
@@ -74,16 +82,21 @@ impl ShareCoordinatorService {
             executor,
             metrics: ShareCoordinatorMetrics::default(),
         });
-        let weak = Arc::downgrade(&service);
-        service.executor.spawn(async move {
+        service.start_pruning(Duration::from_millis(config.prune_interval_ms.into()));
+        service
+    }
+
+    /// The task ends when the service is dropped.
+    fn start_pruning(self: &Arc<Self>, interval: Duration) {
+        let weak = Arc::downgrade(self);
+        self.executor.spawn(async move {
             loop {
-                tokio::time::sleep(Duration::from_millis(config.prune_interval_ms.into())).await;
+                tokio::time::sleep(interval).await;
                 let Some(service) = weak.upgrade() else { return };
                 let partitions = service.runtime.partition_ids().into_iter();
                 join_all(partitions.map(|partition| service.prune(partition)).collect()).await;
             }
         });
-        service
     }
 
     /// The partition of `__share_group_state` whose leader coordinates a key of FindCoordinator.
@@ -108,18 +121,22 @@ impl ShareCoordinatorService {
         operation: StateOperation,
     ) -> Result<StateAnswer, ApiError> {
         let action = action_of(&operation);
-        let started = matches!(operation, StateOperation::Write(_)).then(Instant::now);
+        let write_started = matches!(operation, StateOperation::Write(_)).then(Instant::now);
         let is_summary = operation == StateOperation::ReadSummary;
-        // The flag tells whether a record is written. A refusal travels as a response too, so that it waits
-        // until the state that it rests on is committed.
         let decided = self.runtime.write(partition, move |shard, context| {
-            Ok(match shard.decide(context.now_ms, &key, &operation) {
-                Ok((Some(record), answer)) => Outcome::with_records(vec![record], (true, Ok(answer))),
-                decision => Outcome::of((false, decision.map(|(_, answer)| answer))),
-            })
+            let (records, result) = match shard.decide(context.now_ms, &key, &operation) {
+                Ok((Some(record), answer)) => (vec![record], Ok(answer)),
+                Ok((None, answer)) => (Vec::new(), Ok(answer)),
+                Err(refusal) => (Vec::new(), Err(refusal)),
+            };
+            let has_written = !records.is_empty();
+            Ok(Outcome::with_records(
+                records,
+                DecidedOperation { has_written, result },
+            ))
         });
         let decided = decided.await;
-        if let Some(started) = started {
+        if let Some(started) = write_started {
             self.metrics
                 .record_write(self.clock.monotonic_ms(), started.elapsed());
         }
@@ -129,9 +146,10 @@ impl ShareCoordinatorService {
                 format!("Unable to {action}: {}", code.message()),
             )
         };
-        let (has_written, result) = decided.map_err(|error| unable(error.code))?;
-        // Without a write, nothing has shown that this node is still the coordinator, so the followers must
-        // confirm it. Old state would let a partition's leader deliver acknowledged records again.
+        let DecidedOperation { has_written, result } = decided.map_err(|error| unable(error.code))?;
+        // A deposed coordinator's state would let a partition's leader deliver acknowledged records again.
+        // A committed write shows that this node is still the coordinator. Without one, the followers must
+        // confirm that. Only a summary, from which no records are delivered, may be out of date.
         if !has_written && !is_summary {
             self.runtime.confirm_leadership(partition).await.map_err(unable)?;
         }
@@ -144,6 +162,7 @@ impl ShareCoordinatorService {
         let needed = self.runtime.write(partition, |shard, context| {
             Ok(Outcome::of(shard.first_needed_offset(context)))
         });
+        // At offset 0 there is nothing to delete, and after an error the next round tries again.
         let Ok(offset @ 1..) = needed.await else {
             return;
         };
@@ -151,7 +170,7 @@ impl ShareCoordinatorService {
             self.log.clone(),
             TopicPartition::new(SHARE_GROUP_STATE_TOPIC, partition),
         );
-        // This rewrites the leader epoch checkpoint, so it must not run on a worker.
+        // This rewrites the leader epoch checkpoint, which blocks, so it must not run on a tokio worker.
         match threads::spawn_blocking(move || log.delete_records_before(&name, offset)).await {
             Ok(Ok(())) => self.metrics.record_pruning(partition, offset),
             Ok(Err(error)) => {
@@ -162,7 +181,8 @@ impl ShareCoordinatorService {
         }
     }
 
-    /// A shard that misses this deletes the state in its next round of upkeep.
+    /// Deletes the share state of these topics. If that fails, as for a shard that is still loading, the
+    /// shard's own timer finds the state later and deletes it.
     fn on_topics_deleted(&self, topic_ids: BTreeSet<Uuid>) {
         let topic_ids = Arc::new(topic_ids);
         for partition in self.runtime.partition_ids() {
@@ -206,6 +226,7 @@ impl MetadataPublisher for ShareCoordinatorService {
         let topics = delta.topics_delta();
         self.runtime.on_local_changes(&topics.local_changes(self.node_id));
         let deleted: BTreeSet<Uuid> = topics.deleted_topics().map(|topic| topic.id).collect_by_insert();
+        // The shards only look topics up in the image, so they need no list of the changes.
         if !deleted.is_empty() || topics.changed_topics().next().is_some() {
             self.runtime.on_metadata_update(image, &TopicChanges::default());
         }

@@ -2,11 +2,13 @@
 //!
 //! A state begins with a snapshot. Updates follow, and after a number of them another snapshot. The topic is
 //! never compacted, since that would drop updates. Instead its start is raised to the oldest snapshot that is
-//! still needed, and idle share partitions get new, *cold* snapshots so that it can rise.
+//! still needed. An idle share partition would hold that start back, so a timer, the *upkeep*, writes its
+//! unchanged state again as a *cold* snapshot.
 //!
 //! Two epochs fence writers. The group coordinator sets the state epoch when it initializes the state. A
 //! partition's leader raises the leader epoch when it reads the state.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Bound;
@@ -31,6 +33,8 @@ use crate::timeline::TimelineMap;
 
 /// The pause between two slices of a round of upkeep, in which requests are served.
 const SLICE_PAUSE_MS: i64 = 10;
+const UNKNOWN_COUNT: i32 = -1;
+const NO_LEADER_EPOCH: i32 = -1;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 struct SharePartitionState {
@@ -38,14 +42,15 @@ struct SharePartitionState {
     state_epoch: i32,
     /// The leader epoch of the last record.
     leader_epoch: i32,
-    /// The highest leader epoch of any record. An initialization writes 0, but lets no former leader in.
+    /// The highest leader epoch of any record; lower epochs are fenced. It differs from `leader_epoch` after
+    /// a new initialization, whose record has leader epoch 0.
     fencing_leader_epoch: i32,
     start_offset: i64,
     delivery_complete_count: i32,
     batches: Vec<StateBatch>,
     create_timestamp_ms: i64,
     write_timestamp_ms: i64,
-    /// The log is needed from here on.
+    /// The offset of the last snapshot. This state needs the log from there on.
     snapshot_offset: i64,
     updates_since_snapshot: u32,
 }
@@ -90,7 +95,7 @@ impl SharePartitionState {
         let new: Vec<StateBatch> = update.state_batches.iter().map(Into::into).collect();
         Self {
             leader_epoch: match update.leader_epoch {
-                -1 => self.leader_epoch,
+                NO_LEADER_EPOCH => self.leader_epoch,
                 epoch => epoch,
             },
             fencing_leader_epoch: self.fencing_leader_epoch.max(update.leader_epoch),
@@ -120,6 +125,7 @@ pub(super) enum Upkeep {
     Begin,
     Continue {
         after: SharePartitionKey,
+        /// Whether this round writes cold snapshots, which is decided when it begins.
         takes_snapshots: bool,
     },
 }
@@ -158,7 +164,8 @@ impl ShareShard {
         }
     }
 
-    /// The checks are in Kafka's order, so that a request with several faults gets the same error.
+    /// Changes nothing: the state changes when the returned record is replayed. The checks are in Kafka's
+    /// order, with the topic's existence last, so that a request with several faults gets the same error.
     pub fn decide(&self, now_ms: i64, key: &SharePartitionKey, operation: &StateOperation) -> Decision {
         check_not_negative("partition id", key.partition)?;
         let state = self.states.get(key);
@@ -196,8 +203,11 @@ impl ShareShard {
             snapshot_epoch: state.map_or(0, |state| state.snapshot_epoch.wrapping_add(1)),
             state_epoch,
             start_offset,
-            // Without a start offset the count is unknown, which is -1.
-            delivery_complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
+            delivery_complete_count: if start_offset == NO_OFFSET {
+                UNKNOWN_COUNT
+            } else {
+                0
+            },
             create_timestamp: now_ms,
             write_timestamp: now_ms,
             ..Default::default()
@@ -233,15 +243,18 @@ impl ShareShard {
     fn read(&self, now_ms: i64, key: &SharePartitionKey, leader_epoch: i32) -> Decision {
         check_not_negative("leader epoch", leader_epoch)?;
         let state = self.state_for_leader(key, leader_epoch, "Read")?;
-        let record = (leader_epoch > state.fencing_leader_epoch).then(|| {
+        // A new leader's epoch is written, which fences the former leaders.
+        let record = if leader_epoch > state.fencing_leader_epoch {
             let change = ShareUpdateValue {
                 leader_epoch,
                 start_offset: state.start_offset,
                 delivery_complete_count: state.delivery_complete_count,
                 ..Default::default()
             };
-            self.record_of_change(now_ms, key, state, change)
-        });
+            Some(self.record_of_change(now_ms, key, state, change))
+        } else {
+            None
+        };
         let answer = StateAnswer {
             batches: state.batches.clone(),
             ..state.summary()
@@ -266,15 +279,18 @@ impl ShareShard {
         let start_offset = update.start_offset.max(state.start_offset);
         // Writes may arrive out of order, and a count is valid only for its own start offset. So the count of
         // the higher start offset wins, and at equal start offsets the higher count.
-        let counts = [
-            (update.start_offset, update.delivery_complete_count),
-            (state.start_offset, state.delivery_complete_count),
-        ];
+        let delivery_complete_count = match update.start_offset.cmp(&state.start_offset) {
+            Ordering::Greater => update.delivery_complete_count,
+            Ordering::Less => state.delivery_complete_count,
+            Ordering::Equal => update.delivery_complete_count.max(state.delivery_complete_count),
+        };
+        // The update is merged only with itself here. Its replay merges it with the stored batches.
         let batches = merge_batches(&[], &update.batches, start_offset);
         let change = ShareUpdateValue {
+            // The writer's leader epoch is only checked. It is `read` that raises the stored one.
             leader_epoch: state.leader_epoch,
             start_offset,
-            delivery_complete_count: counts[0].max(counts[1]).1,
+            delivery_complete_count,
             state_batches: batches.iter().map(Into::into).collect(),
             ..Default::default()
         };
@@ -297,7 +313,8 @@ impl ShareShard {
             return ShareRecord::update(key, change);
         }
         let mut snapshot = state.after_update(&change).next_snapshot(now_ms);
-        // Kafka takes a snapshot for a cold one if its two timestamps differ, so here they must be equal.
+        // Kafka recognises a cold snapshot by a create timestamp that differs from its write timestamp. This
+        // snapshot is not cold, so the two must be equal.
         snapshot.create_timestamp = now_ms;
         ShareRecord::snapshot(key, snapshot)
     }
@@ -316,7 +333,8 @@ impl ShareShard {
 
     /// False if the needed part of the log has nothing but one snapshot for each key.
     fn would_snapshots_free_records(&self, context: &OperationContext) -> bool {
-        context.next_offset - self.first_needed_offset(context) > self.states.len() as i64
+        let needed_records = context.next_offset - self.first_needed_offset(context);
+        needed_records > self.states.len() as i64
     }
 
     fn upkeep_record(
@@ -355,7 +373,8 @@ impl CoordinatorShard for ShareShard {
     }
 
     fn replay(&mut self, offset: i64, _producer_id: i64, record: ShareRecord) {
-        // A pruned log can begin with updates. A snapshot or a tombstone of their key follows.
+        // A log whose start was raised can begin with updates whose snapshot is gone. They are applied to
+        // this placeholder, until a later snapshot or tombstone of their key replaces it.
         let unknown = SharePartitionState {
             start_offset: NO_OFFSET,
             snapshot_offset: offset,
@@ -407,14 +426,14 @@ impl CoordinatorShard for ShareShard {
         let records = slice
             .iter()
             .filter_map(|(key, state)| self.upkeep_record(context.now_ms, key, state, takes_snapshots));
-        // A slice that is not full ends the round.
-        let next = match slice.get(EXPIRY_SLICE - 1) {
-            Some((key, _)) => Upkeep::Continue {
+        // A full slice is continued after its last key. A shorter one ends the round.
+        let next = match slice.last() {
+            Some((key, _)) if slice.len() == EXPIRY_SLICE => Upkeep::Continue {
                 after: (*key).clone(),
                 takes_snapshots,
             }
             .after(SLICE_PAUSE_MS),
-            None => self.next_round(),
+            _ => self.next_round(),
         };
         Outcome::splittable(records.collect()).with_effects([next])
     }

@@ -22,6 +22,7 @@ pub(crate) struct SharePartitionKey {
 /// The key of FindCoordinator, whose hash selects the partition of `__share_group_state`.
 impl fmt::Display for SharePartitionKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Despite its name, this gives Kafka's base64 text of any uuid.
         let topic_id = directory_id_text(self.topic_id);
         write!(formatter, "{}:{topic_id}:{}", self.group_id, self.partition)
     }
@@ -76,7 +77,7 @@ impl StateOperation {
     }
 }
 
-/// The answer to any operation. The fields that its response lacks have their defaults.
+/// The answer to any operation. A field that the operation's Kafka response lacks has its default.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StateAnswer {
     pub(crate) state_epoch: i32,

@@ -19,8 +19,17 @@ pub(crate) struct StateBatch {
     pub(crate) delivery_count: i16,
 }
 
+/// A batch that the merge has reached. The derived order compares the fields from top to bottom, so the
+/// greatest batch is the one that wins an overlap.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct BegunBatch {
+    delivery_count: i16,
+    delivery_state: i8,
+    last_offset: i64,
+}
+
 /// Returns ranges that ascend, do not overlap and are as long as possible. Offsets below `start_offset` are
-/// left out, unless it is -1.
+/// left out, unless it is `NO_OFFSET`.
 pub(crate) fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
     let lowest = if start_offset == NO_OFFSET {
         i64::MIN
@@ -35,33 +44,45 @@ pub(crate) fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_off
     batches.retain(|batch| batch.first_offset <= batch.last_offset);
     // This sort takes linear time for two lists that are sorted already, as these usually are.
     batches.sort_by_key(|batch| batch.first_offset);
+    resolve_overlaps(batches, lowest)
+}
 
+/// Sweeps upwards from `offset` over `batches`, which are sorted by their first offset. Each round gives the
+/// winning batch the offsets from `offset` until that batch ends or another one begins.
+fn resolve_overlaps(batches: Vec<StateBatch>, mut offset: i64) -> Vec<StateBatch> {
     let mut merged = Vec::with_capacity(batches.len());
     let mut ahead = batches.into_iter().peekable();
-    // The batches that have begun, with the winner on top: the highest delivery count, then the highest
-    // state.
-    let mut begun = BinaryHeap::new();
-    let mut offset = lowest;
-    // Each round gives the winner the offsets from `offset` until it ends or another batch begins.
+    let mut begun: BinaryHeap<BegunBatch> = BinaryHeap::new();
     loop {
         while let Some(batch) = ahead.next_if(|batch| batch.first_offset <= offset) {
-            begun.push((batch.delivery_count, batch.delivery_state, batch.last_offset));
+            begun.push(BegunBatch {
+                delivery_count: batch.delivery_count,
+                delivery_state: batch.delivery_state,
+                last_offset: batch.last_offset,
+            });
         }
-        while begun.peek().is_some_and(|(_, _, last)| *last < offset) {
+        // A batch that has ended is removed only when it comes to the top.
+        while begun.peek().is_some_and(|top| top.last_offset < offset) {
             begun.pop();
         }
-        let next_first = ahead.peek().map(|batch| batch.first_offset);
+        let next_first_offset = ahead.peek().map(|batch| batch.first_offset);
         let next_offset = match begun.peek() {
-            None => next_first,
-            Some(&(delivery_count, delivery_state, last)) => {
+            // No batch covers `offset`, so the sweep skips the gap.
+            None => next_first_offset,
+            Some(winner) => {
+                let last_offset = match next_first_offset {
+                    Some(next_first_offset) => winner.last_offset.min(next_first_offset - 1),
+                    None => winner.last_offset,
+                };
                 let batch = StateBatch {
                     first_offset: offset,
-                    last_offset: next_first.map_or(last, |first| last.min(first - 1)),
-                    delivery_state,
-                    delivery_count,
+                    last_offset,
+                    delivery_state: winner.delivery_state,
+                    delivery_count: winner.delivery_count,
                 };
                 push_or_extend(&mut merged, batch);
-                batch.last_offset.checked_add(1)
+                // No offset follows `i64::MAX`.
+                last_offset.checked_add(1)
             }
         };
         match next_offset {

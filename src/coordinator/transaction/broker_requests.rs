@@ -58,6 +58,7 @@ impl MarkerEntry {
             transaction_result: self.end.committed,
             topics: topics.collect(),
             coordinator_epoch: self.end.coordinator_epoch,
+            // The field exists from version 2 of the request. Before that it must keep its default.
             transaction_version: if version >= 2 {
                 self.end.transaction_version as i8
             } else {
@@ -75,6 +76,7 @@ impl PartitionsEntry for MarkerEntry {
 }
 
 impl RequestEntry for MarkerEntry {
+    /// The response identifies each marker by its producer id.
     type Key = i64;
     type Answer = PartitionErrors;
 
@@ -92,17 +94,22 @@ impl RequestEntry for MarkerEntry {
             ..Default::default()
         };
         let response = peer.send(timeout, request).await?;
-        let results = response.markers.iter().map(|marker| {
-            let errors = marker.topics.iter().flat_map(|topic| {
-                let results = topic
-                    .partitions
-                    .iter()
-                    .inspect(|result| warn_if_denied(ApiKey::WriteTxnMarkers, result.error_code));
-                results.map(|result| partition_error(&topic.name, result.partition_index, result.error_code))
-            });
-            (marker.producer_id.0, errors.collect())
-        });
-        Ok(results.collect())
+        let mut answers = HashMap::with_capacity(response.markers.len());
+        for marker in &response.markers {
+            let mut errors = PartitionErrors::new();
+            for topic in &marker.topics {
+                for result in &topic.partitions {
+                    warn_if_denied(ApiKey::WriteTxnMarkers, result.error_code);
+                    errors.push(partition_error(
+                        &topic.name,
+                        result.partition_index,
+                        result.error_code,
+                    ));
+                }
+            }
+            answers.insert(marker.producer_id.0, errors);
+        }
+        Ok(answers)
     }
 }
 

@@ -18,7 +18,7 @@ impl TransactionConfig {
         Self {
             max_timeout_ms: config.transaction_max_timeout_ms,
             transactional_id_expiration_ms: i64::from(config.transactional_id_expiration_ms),
-            abort_timed_out_interval_ms: positive(
+            abort_timed_out_interval_ms: one_if_negative(
                 config.transaction_abort_timed_out_transaction_cleanup_interval_ms,
             ),
             remove_expired_interval_ms: i64::from(
@@ -30,6 +30,6 @@ impl TransactionConfig {
     }
 }
 
-fn positive(value: i32) -> u64 {
+fn one_if_negative(value: i32) -> u64 {
     u64::try_from(value).unwrap_or(1)
 }

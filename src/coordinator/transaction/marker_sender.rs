@@ -1,5 +1,6 @@
 //! Finishes decided transactions: writes a marker to each of their partitions, retrying until all have one,
-//! and then tells the shard that the transaction is complete.
+//! and then tells the shard that the transaction is complete. A *shard* is the coordinator's state machine
+//! for one partition of `__transaction_state`.
 //!
 //! Each transaction has a task, which ends with the shard that started it and keeps that shard's coordinator
 //! epoch. A task that outlived its shard could end the producer's *next* transaction, because another
@@ -64,8 +65,9 @@ pub(super) struct ShardMarkerSink {
 impl MarkerSink for ShardMarkerSink {
     fn send(&self, markers: TransactionMarkers) {
         let (sender, partition, epoch) = (self.sender.clone(), self.partition, self.coordinator_epoch);
-        let mut shard = self.alive.subscribe();
-        let (done, waiting) = watch::channel(());
+        let mut shard_alive = self.alive.subscribe();
+        // The task owns `running`, so the channel closes when the task ends.
+        let (running, waiting) = watch::channel(());
         sender
             .ending
             .lock()
@@ -73,13 +75,13 @@ impl MarkerSink for ShardMarkerSink {
         self.sender.executor.spawn(async move {
             tokio::select! {
                 biased;
-                _ = shard.changed() => {}
+                _ = shard_alive.changed() => {}
                 () = sender.finish(partition, epoch, &markers) => {}
             }
-            // The producer's next transaction may have replaced the entry already.
+            // The task removes only its own entry. The producer's next transaction may have replaced that.
             let mut ending = sender.ending.lock();
             let entry = ending.get(&markers.transactional_id);
-            if entry.is_some_and(|entry| entry.same_channel(&done.subscribe())) {
+            if entry.is_some_and(|entry| entry.same_channel(&running.subscribe())) {
                 ending.remove(&markers.transactional_id);
             }
         });
@@ -99,13 +101,17 @@ impl MarkerSender {
             transaction_version: markers.transaction_version.level(),
         };
         let transactional_id = &markers.transactional_id;
-        if let Err(error) = self
-            .write_markers(end, markers.partitions.iter().cloned().collect())
-            .await
-        {
+        let partitions = markers.partitions.iter().cloned().collect();
+        if let Err(error) = self.write_markers(end, partitions).await {
             tracing::info!(%transactional_id, %error, "a newer coordinator or producer has fenced a marker");
             return;
         }
+        self.complete(partition, producer, markers).await;
+    }
+
+    /// Has the shard write CompleteCommit or CompleteAbort, and retries until that is committed.
+    async fn complete(&self, partition: i32, producer: ProducerIdAndEpoch, markers: &TransactionMarkers) {
+        let transactional_id = &markers.transactional_id;
         while let Some(runtime) = self.runtime.upgrade() {
             let (id, decided_ms) = (transactional_id.clone(), markers.decided_ms);
             let version = TransactionVersion::finalized_in(&self.metadata.load());
@@ -121,7 +127,8 @@ impl MarkerSender {
         }
     }
 
-    /// Retries until every partition has the marker. Fails only if the marker is fenced.
+    /// Retries until every partition has the marker. Fails only if the marker is fenced. Each try looks
+    /// the leaders up again. The future is boxed because the function calls itself.
     fn write_markers(
         &self,
         end: TransactionEnd,
@@ -131,12 +138,12 @@ impl MarkerSender {
             loop {
                 let mut by_leader = self.by_leader(remaining);
                 if by_leader.len() > 1 {
-                    // Each leader's share is retried on its own, so that none waits for the slowest.
-                    let shares = by_leader
+                    // Each leader's partitions get a loop of their own, so that none waits for the slowest.
+                    let writes = by_leader
                         .into_values()
-                        .map(|share| self.write_markers(end, share))
+                        .map(|partitions| self.write_markers(end, partitions))
                         .collect();
-                    return join_all(shares).await.into_iter().collect();
+                    return join_all(writes).await.into_iter().collect();
                 }
                 let Some((leader, partitions)) = by_leader.pop_first() else {
                     return Ok(());
@@ -144,6 +151,7 @@ impl MarkerSender {
                 let write = async { self.writer.write(leader, end, partitions.clone()).await };
                 remaining = match without_panic(write).await {
                     Some(results) => partitions_to_retry(results)?,
+                    // The write has panicked, so all partitions are tried again.
                     None => partitions,
                 };
                 if remaining.is_empty() {
@@ -154,7 +162,8 @@ impl MarkerSender {
         })
     }
 
-    /// Leaves out the partitions of deleted topics, which need no marker.
+    /// Leaves out the partitions of deleted topics, which need no marker. Partitions without a leader are
+    /// listed under `NO_LEADER`, so that they stay among those to retry.
     fn by_leader(&self, partitions: Vec<TopicPartition>) -> BTreeMap<i32, Vec<TopicPartition>> {
         let image = self.metadata.load();
         let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();

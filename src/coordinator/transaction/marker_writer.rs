@@ -64,19 +64,19 @@ impl LocalMarkerWriter {
                 .end_transaction(partition.partition, end)
                 .await;
         }
+        // With the nil topic id, the partition is looked up by its topic's name.
         let by_name = TopicIdPartition::new(uuid::Uuid::nil(), partition.topic.clone(), partition.partition);
         let entries = vec![(by_name, marker_batch(end, self.clock.now_ms())?)];
-        let append = self
+        let appended = self
             .replica_manager
-            .append_markers(self.timeout_ms, end.transaction_version, entries);
-        // The first wait is for the append, and the second for its replication.
-        let error = append
-            .await
-            .completed()
-            .await
-            .pop()
-            .and_then(|(_, result)| result.error);
-        error.map_or(Ok(()), |error| Err(error_code(&error)))
+            .append_markers(self.timeout_ms, end.transaction_version, entries)
+            .await;
+        // This waits for the replication. There is one result, because there was one entry.
+        let mut results = appended.completed().await;
+        match results.pop().and_then(|(_, result)| result.error) {
+            Some(error) => Err(error_code(&error)),
+            None => Ok(()),
+        }
     }
 }
 

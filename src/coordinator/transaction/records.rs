@@ -58,6 +58,7 @@ impl TransactionRecord {
         let TransactionRecordKey::TransactionLog(key) = key else {
             return Ok(None);
         };
+        // The id is copied, so that the stored state does not keep the log's read buffer alive.
         let transactional_id = StrBytes::from_string(key.transactional_id.to_string());
         let Some(value) = value else {
             return Ok(Some(Self::tombstone(transactional_id)));
@@ -97,7 +98,10 @@ fn value_of(metadata: &TransactionMetadata, version: i16) -> TransactionLogValue
         partition_ids,
         ..Default::default()
     });
-    value.transaction_partitions = (metadata.state != TransactionState::Empty).then(|| topics.collect());
+    value.transaction_partitions = match metadata.state {
+        TransactionState::Empty => None,
+        _ => Some(topics.collect()),
+    };
     value
 }
 
@@ -115,6 +119,7 @@ fn metadata_of(transactional_id: &StrBytes, value: TransactionLogValue) -> Optio
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,
         producer_epoch: value.producer_epoch,
+        // The log does not store this epoch.
         last_producer_epoch: NO_PRODUCER_EPOCH,
         timeout_ms: value.transaction_timeout_ms,
         state,

@@ -1,5 +1,6 @@
 //! The async entry to the transaction coordinator: finds an id's partition and runs an operation on its
-//! shard. It also aborts the transactions that exceed their timeout.
+//! *shard*, the state machine of that partition of `__transaction_state`. It also aborts the transactions
+//! that exceed their timeout.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -31,8 +32,11 @@ use crate::replica::ProducerIdManager;
 
 /// Kafka's default. It is used only until the topic exists, when no broker coordinates anything.
 const DEFAULT_PARTITIONS: i32 = 50;
+/// At most this many partitions of `__transaction_state` are loaded at the same time.
+const LOADS_AT_ONCE: usize = 4;
 
-/// The `Attempt` is either the response, or says that the operation needs a new producer id.
+/// What an operation on a shard returns: a refusal, or its records with an `Attempt`. That is either the
+/// response, or says that the operation must run again with a new producer id.
 type Attempted<T> = Result<TransactionOutcome<Attempt<T>>, ApiError>;
 
 pub struct TransactionCoordinatorService {
@@ -76,12 +80,12 @@ pub struct TransactionCoordinatorParts {
     pub metadata: MetadataCache,
     pub producer_ids: Arc<ProducerIdManager>,
     pub marker_writer: Arc<dyn MarkerWriter>,
-    /// The data runtime, because the tasks append to logs.
+    /// The tokio runtime that may do file work on logs, because the coordinator's tasks append.
     pub executor: Handle,
 }
 
 impl TransactionCoordinatorService {
-    /// Register it as a metadata publisher after the replica manager.
+    /// The caller must register the service as a metadata publisher, after the replica manager.
     pub fn new(parts: TransactionCoordinatorParts) -> Arc<Self> {
         let partitions = CoordinatorPartitions::new(
             TRANSACTION_STATE_TOPIC,
@@ -89,46 +93,7 @@ impl TransactionCoordinatorService {
             parts.metadata.clone(),
         );
         let ending = Arc::<EndingTransactions>::default();
-        let shard_config = Arc::new(TransactionShardConfig {
-            transactional_id_expiration_ms: parts.config.transactional_id_expiration_ms,
-            expiration_check_interval_ms: parts.config.remove_expired_interval_ms,
-        });
-        let runtime_config = RuntimeConfig {
-            topic: TRANSACTION_STATE_TOPIC.into(),
-            append: AppendConfig {
-                compression: Compression::None,
-                base_sequence: NO_SEQUENCE,
-                write_timeout_ms: parts.config.write_timeout_ms,
-            },
-            load_buffer_bytes: parts.config.load_buffer_bytes,
-            loads_at_once: 4,
-        };
-        let runtime = Arc::new_cyclic(|runtime| {
-            let sender = Arc::new(MarkerSender {
-                writer: parts.marker_writer,
-                metadata: parts.metadata.clone(),
-                executor: parts.executor.clone(),
-                runtime: runtime.clone(),
-                ending: ending.clone(),
-            });
-            let new_shard = move |partition, coordinator_epoch| {
-                let sink = ShardMarkerSink {
-                    sender: sender.clone(),
-                    partition,
-                    coordinator_epoch,
-                    alive: watch::Sender::new(()),
-                };
-                TransactionShard::new(shard_config.clone(), Arc::new(sink))
-            };
-            CoordinatorRuntime::new(
-                runtime_config,
-                parts.log,
-                parts.clock.clone(),
-                parts.metadata.clone(),
-                parts.executor.clone(),
-                new_shard,
-            )
-        });
+        let runtime = new_runtime(&parts, &ending);
         let service = Arc::new(Self {
             node_id: parts.node_id,
             config: parts.config,
@@ -141,16 +106,21 @@ impl TransactionCoordinatorService {
             succession: Mutex::default(),
             predecessors: OnceLock::new(),
         });
-        let interval = Duration::from_millis(service.config.abort_timed_out_interval_ms);
-        let weak = Arc::downgrade(&service);
-        parts.executor.spawn(async move {
+        service.start_timeout_checks(&parts.executor);
+        service
+    }
+
+    /// The task ends when the service is dropped.
+    fn start_timeout_checks(self: &Arc<Self>, executor: &Handle) {
+        let interval = Duration::from_millis(self.config.abort_timed_out_interval_ms);
+        let weak = Arc::downgrade(self);
+        executor.spawn(async move {
             loop {
                 tokio::time::sleep(interval).await;
                 let Some(service) = weak.upgrade() else { return };
                 service.abort_timed_out().await;
             }
         });
-        service
     }
 
     pub(crate) fn reach_predecessors_through(&self, brokers: BrokerDirectory) {
@@ -167,7 +137,8 @@ impl TransactionCoordinatorService {
         TransactionVersion::finalized_in(&self.metadata.load())
     }
 
-    /// Runs an operation. If it needs a producer id, it runs a second time with one.
+    /// Runs an operation. Its last argument is a new producer id, which is `None` at first. If the operation
+    /// says that it needs one, an id is generated and the operation runs again.
     async fn write_with_producer_id<T: Send + 'static>(
         &self,
         partition: i32,
@@ -205,8 +176,10 @@ impl TransactionCoordinatorService {
         let written = self.write_with_producer_id(partition, move |shard, context, new_id| {
             shard.init_producer_id(context, &transactional_id, timeout_ms, expected, new_id, version)
         });
-        self.refuse_only_as_leader(partition, written.await.and_then(|result| result))
-            .await
+        // The response is itself a `Result`: after it has aborted an open transaction, the shard responds
+        // with CONCURRENT_TRANSACTIONS.
+        let result = written.await.and_then(|response| response);
+        self.confirm_leadership_if_fatal(partition, result).await
     }
 
     pub async fn add_partitions(
@@ -218,7 +191,7 @@ impl TransactionCoordinatorService {
         let partition = self.checked_partition(&transaction.transactional_id)?;
         if client_version == TransactionVersion::V2
             && !self
-                .has_predecessor_resigned(partition, &transaction, &partitions)
+                .ask_if_predecessor_resigned(partition, &transaction, &partitions)
                 .await
         {
             return Err(ErrorCode::CoordinatorLoadInProgress);
@@ -229,13 +202,16 @@ impl TransactionCoordinatorService {
             shard.add_partitions(context, id, producer, &partitions, client_version, version)
         });
         let added = added.await.map_err(|error| coordinator_error(error.code));
-        self.refuse_only_as_leader(partition, added).await
+        self.confirm_leadership_if_fatal(partition, added).await
     }
 
-    /// In version 2 a transaction could begin here while its producer still knows the former coordinator,
-    /// which would refuse its EndTxn for good. So that one is asked to verify the partitions, which changes
-    /// nothing there. It has resigned if it answers NOT_COORDINATOR.
-    async fn has_predecessor_resigned(
+    /// In transaction version 2, brokers add the partitions. So a transaction could begin here while its
+    /// producer still talks to the predecessor, which would answer its EndTxn with a fatal error. Therefore
+    /// no partition is added before the predecessor has resigned.
+    ///
+    /// This function sends the predecessor an AddPartitionsToTxn that only verifies, and so changes nothing.
+    /// The predecessor has resigned if it answers NOT_COORDINATOR.
+    async fn ask_if_predecessor_resigned(
         &self,
         partition: i32,
         transaction: &Transaction,
@@ -253,9 +229,9 @@ impl TransactionCoordinatorService {
             verify_only: true,
             partitions: partitions.iter().cloned().collect(),
         };
-        let patience = Duration::from_millis(predecessor.wait_until_ms.abs_diff(now_ms));
+        let time_left = Duration::from_millis(predecessor.wait_until_ms.abs_diff(now_ms));
         let asked = question.send_to(channel, predecessor.broker_id);
-        let answers = tokio::time::timeout(patience, asked).await;
+        let answers = tokio::time::timeout(time_left, asked).await;
         let has_resigned = answers.is_ok_and(|answers| {
             answers
                 .iter()
@@ -267,15 +243,15 @@ impl TransactionCoordinatorService {
         has_resigned
     }
 
-    /// A refusal writes nothing, so a coordinator that has been replaced could give it from its old state. So
-    /// before one that ends a transaction, the partition's followers must confirm that this node still leads.
-    /// If they do not, the result is NOT_COORDINATOR.
-    async fn refuse_only_as_leader<T>(
+    /// A refusal writes nothing, so a coordinator that has been replaced could give it from outdated state.
+    /// Before an error that `is_fatal` is returned, the partition's followers must therefore confirm that
+    /// this node still leads. If they do not, the result is NOT_COORDINATOR.
+    async fn confirm_leadership_if_fatal<T>(
         &self,
         partition: i32,
         result: Result<T, ErrorCode>,
     ) -> Result<T, ErrorCode> {
-        if result.as_ref().is_err_and(|error| ends_transaction(*error)) {
+        if result.as_ref().is_err_and(|error| is_fatal(*error)) {
             self.runtime.confirm_leadership(partition).await?;
         }
         result
@@ -288,13 +264,15 @@ impl TransactionCoordinatorService {
         partitions: BTreeSet<TopicPartition>,
     ) -> Result<Vec<(TopicPartition, ErrorCode)>, ErrorCode> {
         let partition = self.checked_partition(&transaction.transactional_id)?;
+        // This writes no records. But it may see uncommitted state, and `write` answers only once that state
+        // is committed.
         let verified = self.runtime.write(partition, move |shard, _| {
             shard.verify_partitions(&transaction.transactional_id, transaction.producer, &partitions)
         });
         let verified = verified.await.map_err(|error| coordinator_error(error.code));
-        let verified = self.refuse_only_as_leader(partition, verified).await?;
-        // The same holds for the refusal of a single partition.
-        if verified.iter().any(|(_, error)| ends_transaction(*error)) {
+        let verified = self.confirm_leadership_if_fatal(partition, verified).await?;
+        // A fatal error for a single partition needs the same confirmation.
+        if verified.iter().any(|(_, error)| is_fatal(*error)) {
             self.runtime.confirm_leadership(partition).await?;
         }
         Ok(verified)
@@ -313,7 +291,7 @@ impl TransactionCoordinatorService {
             let (id, producer) = (&transaction.transactional_id, transaction.producer);
             shard.end(context, id, producer, commit, client_version, new_id, version)
         });
-        self.refuse_only_as_leader(partition, written.await).await
+        self.confirm_leadership_if_fatal(partition, written.await).await
     }
 
     /// If this id's markers are being written, returns a channel that closes when its transaction is
@@ -375,7 +353,7 @@ impl TransactionCoordinatorService {
         let now_ms = self.clock.now_ms();
         let late = self
             .runtime
-            .read(partition, move |shard, _| shard.timed_out(now_ms));
+            .read(partition, move |shard, _committed| shard.timed_out(now_ms));
         let Ok(late) = late.await else {
             return;
         };
@@ -395,8 +373,56 @@ impl TransactionCoordinatorService {
     }
 }
 
+/// Makes the runtime, which loads a shard for each partition that this node leads and runs its operations.
+fn new_runtime(
+    parts: &TransactionCoordinatorParts,
+    ending: &Arc<EndingTransactions>,
+) -> Arc<CoordinatorRuntime<TransactionShard>> {
+    let shard_config = Arc::new(TransactionShardConfig {
+        transactional_id_expiration_ms: parts.config.transactional_id_expiration_ms,
+        expiration_check_interval_ms: parts.config.remove_expired_interval_ms,
+    });
+    let runtime_config = RuntimeConfig {
+        topic: TRANSACTION_STATE_TOPIC.into(),
+        append: AppendConfig {
+            compression: Compression::None,
+            base_sequence: NO_SEQUENCE,
+            write_timeout_ms: parts.config.write_timeout_ms,
+        },
+        load_buffer_bytes: parts.config.load_buffer_bytes,
+        loads_at_once: LOADS_AT_ONCE,
+    };
+    // The runtime owns the shards, they own the marker sender, and that needs a weak reference back.
+    Arc::new_cyclic(|runtime| {
+        let sender = Arc::new(MarkerSender {
+            writer: parts.marker_writer.clone(),
+            metadata: parts.metadata.clone(),
+            executor: parts.executor.clone(),
+            runtime: runtime.clone(),
+            ending: ending.clone(),
+        });
+        let new_shard = move |partition, coordinator_epoch| {
+            let sink = ShardMarkerSink {
+                sender: sender.clone(),
+                partition,
+                coordinator_epoch,
+                alive: watch::Sender::new(()),
+            };
+            TransactionShard::new(shard_config.clone(), Arc::new(sink))
+        };
+        CoordinatorRuntime::new(
+            runtime_config,
+            parts.log.clone(),
+            parts.clock.clone(),
+            parts.metadata.clone(),
+            parts.executor.clone(),
+            new_shard,
+        )
+    })
+}
+
 /// True for the errors after which a producer gives up its transaction, or stops altogether.
-fn ends_transaction(error: ErrorCode) -> bool {
+fn is_fatal(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::InvalidTxnState

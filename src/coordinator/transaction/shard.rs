@@ -69,17 +69,30 @@ impl TimerEvent for ExpirationTimer {
     fn key(&self) {}
 }
 
-/// What an operation leaves for `on_appended`, which runs when its records are committed or have failed: the
-/// decided transactions whose markers are then sent. An empty list means that the records are a slice of the
-/// expiry, and that another slice follows.
+/// What an operation leaves for `on_appended`, which runs when its records are committed or have failed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct MarkersDue(Vec<Arc<TransactionMetadata>>);
+pub struct MarkersDue(AfterAppend);
+
+#[derive(Debug, Clone, PartialEq)]
+enum AfterAppend {
+    /// These transactions are decided, and need their markers.
+    SendMarkers(Vec<Arc<TransactionMetadata>>),
+    /// The records are the tombstones of one slice of the expiry, and more ids follow.
+    StartNextSlice,
+}
+
+impl MarkersDue {
+    fn of(decided: Vec<Arc<TransactionMetadata>>) -> Self {
+        Self(AfterAppend::SendMarkers(decided))
+    }
+}
 
 pub struct TransactionShard {
     config: Arc<TransactionShardConfig>,
     sink: Arc<dyn MarkerSink>,
     transactions: TimelineMap<StrBytes, Arc<TransactionMetadata>>,
-    /// The id with which the next slice of the expiry begins. It is empty between rounds.
+    /// The id with which the next slice of the expiry begins. Between rounds it is the empty string,
+    /// which sorts before every id.
     expiry_next: StrBytes,
 }
 
@@ -117,12 +130,13 @@ fn transition<T>(
     let record = TransactionRecord::new(metadata, server_version);
     let decided = record.metadata.clone().filter(|new| new.state.is_prepared());
     let mut outcome = TransactionOutcome::with_records(vec![record], answer);
-    outcome.pending = decided.map(|decided| MarkersDue(vec![decided]));
+    outcome.pending = decided.map(|decided| MarkersDue::of(vec![decided]));
     outcome
 }
 
-/// A record of version 0 cannot store that the client uses version 2. The transaction stays usable after this
-/// error, whereas Apache Kafka answers CONCURRENT_TRANSACTIONS for the id until it restarts.
+/// Refuses a client of transaction version 2 while the cluster writes records of version 0, which have no
+/// field for the client's version. The transaction stays usable after this error, whereas Apache Kafka
+/// answers CONCURRENT_TRANSACTIONS for the id until it restarts.
 fn check_recordable(
     client_version: TransactionVersion,
     server_version: TransactionVersion,
@@ -136,8 +150,10 @@ fn check_recordable(
 /// `client_version` follows from the request's version; `server_version` is the finalized
 /// `transaction.version`.
 impl TransactionShard {
-    /// `new_producer_id` is `None` until an attempt has answered `NeedsProducerId`. The innermost error is
-    /// sent to the client only after the record is committed, whereas the outer one writes nothing.
+    /// `new_producer_id` is `None` until an attempt has answered `NeedsProducerId`.
+    ///
+    /// The outer `Err` is a refusal, which writes nothing. The inner `Err` is CONCURRENT_TRANSACTIONS, which
+    /// the client gets once the abort of its open transaction is committed.
     pub fn init_producer_id(
         &self,
         context: &OperationContext,
@@ -147,6 +163,7 @@ impl TransactionShard {
         new_producer_id: Option<i64>,
         server_version: TransactionVersion,
     ) -> Result<TransactionOutcome<Attempt<Result<ProducerIdAndEpoch, ErrorCode>>>, ApiError> {
+        // An unknown transactional id starts from fresh metadata, which uses up the new producer id.
         let created;
         let (metadata, new_producer_id) = match self.transactions.get(transactional_id) {
             Some(metadata) => (metadata.as_ref(), new_producer_id),
@@ -196,6 +213,7 @@ impl TransactionShard {
                 Ok(transition(next, server_version, ()))
             }
             TransactionDecision::Done => Ok(Outcome::of(())),
+            // This cannot happen, because adding partitions raises no epoch.
             TransactionDecision::NeedsProducerId => Err(ErrorCode::UnknownServerError.into()),
             TransactionDecision::Refused(error) => Err(error.into()),
         }
@@ -274,7 +292,9 @@ impl TransactionShard {
         server_version: TransactionVersion,
     ) -> Result<TransactionOutcome<()>, ApiError> {
         let metadata = self.known(transactional_id)?;
-        if metadata.producer() != producer || metadata.last_update_timestamp_ms != decided_ms {
+        let is_same_decision =
+            metadata.producer() == producer && metadata.last_update_timestamp_ms == decided_ms;
+        if !is_same_decision {
             return Ok(Outcome::of(()));
         }
         Ok(match metadata.complete(context.now_ms) {
@@ -284,7 +304,8 @@ impl TransactionShard {
     }
 }
 
-/// The id and epoch for the producer's next transaction. The client learns a new id before it takes effect.
+/// The id and epoch for the producer's next transaction. If the epoch is exhausted, the client is told its
+/// new id now, although the metadata switches to that id only when the transaction is complete.
 fn next_producer(next: &TransactionMetadata) -> ProducerIdAndEpoch {
     match next.next_producer_id {
         NO_PRODUCER_ID => next.producer(),
@@ -330,9 +351,11 @@ impl TransactionShard {
             .map(|(id, _)| TransactionRecord::tombstone(id.clone()))
             .collect();
         let next = rest.next().map(|(id, _)| id.clone());
+        // The regular timer is always set. If more ids follow, `on_appended` brings it forward.
         let mut outcome = Outcome::splittable(records).with_effects([self.next_expiration()]);
-        // An empty `MarkersDue` makes `on_appended` start the next slice as soon as this one is committed.
-        outcome.pending = next.is_some().then(|| MarkersDue(Vec::new()));
+        if next.is_some() {
+            outcome.pending = Some(MarkersDue(AfterAppend::StartNextSlice));
+        }
         self.expiry_next = next.unwrap_or_default();
         outcome
     }
@@ -389,7 +412,9 @@ impl CoordinatorShard for TransactionShard {
             .filter(|(_, metadata)| metadata.state.is_prepared());
         let due: Vec<_> = prepared.map(|(_, metadata)| metadata.clone()).collect();
         let mut outcome = TransactionOutcome::of(());
-        outcome.pending = (!due.is_empty()).then_some(MarkersDue(due));
+        if !due.is_empty() {
+            outcome.pending = Some(MarkersDue::of(due));
+        }
         outcome.effects = vec![self.next_expiration()];
         outcome
     }
@@ -401,14 +426,19 @@ impl CoordinatorShard for TransactionShard {
     fn on_appended(
         &mut self,
         _context: &OperationContext,
-        MarkersDue(mut due): MarkersDue,
+        pending: MarkersDue,
         result: Result<(), ErrorCode>,
     ) -> TransactionOutcome<()> {
-        // A slice of the expiry has been written, and more follow.
-        if due.is_empty() {
-            return Outcome::of(()).with_effects(result.ok().map(|()| ExpirationTimer.after(0)));
-        }
-        // A decision that was undone needs no markers.
+        let MarkersDue(AfterAppend::SendMarkers(mut due)) = pending else {
+            // A slice of the expiry has ended.
+            return match result {
+                Ok(()) => Outcome::of(()).with_effects([ExpirationTimer.after(0)]),
+                // The expiry goes on when the regular timer fires.
+                Err(_) => Outcome::of(()),
+            };
+        };
+        // A failed append may have been reverted. Its decision is then no longer the id's state, and needs no
+        // markers.
         due.retain(|decided| {
             self.get(&decided.transactional_id)
                 .is_some_and(|now| Arc::ptr_eq(now, decided))
@@ -416,8 +446,9 @@ impl CoordinatorShard for TransactionShard {
         let mut outcome = TransactionOutcome::of(());
         match result {
             Ok(()) => due.iter().for_each(|decided| self.sink.send(markers_of(decided))),
-            // The write timed out, but it is in the log and may still be committed, so the wait continues.
-            Err(_) if !due.is_empty() => outcome.pending = Some(MarkersDue(due)),
+            // The decision was not reverted, as after a timeout. It is in the log and may still be committed,
+            // so the wait continues.
+            Err(_) if !due.is_empty() => outcome.pending = Some(MarkersDue::of(due)),
             Err(_) => {}
         }
         outcome

@@ -4,9 +4,10 @@
 //! transaction can begin at the new coordinator while its producer still knows the former one, which would
 //! answer EndTxn with the fatal INVALID_TXN_STATE.
 //!
-//! A kavka coordinator gives such an answer only after its followers have shown that it still leads, whether
-//! it is fenced or not. Apache Kafka has no such check, and it fetches from its successor before it resigns.
-//! So the successor asks the former coordinator, and waits until that says NOT_COORDINATOR.
+//! A kavka coordinator gives such an answer only after its followers have confirmed that it still leads. An
+//! Apache Kafka coordinator has no such check, and may already fetch from its successor before it resigns. So
+//! the successor asks the former coordinator, and waits until that answers NOT_COORDINATOR. This file only
+//! remembers whom to ask, and until when; `service.rs` does the asking.
 
 use std::collections::HashMap;
 

@@ -12,8 +12,12 @@
 //! The idle states are Empty, CompleteCommit and CompleteAbort. An id that stays idle expires. Kafka's states
 //! Dead and PrepareEpochFence are never written and are not needed here.
 //!
-//! EndTxn follows the rules of the client's [`TransactionVersion`], and an abort by the coordinator those of
-//! the cluster's. An epoch never falls, and no producer is given `i16::MAX`, so that it can always be fenced.
+//! The rules for ending a transaction depend on a [`TransactionVersion`]. EndTxn uses the client's version
+//! (`client_version`). An abort by the coordinator uses the cluster's version (`server_version`).
+//!
+//! A producer is fenced by raising its epoch. So that this is always possible, no producer is given the epoch
+//! `i16::MAX`. The epoch below it is *exhausted*: instead of a higher one, the producer gets a new producer
+//! id in epoch 0. The caller supplies that id as `new_producer_id`, after a first call has asked for it.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +30,7 @@ use crate::protocol::{ErrorCode, StrBytes};
 
 pub const NO_PRODUCER_ID: i64 = -1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;
+const NO_TIMESTAMP: i64 = -1;
 
 /// Levels of the feature `transaction.version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -45,7 +50,7 @@ impl TransactionVersion {
         Self::from_level(image.features.level(Self::FEATURE_NAME))
     }
 
-    /// A level above 2 cannot be finalized while this node is registered.
+    /// A level above 2 does not occur: the cluster cannot finalize one that this node does not support.
     pub fn from_level(level: i16) -> Self {
         match level {
             ..=0 => Self::V0,
@@ -137,10 +142,10 @@ pub enum TransactionDecision {
     Refused(ErrorCode),
 }
 
-const LAST_PRODUCER_EPOCH: i16 = i16::MAX - 1;
+const EXHAUSTED_EPOCH: i16 = i16::MAX - 1;
 
 fn is_epoch_exhausted(producer_epoch: i16) -> bool {
-    producer_epoch >= LAST_PRODUCER_EPOCH
+    producer_epoch >= EXHAUSTED_EPOCH
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -176,7 +181,7 @@ impl TransactionMetadata {
             timeout_ms,
             state: Empty,
             partitions: BTreeSet::new(),
-            start_timestamp_ms: -1,
+            start_timestamp_ms: NO_TIMESTAMP,
             last_update_timestamp_ms: now_ms,
             client_version: TransactionVersion::V0,
         }
@@ -212,10 +217,11 @@ impl TransactionMetadata {
     /// Accepts the current producer id, and the exhausted previous one, whose owner may have missed the
     /// change. A transactional id that has no epoch yet accepts any.
     fn is_expected_producer(&self, expected: ProducerIdAndEpoch) -> bool {
+        let is_exhausted_previous_id =
+            expected.producer_id == self.previous_producer_id && is_epoch_exhausted(expected.producer_epoch);
         self.producer_epoch == NO_PRODUCER_EPOCH
             || expected.producer_id == self.producer_id
-            || (expected.producer_id == self.previous_producer_id
-                && is_epoch_exhausted(expected.producer_epoch))
+            || is_exhausted_previous_id
     }
 
     /// `expected` is the id and epoch that the producer says it has (KIP-360). An open transaction is aborted
@@ -237,51 +243,57 @@ impl TransactionMetadata {
         if self.state == Ongoing {
             return self.fence(server_version, new_producer_id, now_ms);
         }
-        let epoch_is_current = expected.is_none_or(|expected| expected.producer_epoch == self.producer_epoch);
         let mut next = self.successor(Empty, now_ms);
         next.timeout_ms = timeout_ms;
         next.partitions.clear();
-        next.start_timestamp_ms = -1;
-        if self.is_producer_epoch_exhausted() && epoch_is_current {
-            let Some(producer_id) = new_producer_id else {
-                return NeedsProducerId;
-            };
-            next.producer_id = producer_id;
-            next.producer_epoch = 0;
-            next.last_producer_epoch = match expected {
-                Some(_) => self.producer_epoch,
-                None => NO_PRODUCER_EPOCH,
-            };
-            return Transition(next);
-        }
-        // Kafka fails here even if the request is only a retry.
+        next.start_timestamp_ms = NO_TIMESTAMP;
+        let expected_epoch = expected.map(|expected| expected.producer_epoch);
         if self.is_producer_epoch_exhausted() {
-            return Refused(ErrorCode::UnknownServerError);
-        }
-        match self.epochs_after_init(expected) {
-            Some((producer_epoch, last_producer_epoch)) => {
-                next.producer_epoch = producer_epoch;
-                next.last_producer_epoch = last_producer_epoch;
-                Transition(next)
-            }
-            None => Refused(ErrorCode::ProducerFenced),
+            self.init_with_new_id(next, expected_epoch, new_producer_id)
+        } else {
+            self.init_with_same_id(next, expected_epoch)
         }
     }
 
-    /// Returns the next `producer_epoch` and `last_producer_epoch`, or `None` if the producer is fenced.
-    fn epochs_after_init(&self, expected: Option<ProducerIdAndEpoch>) -> Option<(i16, i16)> {
-        let raised = self.producer_epoch.saturating_add(1);
-        let Some(expected) = expected else {
-            return Some((raised, NO_PRODUCER_EPOCH));
-        };
-        if self.producer_epoch == NO_PRODUCER_EPOCH || expected.producer_epoch == self.producer_epoch {
-            Some((raised, self.producer_epoch))
-        } else if expected.producer_epoch == self.last_producer_epoch {
-            // This is a retry: another instance of the producer would have reset the last epoch.
-            Some((self.producer_epoch, self.last_producer_epoch))
-        } else {
-            None
+    /// Fills in the producer of `next` for an InitProducerId that finds the epoch exhausted.
+    fn init_with_new_id(
+        &self,
+        mut next: Self,
+        expected_epoch: Option<i16>,
+        new_producer_id: Option<i64>,
+    ) -> TransactionDecision {
+        // Kafka fails with this error for any other epoch, even if the request is only a retry.
+        if expected_epoch.is_some_and(|epoch| epoch != self.producer_epoch) {
+            return Refused(ErrorCode::UnknownServerError);
         }
+        let Some(producer_id) = new_producer_id else {
+            return NeedsProducerId;
+        };
+        next.producer_id = producer_id;
+        next.producer_epoch = 0;
+        next.last_producer_epoch = expected_epoch.unwrap_or(NO_PRODUCER_EPOCH);
+        Transition(next)
+    }
+
+    /// Fills in the epochs of `next` for an InitProducerId that can raise the epoch.
+    fn init_with_same_id(&self, mut next: Self, expected_epoch: Option<i16>) -> TransactionDecision {
+        let raised = self.producer_epoch.saturating_add(1);
+        match expected_epoch {
+            // A new instance of the producer takes over. It resets the last epoch, so that no request of the
+            // old instance passes for a retry.
+            None => {
+                next.producer_epoch = raised;
+                next.last_producer_epoch = NO_PRODUCER_EPOCH;
+            }
+            Some(epoch) if self.producer_epoch == NO_PRODUCER_EPOCH || epoch == self.producer_epoch => {
+                next.producer_epoch = raised;
+                next.last_producer_epoch = self.producer_epoch;
+            }
+            // This is a retry of the request that raised the epoch, so both epochs stay as they are.
+            Some(epoch) if epoch == self.last_producer_epoch => {}
+            Some(_) => return Refused(ErrorCode::ProducerFenced),
+        }
+        Transition(next)
     }
 
     /// Aborts the open transaction and raises the epoch, which fences its producer.
@@ -298,6 +310,7 @@ impl TransactionMetadata {
         if server_version.supports_epoch_bump() {
             return self.prepare_with_raised_epoch(next, new_producer_id);
         }
+        // Below version 2, even an exhausted epoch is only raised. The next InitProducerId replaces the id.
         next.producer_epoch = self.producer_epoch.saturating_add(1);
         next.client_version = TransactionVersion::V0;
         next.last_producer_epoch = NO_PRODUCER_EPOCH;
@@ -414,28 +427,31 @@ impl TransactionMetadata {
         // The first EndTxn has raised the epoch by one, or replaced the exhausted producer id by a new one in
         // epoch 0. For example, a request in epoch 6 that finds CompleteCommit in epoch 7 is a retry.
         let is_retry_after_new_id = self.previous_producer_id == producer.producer_id
-            && producer.producer_epoch == LAST_PRODUCER_EPOCH
+            && producer.producer_epoch == EXHAUSTED_EPOCH
             && self.producer_epoch == 0;
         let is_retry_after_raise = i32::from(self.producer_epoch) == i32::from(producer.producer_epoch) + 1;
         let is_retry = is_retry_after_new_id || is_retry_after_raise;
-        let is_current = producer.producer_epoch == self.producer_epoch;
-        let is_valid_epoch = is_current || is_retry && matches!(self.state, CompleteCommit | CompleteAbort);
         if self.producer_id != producer.producer_id && !is_retry_after_new_id {
             return Refused(ErrorCode::InvalidProducerIdMapping);
         }
-        if !is_valid_epoch {
+        if is_retry && matches!(self.state, CompleteCommit | CompleteAbort) {
+            // A retry must ask for the result that the transaction has had.
+            let was_committed = self.state == CompleteCommit;
+            if commit != was_committed {
+                return Refused(ErrorCode::InvalidTxnState);
+            }
+            return Done;
+        }
+        if producer.producer_epoch != self.producer_epoch {
             return Refused(ErrorCode::ProducerFenced);
         }
         let mut next = self.successor(prepared(commit), now_ms);
-        match (self.state, commit, is_retry) {
-            (Ongoing, ..) => {}
-            // A producer may abort a transaction to which it has added no partition.
-            (Empty, false, _) | (CompleteCommit | CompleteAbort, false, false) => {
-                next.start_timestamp_ms = now_ms
+        if self.state.is_idle() {
+            // The producer has added no partition. It may abort such a transaction, but not commit it.
+            if commit {
+                return Refused(ErrorCode::InvalidTxnState);
             }
-            // A retry must ask for the result that the transaction has had.
-            (CompleteCommit, true, true) | (CompleteAbort, false, true) => return Done,
-            _ => return Refused(ErrorCode::InvalidTxnState),
+            next.start_timestamp_ms = now_ms;
         }
         self.prepare_with_raised_epoch(next, new_producer_id)
     }

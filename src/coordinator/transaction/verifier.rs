@@ -80,7 +80,8 @@ impl TransactionVerifier {
         }
     }
 
-    /// Each partition comes with the first sequence number to be written, or -1.
+    /// Each partition comes with the first sequence number to be written, or -1. A partition that gets
+    /// neither a guard nor an error is left to the append.
     pub async fn verify(
         &self,
         transaction: Transaction,
@@ -94,7 +95,7 @@ impl TransactionVerifier {
         let deadline = Instant::now() + self.retry_max;
         let mut backoff = Duration::ZERO;
         loop {
-            let requests = requests(&transaction, operation, partitions);
+            let requests = guard_requests(&transaction, operation, partitions);
             let verified = self.take_guards(&requests).await;
             // No partition is left to ask about.
             if verified.guards.is_empty() {
@@ -102,30 +103,31 @@ impl TransactionVerifier {
             }
             let asked = verified.guards.keys().cloned().collect();
             let mut answers = self.ask_coordinator(transaction.clone(), operation, asked).await;
-            // Only version 2 is retried here.
+            // The rest of the loop is for version 2, in which a write may arrive while the producer's
+            // previous transaction is still ending.
             if !operation.supports_epoch_bump() {
                 return apply_answers(verified, answers, operation);
             }
-            let is_accepted = answers.iter().all(|(_, error)| *error == ErrorCode::None);
-            if is_accepted && self.has_lost_guards(&requests, &verified.guards).await {
-                // The append would fail with INVALID_TXN_STATE, which is fatal to the producer.
-                for (_, error) in &mut answers {
-                    *error = ErrorCode::ConcurrentTransactions;
-                }
-            }
+            self.refuse_if_guards_were_lost(&requests, &verified.guards, &mut answers)
+                .await;
             let must_retry = answers
                 .iter()
                 .any(|(_, error)| *error == ErrorCode::ConcurrentTransactions);
             if !must_retry || Instant::now() >= deadline {
                 return apply_answers(verified, answers, operation);
             }
-            // The producer's previous transaction is still ending. A local coordinator signals the end.
-            match self.coordinator.ended(&transaction.transactional_id) {
-                Some(mut ended) => drop(tokio::time::timeout(self.retry_backoff, ended.changed()).await),
-                None if backoff.is_zero() => {}
-                None => tokio::time::sleep(backoff).await,
-            }
+            self.wait_for_previous_transaction(&transaction, backoff).await;
             backoff = (backoff * 2).min(self.retry_backoff).max(FIRST_BACKOFF);
+        }
+    }
+
+    /// CONCURRENT_TRANSACTIONS means that the producer's previous transaction is still ending. A coordinator
+    /// on this node signals that end. For any other, this only sleeps for `backoff`.
+    async fn wait_for_previous_transaction(&self, transaction: &Transaction, backoff: Duration) {
+        if let Some(mut ended) = self.coordinator.ended(&transaction.transactional_id) {
+            let _ = tokio::time::timeout(self.retry_backoff, ended.changed()).await;
+        } else if !backoff.is_zero() {
+            tokio::time::sleep(backoff).await;
         }
     }
 
@@ -141,7 +143,8 @@ impl TransactionVerifier {
                     let error = ErrorCode::InvalidProducerEpoch;
                     verified.errors.insert(partition.clone(), error);
                 }
-                // If this node became the leader before the append, the missing guard would be fatal.
+                // This error is not left to the append: this node could become the leader before it, and the
+                // append would then fail fatally for lack of a guard.
                 Err(ReplicaError::NotLeaderOrFollower { .. }) => {
                     verified
                         .errors
@@ -155,15 +158,28 @@ impl TransactionVerifier {
     }
 
     /// In version 2 a producer starts its next transaction before the markers of the last one are written.
-    /// Such a marker can remove a guard that was just taken, and the verification must then be repeated.
-    async fn has_lost_guards(
+    /// Such a marker can remove a guard that was just taken. The append would then fail with
+    /// INVALID_TXN_STATE, which is fatal to the producer. So the guards are taken again, and if one has
+    /// changed, the answers become CONCURRENT_TRANSACTIONS, which is retried.
+    async fn refuse_if_guards_were_lost(
         &self,
         requests: &[(TopicPartition, VerificationRequest)],
         guards: &VerificationGuards,
-    ) -> bool {
-        let now = self.take_guards(requests).await.guards;
-        now.iter()
-            .any(|(partition, guard)| guards.get(partition) != Some(guard))
+        answers: &mut [(TopicPartition, ErrorCode)],
+    ) {
+        let is_refused_already = answers.iter().any(|(_, error)| *error != ErrorCode::None);
+        if is_refused_already {
+            return;
+        }
+        let current = self.take_guards(requests).await.guards;
+        let has_changed = current
+            .iter()
+            .any(|(partition, guard)| guards.get(partition) != Some(guard));
+        if has_changed {
+            for (_, error) in answers {
+                *error = ErrorCode::ConcurrentTransactions;
+            }
+        }
     }
 
     async fn ask_coordinator(
@@ -203,7 +219,7 @@ impl TransactionVerifier {
     }
 }
 
-fn requests(
+fn guard_requests(
     transaction: &Transaction,
     operation: SupportedOperation,
     partitions: &[(TopicPartition, i32)],

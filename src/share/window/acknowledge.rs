@@ -43,16 +43,24 @@ impl Acknowledgement {
             known => known.is_some(),
         };
         let mut previous_last = -1;
-        all.iter().all(|one| {
-            let span = one.last_offset.checked_sub(one.first_offset);
-            // A range must not be reversed, nor begin below the last offset of the range before it. It has
-            // one known type, or one for each of its offsets.
-            (std::mem::replace(&mut previous_last, one.last_offset)..=one.last_offset)
-                .contains(&one.first_offset)
-                && !one.types.is_empty()
-                && (one.types.len() == 1 || span == Some(one.types.len() as i64 - 1))
-                && one.types.iter().all(is_known)
-        })
+        for one in all {
+            // A range may begin with the last offset of the range before it, but not below that.
+            let is_in_order = previous_last <= one.first_offset && one.first_offset <= one.last_offset;
+            if !is_in_order || !one.has_fitting_type_count() || !one.types.iter().all(is_known) {
+                return false;
+            }
+            previous_last = one.last_offset;
+        }
+        true
+    }
+
+    fn has_fitting_type_count(&self) -> bool {
+        match self.types.len() {
+            0 => false,
+            1 => true,
+            // Both offsets are inclusive, so their distance is one less than the number of offsets.
+            count => self.last_offset.checked_sub(self.first_offset) == Some(count as i64 - 1),
+        }
     }
 
     /// The parts that have one type each.
@@ -75,17 +83,22 @@ fn invalid_state(message: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRecordState, message)
 }
 
-/// Fails unless the member holds the run. `is_whole` only chooses the message: Kafka speaks of a batch while
-/// the records that were first delivered together still have one status, and of an offset after that.
+/// Fails unless the member holds the run.
 fn check_holder(run: &Run, holder: Holder) -> Result<(), ApiError> {
+    let lock = run.status.lock();
+    if lock.is_some_and(|lock| lock.holder == holder) {
+        return Ok(());
+    }
+    // Kafka's message speaks of a batch while the records that were first delivered together (their number is
+    // `first_portion`) still have one status, and of an offset after that.
     let is_whole = run.status.delivery_count > 0 && run.end - run.first >= run.status.first_portion;
-    Err(invalid_state(match (run.status.lock(), is_whole) {
-        (Some(lock), _) if lock.holder == holder => return Ok(()),
+    let message = match (lock, is_whole) {
         (Some(_), true) => "Member is not the owner of batch record",
         (Some(_), false) => "Member is not the owner of offset",
         (None, true) => "The batch cannot be acknowledged. The batch is not in the acquired state.",
         (None, false) => OFFSET_NOT_ACQUIRED,
-    }))
+    };
+    Err(invalid_state(message))
 }
 
 impl Window {
@@ -98,27 +111,12 @@ impl Window {
         now_ms: i64,
     ) -> Result<bool, ApiError> {
         let parts = self.checked_parts(holder, acknowledgements, rules)?;
-        // Offsets below the start are ignored. But if the stored start has not passed them yet, the answer
-        // waits for the write, or the next leader could deliver them again.
-        let unstored = self.stored.start_offset..self.runs.start();
-        let is_unstored = |one: &Acknowledgement| {
-            one.first_offset.max(unstored.start) <= one.last_offset.min(unstored.end - 1)
-        };
         let awaits_write = parts.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew)
-            || acknowledgements.iter().any(is_unstored);
+            || acknowledgements
+                .iter()
+                .any(|one| self.is_passed_but_unstored(one));
         let deadline_ms = now_ms.saturating_add(rules.lock_duration_ms.into());
-        // The records that are never delivered again are noted for a log line. A rejection does that at any
-        // delivery count, a release only at the group's limit of deliveries.
-        for (offsets, kind) in &parts {
-            let (reason, count_min) = match kind {
-                AcknowledgeType::Reject => (GiveUpReason::Rejected, 0),
-                AcknowledgeType::Release => (GiveUpReason::Released, rules.delivery_count_limit),
-                _ => continue,
-            };
-            self.note_given_up(offsets.clone(), reason, |status| {
-                status.delivery_count >= count_min
-            });
-        }
+        self.note_given_up_parts(&parts, rules);
         self.runs.change(parts, |status, kind| {
             let lock = status.lock();
             status.state = match kind {
@@ -137,6 +135,28 @@ impl Window {
         Ok(awaits_write)
     }
 
+    /// True if `one` names an offset that the window's start has passed, but not the stored start. Such an
+    /// offset is ignored, but the answer must wait for the write, or the next leader could deliver it again.
+    fn is_passed_but_unstored(&self, one: &Acknowledgement) -> bool {
+        let (first_unstored, last_passed) = (self.stored.start_offset, self.runs.start() - 1);
+        one.first_offset.max(first_unstored) <= one.last_offset.min(last_passed)
+    }
+
+    /// Notes for the broker's log the records that are never delivered again. A rejection causes that at any
+    /// delivery count, a release only at the group's limit of deliveries.
+    fn note_given_up_parts(&mut self, parts: &[(Range<i64>, AcknowledgeType)], rules: &Rules) {
+        for (offsets, kind) in parts {
+            let (reason, count_min) = match kind {
+                AcknowledgeType::Reject => (GiveUpReason::Rejected, 0),
+                AcknowledgeType::Release => (GiveUpReason::Released, rules.delivery_count_limit),
+                _ => continue,
+            };
+            self.note_given_up(offsets.clone(), reason, |status| {
+                status.delivery_count >= count_min
+            });
+        }
+    }
+
     /// Returns the ranges from the window's start on, each with its type. Fails unless `holder` has acquired
     /// all of them.
     fn checked_parts(
@@ -151,15 +171,15 @@ impl Window {
             self.check_is_inside(one)?;
             for (offsets, kind) in one.parts().filter(|(offsets, _)| offsets.end > start) {
                 let offsets = offsets.start.max(start)..offsets.end;
-                // A range may begin with the last offset of the range before it.
-                match parts
-                    .last_mut()
-                    .filter(|(previous, _)| previous.end > offsets.start)
+                // A range may begin with the last offset of the range before it. Only a renewal leaves that
+                // offset acquired, and the later range then takes it over.
+                if let Some((previous, previous_kind)) = parts.last_mut()
+                    && previous.end > offsets.start
                 {
-                    // Only a renewal leaves that offset acquired, so it yields to the later range.
-                    Some((renewed, AcknowledgeType::Renew)) => renewed.end = offsets.start,
-                    Some(_) => return Err(invalid_state(OFFSET_NOT_ACQUIRED)),
-                    None => {}
+                    if *previous_kind != AcknowledgeType::Renew {
+                        return Err(invalid_state(OFFSET_NOT_ACQUIRED));
+                    }
+                    previous.end = offsets.start;
                 }
                 for run in self.runs.overlapping(offsets.clone()) {
                     check_holder(run, holder)?;
@@ -177,15 +197,13 @@ impl Window {
 
     fn check_is_inside(&self, one: &Acknowledgement) -> Result<(), ApiError> {
         let end = self.runs.end();
-        let which = if end == self.runs.start() {
+        if end == self.runs.start() {
             return Err(Self::nothing_in_flight());
-        } else if one.first_offset >= end {
-            "first"
-        } else if one.last_offset >= end {
-            "last"
-        } else {
+        }
+        if one.first_offset < end && one.last_offset < end {
             return Ok(());
-        };
+        }
+        let which = if one.first_offset >= end { "first" } else { "last" };
         let message =
             format!("Batch record not found. The {which} offset in request is past acquired records.");
         Err(ApiError::new(ErrorCode::InvalidRequest, message))

@@ -33,7 +33,7 @@ pub(in crate::share) struct Acquisition {
     records_left: i64,
     /// True if `records_left` must not be exceeded. If it is false, the last batch is taken whole.
     is_exact: bool,
-    /// A range that has this many records ends with its batch.
+    /// Once an acquired range has this many records, the next batch begins a new range.
     batch_size: i64,
     /// The delivery count of the records, if they have failed so often that they go out by themselves.
     failing_count: Option<i16>,
@@ -75,22 +75,43 @@ impl Acquisition {
     /// portion and that delivery count.
     fn admit_and_narrow(&mut self, status: &Status, rules: &Rules, is_first: bool) -> bool {
         let (count, limit) = (status.delivery_count, rules.delivery_count_limit);
-        let (threshold, is_last) = ((limit + 1) / 2, count >= limit - 1);
-        match self.failing_count {
-            Some(failing_count) => failing_count == count,
-            None if count < threshold => true,
-            // A failing record must begin an acquisition, and at its last delivery the whole response.
-            None if !is_first || is_last && self.follows_other_records => false,
-            None => {
-                let portion = match is_last {
-                    true => 1,
-                    false => status.first_portion >> (count - threshold + 1).min(62),
-                };
-                self.records_left = self.records_left.min(portion.max(1));
-                (self.failing_count, self.is_exact) = (Some(count), true);
-                true
+        if let Some(failing_count) = self.failing_count {
+            return failing_count == count;
+        }
+        // Half of the limit, rounded up.
+        let failing_from = (limit + 1) / 2;
+        if count < failing_from {
+            return true;
+        }
+        // A failing record must begin an acquisition, and at its last delivery the whole response.
+        let is_last_delivery = count >= limit - 1;
+        if !is_first || (is_last_delivery && self.follows_other_records) {
+            return false;
+        }
+        // The cap keeps the shift within an `i64`.
+        let halvings = (count - failing_from + 1).min(62);
+        let portion = if is_last_delivery {
+            1
+        } else {
+            status.first_portion >> halvings
+        };
+        self.records_left = self.records_left.min(portion.max(1));
+        (self.failing_count, self.is_exact) = (Some(count), true);
+        true
+    }
+
+    /// Adds `range` to `ranges`. Neighbours with the same delivery count form one range, which ends only
+    /// between batches, once it has `batch_size` records.
+    fn append(&self, ranges: &mut Vec<AcquiredRange>, range: AcquiredRange, is_within_batch: bool) {
+        if let Some(last) = ranges.last_mut() {
+            let continues_last =
+                last.offsets.end == range.offsets.start && last.delivery_count == range.delivery_count;
+            if continues_last && (is_within_batch || length_of(&last.offsets) < self.batch_size) {
+                last.offsets.end = range.offsets.end;
+                return;
             }
         }
+        ranges.push(range);
     }
 }
 
@@ -102,10 +123,13 @@ impl Window {
 
     /// Where the fetch should read next.
     pub(in crate::share) fn wanted_by(&self, acquisition: &Acquisition, rules: &Rules) -> Option<Range<i64>> {
-        let wanted = self.available_from(acquisition.cursor, rules);
-        wanted.filter(|_| acquisition.records_left > 0)
+        if acquisition.records_left <= 0 {
+            return None;
+        }
+        self.available_from(acquisition.cursor, rules)
     }
 
+    /// The first available offsets from `cursor` on. They lie in a run, or else beyond the window's end.
     fn available_from(&self, cursor: i64, rules: &Rules) -> Option<Range<i64>> {
         let (end, limit) = (self.runs.end(), self.limit(rules));
         let runs = self.runs.overlapping(cursor..end);
@@ -128,7 +152,8 @@ impl Window {
         self.runs.start().saturating_add(rules.record_locks_max)
     }
 
-    /// `batches` are what the log holds from the offset `from` on, in order and with none left out.
+    /// Locks the records of `batches` that the acquisition may take, and adds them to its `ranges`. `batches`
+    /// are what the log holds from the offset `from` on, in order and with none left out.
     pub(in crate::share) fn acquire(
         &mut self,
         acquisition: &mut Acquisition,
@@ -160,12 +185,13 @@ impl Window {
     /// Archives the gaps between the batches, and the batches that are not deliverable. The share coordinator
     /// need not store this, because the next leader finds the same in its log.
     fn archive_offsets_without_records(&mut self, from: i64, batches: &[BatchSpan]) {
-        let mut next = from;
+        let mut previous_end = from;
         let empty = batches.iter().map(|batch| {
-            let first = std::mem::replace(&mut next, batch.offsets.end);
+            let gap_start = previous_end;
+            previous_end = batch.offsets.end;
             match batch.is_deliverable {
-                true => (first..batch.offsets.start, ()),
-                false => (first..batch.offsets.end, ()),
+                true => (gap_start..batch.offsets.start, ()),
+                false => (gap_start..batch.offsets.end, ()),
             }
         });
         self.runs.change(empty, |status, ()| {
@@ -176,7 +202,7 @@ impl Window {
     }
 
     /// Picks the available offsets of `batches` in order, and deducts them from what the acquisition has
-    /// left.
+    /// left. The first run that finds no room or is not admitted ends the acquisition: nothing is left then.
     fn choose(
         &self,
         acquisition: &mut Acquisition,
@@ -198,30 +224,29 @@ impl Window {
                 }
                 let is_first = ranges.is_empty() && acquisition.ranges.is_empty();
                 let has_room = acquisition.records_left > 0 || is_rounded_up;
-                if !has_room || !acquisition.admit_and_narrow(&run.status, rules, is_first) {
+                let is_admitted = has_room && acquisition.admit_and_narrow(&run.status, rules, is_first);
+                if !is_admitted {
                     acquisition.records_left = 0;
                     return ranges;
                 }
+                // An exact acquisition stops within the batch: at its count, and for new records at `limit`.
                 if acquisition.is_exact {
                     let end = offsets.start.saturating_add(acquisition.records_left);
-                    offsets.end = offsets.end.min(if is_new { end.min(limit) } else { end });
+                    offsets.end = offsets.end.min(end);
+                    if is_new {
+                        offsets.end = offsets.end.min(limit);
+                    }
                 }
                 acquisition.records_left -= length_of(&offsets);
                 let delivery_count = run.status.delivery_count.saturating_add(1);
-                // Neighbours with the same delivery count form one range, which ends only between batches
-                // when it is full.
-                match ranges.last_mut() {
-                    Some(last)
-                        if (last.offsets.end, last.delivery_count) == (offsets.start, delivery_count)
-                            && (has_begun || length_of(&last.offsets) < acquisition.batch_size) =>
-                    {
-                        last.offsets.end = offsets.end;
-                    }
-                    _ => ranges.push(AcquiredRange {
+                acquisition.append(
+                    &mut ranges,
+                    AcquiredRange {
                         offsets,
                         delivery_count,
-                    }),
-                }
+                    },
+                    has_begun,
+                );
                 has_begun = true;
             }
         }

@@ -12,10 +12,13 @@
 //! A group without a dead-letter topic skips "archiving". An offset without a record is archived at once. A
 //! record is *given up* if it is finished although no member has accepted it.
 //!
-//! Acquiring is not stored. Every way out of "acquired" is, and until then the record cannot be acquired and
-//! the start does not pass it. So a delivery count is never more than one above the stored count. That
-//! matters because the higher count wins at the share coordinator: a write that timed out and arrives after
-//! a reload cannot undo an acceptance.
+//! Acquiring a record raises its delivery count, but is not stored. Every way out of "acquired" is stored.
+//! Until that write has succeeded, the record cannot be acquired again, and the window's start does not pass
+//! it. So a delivery count is never more than one above the stored count.
+//!
+//! That bound matters for a write that has timed out, and arrives after the window was reloaded. The higher
+//! count wins at the share coordinator. The late write has no higher count than a delivery after the reload,
+//! so it cannot undo the acceptance of that delivery.
 
 mod acknowledge;
 mod acquire;
@@ -133,15 +136,16 @@ impl Window {
         });
     }
 
-    /// Notes the records that are given up because `ends` picks their lock and they are at the delivery
-    /// limit.
+    /// Call this before locks are released. `ends` tells which locks those are. A record that loses its lock
+    /// at the delivery limit is given up, and is noted here for the node's log.
     fn note_last_deliveries(&mut self, reason: GiveUpReason, rules: &Rules, ends: impl Fn(Lock) -> bool) {
         self.note_given_up(self.runs.start()..self.runs.end(), reason, |status| {
             status.delivery_count >= rules.delivery_count_limit && status.lock().is_some_and(&ends)
         });
     }
 
-    /// Gives up the available records that the log no longer has. A member may still reject a held one.
+    /// Gives up the available records that the log no longer has. A record that a member holds stays, because
+    /// the member may still acknowledge it.
     pub(super) fn skip_below(&mut self, log_start_offset: i64) {
         if log_start_offset <= self.runs.start() {
             return;
@@ -158,6 +162,7 @@ impl Window {
         });
     }
 
+    /// The records whose letters may be written now, because their state "archiving" is stored.
     pub(super) fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> + '_ {
         let due = self.runs.iter().filter_map(|run| match run.status.state {
             RecordState::Archiving(cause) if run.status.storage == Storage::Settled => Some((run, cause)),
@@ -172,7 +177,7 @@ impl Window {
         })
     }
 
-    /// Finishes the records whose dead letters are written or given up. They must be in ascending order.
+    /// Finishes the records whose dead letters are written or abandoned. `letters` must ascend by offset.
     pub(super) fn archive(&mut self, letters: &[DeadLetter]) {
         let offsets = letters
             .iter()

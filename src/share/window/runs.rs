@@ -150,10 +150,10 @@ impl Runs {
         for run in &self.runs {
             let mut first = run.first;
             while first < run.end {
-                // This skips the ranges that are passed. The run is then cut where the next range begins or
-                // ends.
+                // The ranges that are passed are skipped.
                 while changes.next_if(|(offsets, _)| offsets.end <= first).is_some() {}
                 let mut status = run.status;
+                // The run is cut where the current range ends, or where the next one begins.
                 let end = match changes.peek() {
                     Some((offsets, change)) if offsets.start <= first => {
                         apply(&mut status, change);
@@ -201,8 +201,9 @@ impl Runs {
         for run in &self.runs {
             let status = &run.status;
             let may_be_held = status.storage == Storage::Settled && status.delivery_count > 0;
+            let is_in_place = run.first == next && run.first < run.end;
             assert!(
-                run.first == next && run.first < run.end && (may_be_held || status.lock().is_none()),
+                is_in_place && (may_be_held || status.lock().is_none()),
                 "a share window has {run:?} at offset {next}"
             );
             next = run.end;

@@ -3,7 +3,8 @@
 //! A window has the records of one partition that are in flight in one share group, as *runs* of neighbouring
 //! offsets with the same status. A record is *finished* when it is acknowledged or archived. A run's
 //! `Storage` says how far its state is on the way to the share coordinator: `Due` for the next write, `Sent`
-//! in the write in flight, or `Settled`. After an acknowledgement, the first two carry the member's lock.
+//! in the write in flight, or `Settled`. After an acknowledgement, `Due` and `Sent` carry the member's lock,
+//! which is put back if the write fails.
 //!
 //! One write is in flight at a time, and it carries all changes that have waited. It names the start that
 //! holds once it is applied, so records that are accepted in order need no batch at all. The window's `sent`
@@ -59,7 +60,7 @@ impl Window {
         let changes = batches.iter().map(|batch| (offsets_of(batch), batch));
         window.runs.change(changes, |status, batch| {
             status.delivery_count = batch.delivery_count.max(0);
-            // The batch stands for the portion in which these records were first delivered.
+            // How many records were first delivered together is not stored, so the batch's length is used.
             status.first_portion = super::length_of(&offsets_of(batch));
             status.state = match batch.delivery_state {
                 ACKNOWLEDGED => RecordState::Acknowledged,
@@ -79,8 +80,9 @@ impl Window {
         window
     }
 
-    /// Checks that state which was read back from the share coordinator is still this window's. It must have
-    /// reached the start that this window has written, and hold the first accepted record that is settled.
+    /// Checks state that was read back from the share coordinator, to notice a reset or a deletion of the
+    /// group. The state must have reached the start that this window has written. As a sample, the window's
+    /// first record that is accepted and settled must be accepted in the state too, or lie below its start.
     pub(in crate::share) fn is_reflected_in(&self, start_offset: i64, batches: &[StateBatch]) -> bool {
         let mut settled = self
             .runs
@@ -111,13 +113,14 @@ impl Window {
     }
 
     /// True if an acknowledgement waits for a write, if a change is due, or if the progress is new. Progress
-    /// alone is not written while records are acquired (some lock has an expiry), because their
-    /// acknowledgement carries it.
+    /// alone is not written while records are acquired, because their acknowledgement carries it.
     pub(in crate::share) fn has_write(&self) -> bool {
         let mut runs = self.runs.iter();
-        self.is_write_awaited
-            || runs.any(|run| matches!(run.status.storage, Storage::Due(_)))
-            || self.next_expiry_ms().is_none() && self.progress() != self.sent.unwrap_or(self.stored)
+        if self.is_write_awaited || runs.any(|run| matches!(run.status.storage, Storage::Due(_))) {
+            return true;
+        }
+        let has_acquired_records = self.next_expiry_ms().is_some();
+        !has_acquired_records && self.progress() != self.sent.unwrap_or(self.stored)
     }
 
     /// Returns `None` if there is nothing to write, or if a write is in flight.
@@ -131,8 +134,24 @@ impl Window {
             "a share window goes back from {:?} to {progress:?}",
             self.stored
         );
+        let batches = self.due_batches(progress.start_offset);
+        self.runs.change_all(|_, status| {
+            if let Storage::Due(lock) = status.storage {
+                status.storage = Storage::Sent(lock);
+            }
+        });
+        (self.sent, self.is_write_awaited) = (Some(progress), false);
+        Some(Write {
+            start_offset: progress.start_offset,
+            delivery_complete_count: progress.delivery_complete_count,
+            batches,
+        })
+    }
+
+    /// The due states from `start_offset` on. Neighbours that are stored alike form one batch.
+    fn due_batches(&self, start_offset: i64) -> Vec<StateBatch> {
         let mut batches: Vec<StateBatch> = Vec::new();
-        let above = self.runs.overlapping(progress.start_offset..i64::MAX);
+        let above = self.runs.overlapping(start_offset..i64::MAX);
         for run in above.filter(|run| matches!(run.status.storage, Storage::Due(_))) {
             let delivery_state = match run.status.state {
                 RecordState::Available | RecordState::Acquired(_) => AVAILABLE,
@@ -156,17 +175,7 @@ impl Window {
                 }),
             }
         }
-        self.runs.change_all(|_, status| {
-            if let Storage::Due(lock) = status.storage {
-                status.storage = Storage::Sent(lock);
-            }
-        });
-        (self.sent, self.is_write_awaited) = (Some(progress), false);
-        Some(Write {
-            start_offset: progress.start_offset,
-            delivery_complete_count: progress.delivery_complete_count,
-            batches,
-        })
+        batches
     }
 
     /// `is_confirmed` is true if the share coordinator has answered the write without an error. Otherwise the
@@ -176,7 +185,10 @@ impl Window {
             self.sent.is_some(),
             "a write of a share window ends that has not begun"
         );
-        self.stored = self.sent.take().filter(|_| is_confirmed).unwrap_or(self.stored);
+        let sent = self.sent.take();
+        if is_confirmed && let Some(sent) = sent {
+            self.stored = sent;
+        }
         self.runs.change_all(|_, status| match status.storage {
             Storage::Sent(_) if is_confirmed => status.storage = Storage::Settled,
             // A failed acknowledgement is undone, so the member holds the record again. Any other change is

@@ -31,11 +31,10 @@ struct TopicRanges {
 impl TopicRanges {
     /// The range is empty if no partition is left.
     fn next_range(&mut self) -> std::ops::Range<i32> {
-        let extra = i32::from(self.served < self.partition_count % self.subscribers);
+        let is_longer = self.served < self.partition_count % self.subscribers;
+        let length = self.partition_count / self.subscribers + i32::from(is_longer);
         let start = self.next;
-        self.next = self
-            .partition_count
-            .min(start + self.partition_count / self.subscribers + extra);
+        self.next = self.partition_count.min(start + length);
         self.served += 1;
         start..self.next
     }
@@ -55,10 +54,10 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
     for (member_id, member) in sorted_members(group) {
         let mut partitions = TopicPartitions::new();
         for topic_id in member.subscribed_topic_ids.iter() {
-            let range = ranges
-                .get_mut(topic_id)
-                .map(TopicRanges::next_range)
-                .unwrap_or_default();
+            let Some(topic) = ranges.get_mut(topic_id) else {
+                continue;
+            };
+            let range = topic.next_range();
             if !range.is_empty() {
                 partitions.insert(*topic_id, range.collect());
             }

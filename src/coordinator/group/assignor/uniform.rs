@@ -19,106 +19,128 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
     let subscribed = &first.subscribed_topic_ids;
 
     let (mut unassigned, partition_count) = unassigned_partitions(group, subscribed);
-    let least = partition_count / group.members.len();
-    // So many members get the larger quota, `least + 1`.
-    let mut extra = partition_count % group.members.len();
+    let smaller_quota = partition_count / group.members.len();
+    // So many members still have to get the larger quota, which is one partition more.
+    let mut larger_quotas_left = partition_count % group.members.len();
     let mut assignment = GroupAssignment::new();
     let mut below_quota: Vec<(StrBytes, usize)> = Vec::new();
     for (index, (member_id, member)) in group.members.iter().enumerate() {
-        let may_have_extra = extra > 0;
-        let mut room = least + usize::from(may_have_extra);
-        let kept = keep(&member.assignment, subscribed, &mut room, &mut unassigned);
-        // A member that does not fill the larger quota passes it on, if enough members follow to take all the
-        // larger quotas that are left.
-        let leaves_extra = room > 0 && may_have_extra && group.members.len() - index > extra;
-        room -= usize::from(leaves_extra);
-        extra -= usize::from(may_have_extra && !leaves_extra);
+        let is_offered_larger_quota = larger_quotas_left > 0;
+        let quota = smaller_quota + usize::from(is_offered_larger_quota);
+        let KeptPartitions { kept, mut room } =
+            release_surplus(&member.assignment, subscribed, quota, &mut unassigned);
+        if is_offered_larger_quota {
+            // A member that does not fill the larger quota passes it on, if enough members follow to take all
+            // the larger quotas that are left.
+            let following = group.members.len() - index - 1;
+            if room > 0 && following >= larger_quotas_left {
+                room -= 1;
+            } else {
+                larger_quotas_left -= 1;
+            }
+        }
         if room > 0 {
             below_quota.push((member_id.clone(), room));
         }
         assignment.insert(member_id.clone(), kept);
     }
+    hand_out(unassigned, below_quota, &mut assignment);
+    assignment
+}
 
+/// `below_quota` has members with the number of partitions that each still has room for.
+fn hand_out(
+    unassigned: Vec<(Uuid, i32)>,
+    below_quota: Vec<(StrBytes, usize)>,
+    assignment: &mut GroupAssignment,
+) {
     let mut rest = unassigned.into_iter();
     for (member_id, room) in below_quota {
-        let mut given = rest.by_ref().take(room).peekable();
-        if given.peek().is_none() {
+        if rest.as_slice().is_empty() {
             break;
         }
         let partitions = Arc::make_mut(assignment.entry(member_id).or_default());
-        for (topic_id, partition) in given {
+        for (topic_id, partition) in rest.by_ref().take(room) {
             partitions.entry(topic_id).or_default().insert(partition);
         }
     }
-    assignment
 }
 
 /// Returns the partitions without an owner, and the number of all partitions.
 fn unassigned_partitions(group: &GroupSpec, subscribed: &BTreeSet<Uuid>) -> (Vec<(Uuid, i32)>, usize) {
-    let mut assigned: BTreeMap<Uuid, Vec<bool>> = BTreeMap::new();
+    // For each topic, whether each of its partitions has an owner.
+    let mut has_owner_by_topic: BTreeMap<Uuid, Vec<bool>> = BTreeMap::new();
     let mut total = 0;
     for topic_id in subscribed {
         let count = usize::try_from(group.partition_count(topic_id)).unwrap_or_default();
-        assigned.insert(*topic_id, vec![false; count]);
+        has_owner_by_topic.insert(*topic_id, vec![false; count]);
         total += count;
     }
     for member in group.members.values() {
         for (topic_id, partitions) in member.assignment.iter() {
-            let Some(assigned) = assigned.get_mut(topic_id) else {
+            let Some(has_owner) = has_owner_by_topic.get_mut(topic_id) else {
                 continue;
             };
             for partition in partitions {
-                let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-                if let Some(assigned) = assigned.get_mut(index) {
-                    *assigned = true;
+                if let Ok(index) = usize::try_from(*partition)
+                    && index < has_owner.len()
+                {
+                    has_owner[index] = true;
                 }
             }
         }
     }
-    let unassigned = assigned
-        .into_iter()
-        .flat_map(|(topic_id, assigned)| {
-            (0..)
-                .zip(assigned)
-                .filter_map(move |(partition, assigned)| (!assigned).then_some((topic_id, partition)))
-        })
-        .collect();
+    let mut unassigned = Vec::new();
+    for (topic_id, has_owner) in has_owner_by_topic {
+        for (partition, is_owned) in (0..).zip(has_owner) {
+            if !is_owned {
+                unassigned.push((topic_id, partition));
+            }
+        }
+    }
     (unassigned, total)
 }
 
-/// Returns up to `room` of the member's partitions of subscribed topics, and reduces `room` by as many. The
-/// surplus is added to `unassigned`.
-fn keep(
+struct KeptPartitions {
+    kept: Arc<TopicPartitions>,
+    /// How many partitions the member lacks to fill its quota.
+    room: usize,
+}
+
+/// Moves a member's partitions beyond its `quota` to `unassigned`, and returns what the member keeps. Topics
+/// that are not `subscribed` are dropped.
+fn release_surplus(
     present: &Arc<TopicPartitions>,
     subscribed: &BTreeSet<Uuid>,
-    room: &mut usize,
+    quota: usize,
     unassigned: &mut Vec<(Uuid, i32)>,
-) -> Arc<TopicPartitions> {
+) -> KeptPartitions {
     let mut kept = present.clone();
+    let mut room = quota;
     for (topic_id, partitions) in present.iter() {
         if !subscribed.contains(topic_id) {
             Arc::make_mut(&mut kept).remove(topic_id);
             continue;
         }
-        if partitions.len() <= *room {
-            *room -= partitions.len();
+        if partitions.len() <= room {
+            room -= partitions.len();
             continue;
         }
         let surplus = partitions
             .iter()
-            .skip(*room)
+            .skip(room)
             .map(|partition| (*topic_id, *partition));
         unassigned.extend(surplus);
         let kept = Arc::make_mut(&mut kept);
-        if *room == 0 {
+        if room == 0 {
             kept.remove(topic_id);
-        } else if let (Some(first_over), Some(partitions)) =
-            (partitions.iter().nth(*room), kept.get_mut(topic_id))
+        } else if let Some(first_surplus) = partitions.iter().nth(room)
+            && let Some(kept_partitions) = kept.get_mut(topic_id)
         {
             // This cuts off the surplus, which is in `unassigned` already.
-            partitions.split_off(first_over);
+            kept_partitions.split_off(first_surplus);
         }
-        *room = 0;
+        room = 0;
     }
-    kept
+    KeptPartitions { kept, room }
 }

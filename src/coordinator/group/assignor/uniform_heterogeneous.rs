@@ -7,6 +7,9 @@
 //! Topics with the most partitions per subscriber come first, so that the others can fill the gaps. The
 //! result is balanced if the subscribers of each topic have equal subscriptions, and nearly balanced
 //! otherwise. Members and topics are referred to by their index, for speed.
+//!
+//! A `Balancer` works on one topic at a time, from its `begin` on. Each `next_` call names the least or the
+//! most loaded subscriber, and assumes that this member then takes, or gives up, one partition.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -54,16 +57,16 @@ impl<'a> AssignmentBuilder<'a> {
     fn new(group: &'a GroupSpec) -> Self {
         let members: Vec<_> = group.members.iter().collect();
         let mut topics: BTreeMap<Uuid, TopicOwners> = BTreeMap::new();
-        for (number, (_, member)) in members.iter().enumerate() {
+        for (member_index, (_, member)) in members.iter().enumerate() {
             for topic_id in member.subscribed_topic_ids.iter() {
                 if let Some(topic) = topics.get_mut(topic_id) {
-                    topic.subscribers.push(number);
+                    topic.subscribers.push(member_index);
                     continue;
                 }
                 let count = group.partition_count(topic_id);
                 let topic = TopicOwners {
                     id: *topic_id,
-                    subscribers: vec![number],
+                    subscribers: vec![member_index],
                     owners: vec![UNASSIGNED; usize::try_from(count).unwrap_or_default()],
                 };
                 topics.insert(*topic_id, topic);
@@ -80,31 +83,36 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn keep_previous_partitions(&mut self) {
-        let numbers: HashMap<Uuid, usize> = (0..).zip(&self.topics).map(|(n, topic)| (topic.id, n)).collect();
-        for (number, (_, member)) in self.members.iter().enumerate() {
+        let mut topic_indexes: HashMap<Uuid, usize> = HashMap::with_capacity(self.topics.len());
+        for (index, topic) in self.topics.iter().enumerate() {
+            topic_indexes.insert(topic.id, index);
+        }
+        for (member_index, (_, member)) in self.members.iter().enumerate() {
             for (topic_id, partitions) in member.assignment.iter() {
-                let topic = numbers
-                    .get(topic_id)
-                    .and_then(|topic| self.topics.get_mut(*topic));
-                let Some(topic) = topic.filter(|_| member.subscribed_topic_ids.contains(topic_id)) else {
-                    self.changed[number] = true;
-                    continue;
+                let topic = match topic_indexes.get(topic_id) {
+                    Some(index) if member.subscribed_topic_ids.contains(topic_id) => &mut self.topics[*index],
+                    // The member no longer subscribes to the topic.
+                    _ => {
+                        self.changed[member_index] = true;
+                        continue;
+                    }
                 };
                 for partition in partitions {
-                    let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-                    match topic.owners.get_mut(index) {
+                    let index = usize::try_from(*partition).ok();
+                    match index.and_then(|index| topic.owners.get_mut(index)) {
                         Some(owner) if *owner == UNASSIGNED => {
-                            *owner = number;
-                            self.sizes[number] += 1;
+                            *owner = member_index;
+                            self.sizes[member_index] += 1;
                         }
                         // The partition does not exist or already has an owner.
-                        _ => self.changed[number] = true,
+                        _ => self.changed[member_index] = true,
                     }
                 }
             }
         }
     }
 
+    /// Gives each partition without an owner to the least loaded subscriber of its topic.
     fn assign_unassigned(&mut self, balancer: &mut Balancer) {
         for topic in 0..self.topics.len() {
             if !self.topics[topic].owners.contains(&UNASSIGNED) {
@@ -124,17 +132,17 @@ impl<'a> AssignmentBuilder<'a> {
         let shared: Vec<usize> = (0..self.topics.len())
             .filter(|topic| self.topics[*topic].subscribers.len() >= 2)
             .collect();
-        // The work is done when the loop comes back to the topic of the last move, because no other topic has
-        // changed since. Until a partition moves, the first topic stands in for that one.
-        let mut last_moved = None;
+        // The work is done when the loop comes back to the topic of the last move, because no topic has
+        // changed since. If nothing moves at all, it is done when the loop comes back to the first topic.
+        let mut stop_at = None;
         for _ in 0..PASSES_MAX {
             for topic in &shared {
-                if last_moved == Some(*topic) {
+                if stop_at == Some(*topic) {
                     return;
                 }
                 let moved = self.balance_topic(*topic, balancer);
-                if moved || last_moved.is_none() {
-                    last_moved = Some(*topic);
+                if moved || stop_at.is_none() {
+                    stop_at = Some(*topic);
                 }
             }
         }
@@ -162,8 +170,8 @@ impl<'a> AssignmentBuilder<'a> {
                 continue;
             };
             let taker = balancer.next_least_loaded(&self.sizes);
-            // The balancer assumes that both picks take effect. If the highest and the lowest load that it
-            // has reached then differ by at most one, this move would gain nothing.
+            // Only now does the balancer know the loads of this giver and this taker. If they differ by at
+            // most one, the move would gain nothing.
             if balancer.is_balanced() {
                 break;
             }
@@ -192,16 +200,17 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
-        let members = self.members.iter().zip(self.changed).zip(rebuilt);
-        members
-            .map(|(((id, member), changed), rebuilt)| {
-                let partitions = match changed {
-                    true => Arc::new(rebuilt),
-                    false => member.assignment.clone(),
-                };
-                ((*id).clone(), partitions)
-            })
-            .collect()
+        let mut assignment = GroupAssignment::new();
+        for (member_index, partitions) in rebuilt.into_iter().enumerate() {
+            let (member_id, member) = self.members[member_index];
+            let target = if self.changed[member_index] {
+                Arc::new(partitions)
+            } else {
+                member.assignment.clone()
+            };
+            assignment.insert(member_id.clone(), target);
+        }
+        assignment
     }
 }
 

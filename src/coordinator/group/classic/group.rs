@@ -10,7 +10,10 @@
 //! | CompletingRebalance | Stable | the leader's assignment is committed |
 //!
 //! Only Empty and Stable are written to the log. A rebalance in progress is lost with its coordinator, and
-//! the members start it again. Kafka's state Dead is not needed, because an unloaded shard runs no operation.
+//! the members start it again. Kafka's state Dead is not needed: once a coordinator has given up a partition
+//! of `__consumer_offsets`, no request reaches the groups of that partition.
+//!
+//! A *downgrade* turns a consumer group (KIP-848) into a classic group, and an *upgrade* does the reverse.
 //!
 //! `awaiting_join_count`, `static_members` and `supported_protocols` always agree with `members`.
 
@@ -30,6 +33,10 @@ use crate::protocol::records::group::GroupMetadataValue;
 use crate::protocol::{ErrorCode, StrBytes};
 
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+
+/// The last argument of `count_names`: whether the names get one member more, or one less.
+const COUNT_IN: bool = true;
+const COUNT_OUT: bool = false;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClassicGroupState {
@@ -84,14 +91,14 @@ pub struct ClassicGroupMember {
     /// In the member's order of preference.
     pub protocols: Vec<MemberProtocol>,
     pub assignment: Bytes,
-    /// The partitions that the member consumed when its group was downgraded, until it joins again. An
-    /// upgrade before that must not give them to another member. Kafka does give them away.
+    /// Set from a downgrade until the member joins again: the partitions that the member still consumes. An
+    /// upgrade during that time must not give these partitions to another member, although Kafka does.
     pub held: Option<TopicPartitions>,
     /// True until the member's first JoinGroup is answered.
     pub is_new: bool,
-    /// This and the next stand for the member's *parked* JoinGroup or SyncGroup, which waits for its
-    /// response.
+    /// Set while the member's JoinGroup is *parked*: it waits for a response, which is sent under this token.
     pub awaiting_join: Option<Token>,
+    /// Set while the member's SyncGroup is parked.
     pub awaiting_sync: Option<Token>,
 }
 
@@ -130,8 +137,7 @@ pub struct ClassicGroup {
     /// Members that have not sent SyncGroup in this generation.
     pub pending_sync_members: BTreeSet<StrBytes>,
     awaiting_join_count: usize,
-    /// How many members support each protocol. `count_names` adds a member with `true`, and removes one with
-    /// `false`.
+    /// How many members support each protocol.
     supported_protocols: NameCounts,
     /// `None` if the members are not consumers or a subscription cannot be read.
     subscribed_topics: Option<HashSet<StrBytes>>,
@@ -157,9 +163,11 @@ impl ClassicGroup {
             protocol_type: (!protocol_type.is_empty()).then(|| protocol_type.clone()),
             protocol_name: value.protocol.as_ref().map(owned),
             leader_id: value.leader.as_ref().map(owned),
+            // A record without the timestamp has -1.
             current_state_timestamp_ms: Some(value.current_state_timestamp).filter(|ms| *ms != -1),
             ..Self::default()
         };
+        // The record keeps only the protocol that the group has selected, so each member gets just that one.
         let protocol = group.protocol_name.clone().unwrap_or_default();
         for member in &value.members {
             let loaded = ClassicGroupMember {
@@ -333,7 +341,7 @@ impl ClassicGroup {
         if self.leader_id.is_none() {
             self.leader_id = Some(member.member_id.clone());
         }
-        count_names(&mut self.supported_protocols, member.protocol_names(), true);
+        count_names(&mut self.supported_protocols, member.protocol_names(), COUNT_IN);
         self.awaiting_join_count += usize::from(member.awaiting_join.is_some());
         self.pending_join_members.remove(&member.member_id);
         self.members.insert(member.member_id.clone(), member);
@@ -343,7 +351,7 @@ impl ClassicGroup {
     pub fn remove(&mut self, member_id: &StrBytes) -> Option<ClassicGroupMember> {
         let removed = self.members.swap_remove(member_id);
         if let Some(member) = &removed {
-            count_names(&mut self.supported_protocols, member.protocol_names(), false);
+            count_names(&mut self.supported_protocols, member.protocol_names(), COUNT_OUT);
             self.awaiting_join_count -= usize::from(member.awaiting_join.is_some());
             if let Some(instance) = &member.group_instance_id {
                 self.static_members.remove(instance);
@@ -363,9 +371,9 @@ impl ClassicGroup {
         instance_id: &StrBytes,
         new_member_id: &StrBytes,
     ) -> Option<ClassicGroupMember> {
-        let old_member_id =
-            &std::mem::replace(self.static_members.get_mut(instance_id)?, new_member_id.clone());
-        let (index, _, removed) = self.members.swap_remove_full(old_member_id)?;
+        let id_of_instance = self.static_members.get_mut(instance_id)?;
+        let old_member_id = std::mem::replace(id_of_instance, new_member_id.clone());
+        let (index, _, removed) = self.members.swap_remove_full(&old_member_id)?;
         self.awaiting_join_count -= usize::from(removed.awaiting_join.is_some());
         let replacement = ClassicGroupMember {
             member_id: new_member_id.clone(),
@@ -375,9 +383,10 @@ impl ClassicGroup {
             ..removed.clone()
         };
         let (last, _) = self.members.insert_full(new_member_id.clone(), replacement);
-        // The member keeps its place in the order, from which the next leader is taken.
+        // The next leader is taken from the front of `members`. So the replacement, which was inserted last,
+        // moves to the old member's place.
         self.members.swap_indices(index, last);
-        if self.is_leader(old_member_id) {
+        if self.is_leader(&old_member_id) {
             self.leader_id = Some(new_member_id.clone());
         }
 
@@ -389,8 +398,8 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(&update.member_id) else {
             return;
         };
-        count_names(&mut self.supported_protocols, member.protocol_names(), false);
-        count_names(&mut self.supported_protocols, update.protocol_names(), true);
+        count_names(&mut self.supported_protocols, member.protocol_names(), COUNT_OUT);
+        count_names(&mut self.supported_protocols, update.protocol_names(), COUNT_IN);
         self.awaiting_join_count += usize::from(update.awaiting_join.is_some());
         self.awaiting_join_count -= usize::from(member.awaiting_join.is_some());
         member.protocols = update.protocols;
@@ -465,16 +474,16 @@ impl ClassicGroup {
         self.generation_id = self.generation_id.wrapping_add(1);
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
-        self.transition_to(
-            if self.is_empty() {
-                Empty
-            } else {
-                CompletingRebalance
-            },
-            now_ms,
-        );
+        let state = if self.is_empty() {
+            Empty
+        } else {
+            CompletingRebalance
+        };
+        self.transition_to(state, now_ms);
         self.pending_sync_members = self.members.keys().cloned().collect();
-        self.members.values_mut().for_each(|member| member.is_new = false);
+        for member in self.members.values_mut() {
+            member.is_new = false;
+        }
     }
 
     fn compute_subscribed_topics(&self) -> Option<HashSet<StrBytes>> {
@@ -487,7 +496,8 @@ impl ClassicGroup {
         let protocol = self.protocol_name.as_ref()?;
         let mut topics = HashSet::new();
         for member in self.members.values() {
-            topics.extend(embedded::subscribed_topics(&member.metadata(protocol)?).ok()?);
+            let subscription = member.metadata(protocol)?;
+            topics.extend(embedded::subscribed_topics(&subscription).ok()?);
         }
         Some(topics)
     }
@@ -531,7 +541,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Like [`Self::validate_member`], for a request that also names a generation.
+    /// Like [`Self::validate_member`], for a request that also names a generation, in `sender.epoch`.
     pub fn validate_generation(&self, sender: MemberClaim) -> Result<(), ErrorCode> {
         self.validate_member(sender.member_id, sender.instance_id)?;
         match sender.epoch == self.generation_id {
@@ -541,14 +551,17 @@ impl ClassicGroup {
     }
 
     pub fn validate_offset_commit(&self, sender: MemberClaim, transactional: bool) -> Result<(), ErrorCode> {
-        // The sender is an admin client, or a consumer that assigns its partitions itself.
-        if sender.epoch < 0 && self.is_in(Empty) {
+        let names_generation = sender.epoch >= 0;
+        if !names_generation && self.is_in(Empty) {
+            // The sender is an admin client, or a consumer that assigns its partitions itself.
             return Ok(());
         }
-        // A sender that names neither a generation nor a member must be a transactional producer.
-        if sender.epoch >= 0 || !sender.is_anonymous() {
+        let names_member = !sender.is_anonymous();
+        if names_generation || names_member {
             self.validate_generation(sender)?;
         } else if !transactional {
+            // Only a transactional producer may name neither a generation nor a member. It is then fenced by
+            // its producer epoch alone (KIP-447).
             return Err(ErrorCode::UnknownMemberId);
         }
         if !transactional && self.is_in(CompletingRebalance) {

@@ -38,7 +38,7 @@ pub struct JoiningClient {
     pub supports_skipping_assignment: bool,
     /// Becomes part of the member id if the sender has none yet.
     pub random: Uuid,
-    /// It is `None` if the sender may describe every topic.
+    /// The sender, for checks of its permissions. `None` means that it may describe every topic.
     pub requester: Option<Arc<Requester>>,
 }
 
@@ -87,39 +87,46 @@ impl GroupShard {
         join: ParkedJoin,
     ) -> Result<GroupOutcome<()>, ApiError> {
         let (group_id, member_id) = (owned(&join.request.group_id), &join.request.member_id);
-        let mut creation = Vec::new();
+        let mut creation_records = Vec::new();
         match self.groups.get(&group_id) {
             Some(Group::Classic(_)) => {}
+            // A consumer group (KIP-848) also admits members of the classic protocol.
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.join_consumer_group(context, join);
             }
             Some(group) if !group.is_unused() => {
                 return Ok(join.refused(&StrBytes::new(), ErrorCode::InconsistentGroupProtocol));
             }
-            _ if !member_id.is_empty() => return Ok(join.refused(member_id, ErrorCode::UnknownMemberId)),
-            // The group is missing, or it has another protocol and is so unused that it could expire. A new
-            // classic group replaces that one, and keeps its offsets.
-            unused => {
-                creation = unused.map(|group| group.tombstones()).unwrap_or_default();
-                creation.push(GroupRecord::empty_group_metadata(&group_id, context.now_ms));
+            // The group is missing, or it has another protocol and nobody uses it. A new classic group
+            // replaces such a group, and keeps its offsets.
+            replaced => {
+                if !member_id.is_empty() {
+                    return Ok(join.refused(member_id, ErrorCode::UnknownMemberId));
+                }
+                if let Some(replaced) = replaced {
+                    creation_records = replaced.tombstones();
+                }
+                creation_records.push(GroupRecord::empty_group_metadata(&group_id, context.now_ms));
                 self.create_classic_group(context.next_offset, context.now_ms, &group_id);
             }
         }
         let outcome = self.with_classic(context, &group_id, |classic| classic.join(join));
         let mut outcome = outcome.ok_or(ErrorCode::UnknownServerError)?;
-        // A refusal is a reply among the effects. Only a request that cannot be handled is an error here.
+        // This is the result of `ClassicOperation::join`, for which an ordinary refusal is no error.
         outcome.response?;
-        outcome.records.splice(0..0, creation);
+        outcome.records.splice(0..0, creation_records);
         Ok(outcome.map(|_| ()))
     }
 }
 
 impl ClassicOperation<'_> {
+    /// Admits or refuses the sender. A refusal is a reply, and gives `Ok`. `Err` fails the whole operation.
     fn join(&mut self, join: ParkedJoin) -> Result<(), ErrorCode> {
         let member = join.member();
         let (member_id, instance_id) = (&member.member_id, member.group_instance_id.as_ref());
         let protocol_type = &join.request.protocol_type;
         if !self.has_room_for(member_id) {
+            // The sender may be a member or have a pending id. It loses either, so the group shrinks.
             self.group.remove(member_id);
             self.refuse(join, &StrBytes::new(), ErrorCode::GroupMaxSizeReached);
         } else if !self.group.supports_protocols(protocol_type, &member.protocols) {
@@ -128,7 +135,8 @@ impl ClassicOperation<'_> {
             self.join_without_id(join, member);
         } else if self.group.is_pending_member(member_id) {
             if instance_id.is_some() {
-                // Only dynamic members are ever pending. Kafka throws an exception here.
+                // A *pending* member has got an id and has yet to join with it. That happens only to dynamic
+                // members. Kafka throws an exception here.
                 return Err(ErrorCode::UnknownServerError);
             }
             self.add_member(join, member);
@@ -166,25 +174,32 @@ impl ClassicOperation<'_> {
         member.member_id = StrBytes::from_string(format!("{prefix}-{}", join.client.random));
         if member.member_id.len() > MEMBER_ID_BYTES_MAX {
             // Kafka admits such a member and fails later, when it writes the group.
-            self.refuse(join, &StrBytes::new(), ErrorCode::UnknownServerError);
-        } else if instance_id.is_none() && join.client.requires_known_member_id {
-            self.group.add_pending_member(member.member_id.clone());
-            self.refuse(join, &member.member_id, ErrorCode::MemberIdRequired);
-            self.schedule(ClassicTimer::Session(member.member_id), member.session_timeout_ms);
-        } else if let Some(old) =
-            instance_id.and_then(|id| self.group.rename_static_member(id, &member.member_id))
-        {
-            self.replace_static_member(join, old, member);
-        } else {
-            self.add_member(join, member);
+            return self.refuse(join, &StrBytes::new(), ErrorCode::UnknownServerError);
+        }
+        match instance_id {
+            None if join.client.requires_known_member_id => {
+                self.group.add_pending_member(member.member_id.clone());
+                self.refuse(join, &member.member_id, ErrorCode::MemberIdRequired);
+                self.schedule(ClassicTimer::Session(member.member_id), member.session_timeout_ms);
+            }
+            None => self.add_member(join, member),
+            Some(instance_id) => {
+                let old = self.group.rename_static_member(instance_id, &member.member_id);
+                match old {
+                    Some(old) => self.replace_static_member(join, old, member),
+                    None => self.add_member(join, member),
+                }
+            }
         }
     }
 
     fn add_member(&mut self, join: ParkedJoin, member: ClassicGroupMember) {
         let member_id = member.member_id.clone();
         let reason = join.rebalance_reason(&member_id);
-        // This makes the first rebalance of a group wait once more for further members.
-        self.group.new_member_added |= self.is_initial_rebalance();
+        if self.is_initial_rebalance() {
+            // This makes the first rebalance of a group wait once more for further members.
+            self.group.new_member_added = true;
+        }
         self.group.add(member, &owned(&join.request.protocol_type));
         self.schedule(ClassicTimer::Session(member_id), NEW_MEMBER_JOIN_TIMEOUT_MS);
         // This starts a rebalance, or completes the running one if no member is missing any more.
@@ -196,12 +211,18 @@ impl ClassicOperation<'_> {
         let known = self.group.member(&member_id);
         let is_unchanged = known.is_some_and(|known| known.protocols == member.protocols);
         let is_leader = self.group.is_leader(&member_id);
-        // The member has probably missed its response. The leader of a stable group, however, rejoins in
-        // order to assign again, for example because a topic has grown.
-        if is_unchanged && (self.group.is_in(CompletingRebalance) || self.group.is_in(Stable) && !is_leader) {
+        let may_keep_generation = match self.group.state() {
+            CompletingRebalance => true,
+            // The leader of a stable group rejoins to assign again, for example because a topic has grown.
+            Stable => !is_leader,
+            Empty | PreparingRebalance => false,
+        };
+        if is_unchanged && may_keep_generation {
+            // The member has probably missed its response, so it gets that again.
             return self.reply(join.token, GroupReply::Join(self.join_response(&member_id)));
         }
-        // Kafka never answers the older request, which leaves its connection blocked.
+        // An older JoinGroup of this member may still be parked. It is answered, because its connection would
+        // otherwise stay blocked, as it does in Kafka.
         if let Some(older) = self.group.take_awaiting_join(&member_id) {
             self.reply(older, join_error(&member_id, ErrorCode::RebalanceInProgress));
         }
@@ -220,36 +241,59 @@ impl ClassicOperation<'_> {
         if let Some(token) = old.awaiting_sync {
             self.reply(token, sync_error(ErrorCode::FencedInstanceId));
         }
-        // As in Kafka, the first session still has the old timeout.
+        // The session starts before the update, so as in Kafka it still has the old member's timeout.
         self.renew_session(&new_id);
         self.group.update_member(new);
-        if !self.group.is_in(Stable) || self.group.protocol_name() != self.group.select_protocol().as_ref() {
-            return self.on_members_changed(&join.rebalance_reason(&new_id));
+        let can_keep_generation =
+            self.group.is_in(Stable) && self.group.protocol_name() == self.group.select_protocol().as_ref();
+        if can_keep_generation {
+            self.store_static_member(join, old, new_id);
+        } else {
+            self.on_members_changed(&join.rebalance_reason(&new_id));
         }
-        // No rebalance is needed, so the member is answered once its new id is stored. `old_leader` is the
-        // leader's id before the replacement.
-        let old_leader = self.group.leader_id().filter(|leader| **leader != new_id);
-        let old_leader = old_leader.unwrap_or(&old.member_id).clone();
+    }
+
+    /// Writes the group with the member's new id, and answers when that is committed or has failed.
+    fn store_static_member(&mut self, join: ParkedJoin, old: ClassicGroupMember, new_id: StrBytes) {
+        // The leader's id before the replacement. If this member leads, the group already names `new_id`.
+        let old_leader = match self.group.leader_id() {
+            Some(leader) if *leader != new_id => leader.clone(),
+            _ => old.member_id.clone(),
+        };
         let (token, can_skip) = (join.token, join.client.supports_skipping_assignment);
         let record = GroupRecord::group_metadata(self.group, &self.group.assignments());
-        self.write_then(record, move |classic, result| {
-            if let Err(error) = result {
+        self.write_then(record, move |classic, result| match result {
+            Ok(()) => classic.answer_static_member(&new_id, old_leader, can_skip),
+            Err(error) => {
                 classic.restore_static_member(old, &new_id);
                 let response = classic.join_response(&StrBytes::new()).with_leader(old_leader);
                 classic.reply(token, GroupReply::Join(response.with_error_code(error.code())));
-            } else if !classic.group.is_in(PreparingRebalance)
-                && let Some(token) = classic.group.take_awaiting_join(&new_id)
-            {
-                // If a rebalance had begun meanwhile, the end of its join phase would answer instead.
-                let response = classic.join_response(&new_id);
-                let response = match can_skip {
-                    true => response.with_skip_assignment(classic.group.is_leader(&new_id)),
-                    // An older client would compute an assignment if it learned that it is the leader.
-                    false => response.with_leader(old_leader).with_members(Vec::new()),
-                };
-                classic.reply(token, GroupReply::Join(response));
             }
         });
+    }
+
+    fn answer_static_member(
+        &mut self,
+        member_id: &StrBytes,
+        old_leader: StrBytes,
+        can_skip_assignment: bool,
+    ) {
+        if self.group.is_in(PreparingRebalance) {
+            // A rebalance has begun meanwhile, and the end of its join phase will answer.
+            return;
+        }
+        let Some(token) = self.group.take_awaiting_join(member_id) else {
+            return;
+        };
+        let response = self.join_response(member_id);
+        let response = if can_skip_assignment {
+            response.with_skip_assignment(self.group.is_leader(member_id))
+        } else {
+            // An older client would compute an assignment if it learned that it is the leader. It is told the
+            // leader's old id, which never equals its own new id.
+            response.with_leader(old_leader).with_members(Vec::new())
+        };
+        self.reply(token, GroupReply::Join(response));
     }
 
     /// Gives the instance its old id back, unless it has been replaced once more in the meantime.

@@ -1,4 +1,7 @@
 //! A classic group as the shard sees it. Pure.
+//!
+//! The shard holds the groups of one partition of `__consumer_offsets`. It undoes the creation or removal of
+//! a group if the records for that cannot be committed. A *parked* request is one that waits for a response.
 
 use super::group::ClassicGroup;
 use super::group::ClassicGroupState::{Empty, Stable};
@@ -55,11 +58,14 @@ impl GroupKind for ClassicGroup {
         }
     }
 
+    /// The time from which the retention of an offset counts. With `None`, the offset does not expire now.
     fn retention_start_ms(&self, commit_timestamp_ms: i64) -> Option<i64> {
         let committed_ms = Some(commit_timestamp_ms);
-        match self.state() {
+        if ClassicGroup::protocol_type(self).is_none() {
             // The group has never had a member, and only stores offsets.
-            _ if ClassicGroup::protocol_type(self).is_none() => committed_ms,
+            return committed_ms;
+        }
+        match self.state() {
             Empty => self.current_state_timestamp_ms().or(committed_ms),
             // The caller never expires the offsets of subscribed topics. While those are unknown or may
             // change, nothing expires.

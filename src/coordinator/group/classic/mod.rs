@@ -52,10 +52,11 @@ impl GroupShard {
         let mut classic = ClassicOperation::new(group, &self.config, context);
         let response = operation(&mut classic);
         if classic.group.generation_id() != generation_id {
+            // A new generation means that a rebalance has taken place.
             self.rebalances
                 .note(classic.group.group_id(), classic.group.len());
         }
-        // The operation has changed the group itself, so its records are only written.
+        // The operation has changed the group itself, so its records are written but not replayed.
         classic.outcome.replay = false;
         Some(classic.outcome.map(|()| response))
     }
@@ -85,16 +86,17 @@ impl<'a> ClassicOperation<'a> {
     }
 
     pub fn on_timer(&mut self, timer: ClassicTimer) {
+        let is_in_join_phase = self.group.is_in(PreparingRebalance);
         match timer {
             ClassicTimer::Session(member_id) => self.on_session_expired(&member_id),
             ClassicTimer::PendingSync(generation_id) => self.on_sync_timeout(generation_id),
-            // A timer of the join phase may be left over from an earlier group of this name.
-            _ if !self.group.is_in(PreparingRebalance) => {}
-            ClassicTimer::CompleteJoin => self.complete_join(),
+            ClassicTimer::CompleteJoin if is_in_join_phase => self.complete_join(),
             ClassicTimer::InitialRebalance {
                 delay_ms,
                 remaining_ms,
-            } => self.on_initial_delay_elapsed(delay_ms, remaining_ms),
+            } if is_in_join_phase => self.on_initial_delay_elapsed(delay_ms, remaining_ms),
+            // A timer of the join phase may be left over from an earlier group of this name.
+            ClassicTimer::CompleteJoin | ClassicTimer::InitialRebalance { .. } => {}
         }
     }
 

@@ -46,6 +46,7 @@ impl ClassicOperation<'_> {
         }
     }
 
+    /// `remaining_ms` is how much of the rebalance timeout is left for further delays.
     fn wait_for_more_members(&mut self, delay_ms: i32, remaining_ms: i32) {
         let timer = ClassicTimer::InitialRebalance {
             delay_ms,
@@ -60,6 +61,8 @@ impl ClassicOperation<'_> {
         }
         self.group.new_member_added = false;
         let next_delay_ms = self.config.group_initial_rebalance_delay_ms.min(remaining_ms);
+        // `delay_ms` is a full delay, because time was left after it. If less than a full one remains, the
+        // difference is negative, which makes the next delay the last.
         self.wait_for_more_members(next_delay_ms, remaining_ms - delay_ms);
     }
 
@@ -71,16 +74,20 @@ impl ClassicOperation<'_> {
             self.remove_member(&member_id, "it did not rejoin in time");
         }
         let timeout_ms = self.group.rebalance_timeout_ms();
-        if !self.group.maybe_elect_new_joined_leader() && !self.group.is_empty() {
+        let has_joined_leader = self.group.maybe_elect_new_joined_leader();
+        if !has_joined_leader && !self.group.is_empty() {
             // Only static members are left and none has joined. The group waits until their sessions expire.
             return self.schedule(ClassicTimer::CompleteJoin, timeout_ms);
         }
         self.group.init_next_generation(self.now_ms);
         let (generation, members) = (self.group.generation_id(), self.group.len());
         tracing::info!(group = %self.group.group_id(), generation, members, "the group has a new generation");
+        // A group without members has nobody to answer and no SyncGroup to wait for, so it is stored now.
         if self.group.is_in(Empty) {
-            let record = GroupRecord::group_metadata(self.group, &HashMap::new());
-            return self.outcome.records.push(record);
+            let no_assignments = HashMap::new();
+            let record = GroupRecord::group_metadata(self.group, &no_assignments);
+            self.outcome.records.push(record);
+            return;
         }
         for member_id in self.group.member_ids() {
             if let Some(token) = self.group.take_awaiting_join(&member_id) {
@@ -92,7 +99,8 @@ impl ClassicOperation<'_> {
     }
 }
 
-/// For a group that is removed or upgraded. The session timers stay, in case that change is undone.
+/// Cancels the timers of a group that is removed, or upgraded to a consumer group. The session timers stay,
+/// because the change is undone if its records cannot be committed.
 pub fn cancel_rebalance_timers(group: &ClassicGroup) -> [GroupEffect; 2] {
     // The generation is no part of a timer's key, so 0 stands for any.
     [ClassicTimer::CompleteJoin, ClassicTimer::PendingSync(0)].map(|timer| timer.of(group).cancel())
@@ -104,10 +112,12 @@ pub fn restart_timers(group: &ClassicGroup) -> impl Iterator<Item = GroupEffect>
         let timer = ClassicTimer::Session(member.member_id.clone());
         timer.of(group).after_if_absent(member.session_timeout_ms)
     });
-    let phase = match group.state() {
-        PreparingRebalance => Some(ClassicTimer::CompleteJoin),
-        _ if group.pending_sync_members.is_empty() => None,
-        _ => Some(ClassicTimer::PendingSync(group.generation_id())),
+    let phase = if group.is_in(PreparingRebalance) {
+        Some(ClassicTimer::CompleteJoin)
+    } else if !group.pending_sync_members.is_empty() {
+        Some(ClassicTimer::PendingSync(group.generation_id()))
+    } else {
+        None
     };
     sessions.chain(phase.map(|timer| timer.of(group).after(group.rebalance_timeout_ms())))
 }

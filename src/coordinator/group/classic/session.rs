@@ -1,4 +1,7 @@
 //! How a member stays in a classic group and leaves it: Heartbeat, LeaveGroup and the session timeout. Pure.
+//!
+//! A consumer group can have members that use the classic protocol. Their requests arrive here too, and are
+//! passed on to the code for consumer groups.
 
 use super::group::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
 use super::{ClassicOperation, join_error};
@@ -38,7 +41,8 @@ impl GroupShard {
         }
         let outcome = self.with_classic(context, group_id, |classic| {
             let response = leave_each(members, |member| classic.leave(member));
-            if response.members.iter().any(|member| member.error_code == 0) && !classic.group.is_in(Empty) {
+            let has_any_left = response.members.iter().any(|member| member.error_code == 0);
+            if has_any_left && !classic.group.is_in(Empty) {
                 classic.on_members_changed("members sent LeaveGroup");
             }
             response
@@ -52,13 +56,16 @@ pub fn leave_each(
     members: &[MemberIdentity],
     mut leave: impl FnMut(&MemberIdentity) -> Result<(), ErrorCode>,
 ) -> LeaveGroupResponse {
-    let results = members.iter().map(|member| {
-        MemberResponse::default()
+    let mut results = Vec::with_capacity(members.len());
+    for member in members {
+        let error = leave(member).err().unwrap_or(ErrorCode::None);
+        let result = MemberResponse::default()
             .with_member_id(member.member_id.clone())
             .with_group_instance_id(member.group_instance_id.clone())
-            .with_error_code(leave(member).err().unwrap_or(ErrorCode::None).code())
-    });
-    LeaveGroupResponse::default().with_members(results.collect())
+            .with_error_code(error.code());
+        results.push(result);
+    }
+    LeaveGroupResponse::default().with_members(results)
 }
 
 impl ClassicOperation<'_> {
@@ -87,6 +94,7 @@ impl ClassicOperation<'_> {
             let found = instance_id.and_then(|id| self.group.static_member_id(id));
             member_id = found.ok_or(ErrorCode::UnknownMemberId)?.clone();
         } else if !self.group.is_pending_member(&member_id) {
+            // A *pending* member has got its id (KIP-394) but has not joined with it, and is not checked.
             self.group.validate_member(&member_id, instance_id)?;
         }
         self.remove_member(&member_id, "it has left");
@@ -94,8 +102,7 @@ impl ClassicOperation<'_> {
     }
 
     /// Removes the member, unless it waits for a JoinGroup or SyncGroup response and so need not send
-    /// heartbeats. A *pending* member has got its id (KIP-394) but has not joined with it, so its removal
-    /// starts no rebalance.
+    /// heartbeats. The removal of a pending member starts no rebalance.
     pub(super) fn on_session_expired(&mut self, member_id: &StrBytes) {
         let member = self.group.member(member_id);
         let has_failed = member.is_some_and(|member| !member.has_satisfied_heartbeat());

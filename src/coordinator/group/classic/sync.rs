@@ -26,6 +26,8 @@ impl GroupShard {
     ) -> Result<GroupOutcome<()>, ApiError> {
         let instance_id = request.group_instance_id.as_ref();
         let sender = MemberClaim::new(&request.member_id, instance_id, request.generation_id);
+        // A consumer group (KIP-848) also admits members of the classic protocol. If it is empty, the sender
+        // is no member, and gets `UnknownMemberId` below.
         if self
             .known_consumer_group(&request.group_id)
             .is_ok_and(|group| !group.is_empty())
@@ -35,11 +37,11 @@ impl GroupShard {
         let outcome = self.with_classic(context, &request.group_id, |classic| {
             classic.sync(request, sender, token)
         });
-        let outcome = outcome.unwrap_or_else(|| GroupOutcome::of(Err(ErrorCode::UnknownMemberId)));
-        let refusal = outcome.response.err().map(sync_error);
-        Ok(outcome
-            .map(|_| ())
-            .with_effects(refusal.map(|reply| Effect::Reply(token, reply))))
+        let mut outcome = outcome.unwrap_or_else(|| GroupOutcome::of(Err(ErrorCode::UnknownMemberId)));
+        if let Err(error) = outcome.response {
+            outcome.effects.push(Effect::Reply(token, sync_error(error)));
+        }
+        Ok(outcome.map(|_| ()))
     }
 }
 
@@ -52,7 +54,9 @@ impl ClassicOperation<'_> {
     ) -> Result<(), ErrorCode> {
         self.group.validate_generation(sender)?;
         // Only values that both the request and the group have are compared.
-        let differs = |asked: Option<_>, actual: Option<_>| asked.and(actual).is_some() && asked != actual;
+        let differs = |asked: Option<&StrBytes>, actual: Option<&StrBytes>| {
+            asked.is_some() && actual.is_some() && asked != actual
+        };
         if differs(request.protocol_type.as_ref(), self.group.protocol_type())
             || differs(request.protocol_name.as_ref(), self.group.protocol_name())
         {
@@ -69,8 +73,12 @@ impl ClassicOperation<'_> {
             self.reply(token, self.sync_response(sender.member_id));
             return Ok(());
         }
-        let member = self.group.member_mut(sender.member_id);
-        if let Some(older) = member.and_then(|member| member.awaiting_sync.replace(token)) {
+        // The request is parked in place of an older one of this member, if there is one.
+        let older = match self.group.member_mut(sender.member_id) {
+            Some(member) => member.awaiting_sync.replace(token),
+            None => None,
+        };
+        if let Some(older) = older {
             self.reply(older, sync_error(ErrorCode::RebalanceInProgress));
         }
         if self.group.is_leader(sender.member_id) {
@@ -105,7 +113,10 @@ impl ClassicOperation<'_> {
                 member.assignment = share.cloned().unwrap_or_default();
             }
             if let Some(token) = self.group.take_awaiting_sync(&member_id) {
-                let reply = assignments.map_or_else(sync_error, |_| self.sync_response(&member_id));
+                let reply = match assignments {
+                    Ok(_) => self.sync_response(&member_id),
+                    Err(error) => sync_error(error),
+                };
                 self.reply(token, reply);
                 // The session timer may have fired without effect while the request was parked.
                 self.renew_session(&member_id);

@@ -10,6 +10,8 @@
 //! | UnrevokedPartitions | a heartbeat no longer lists any of the partitions to revoke |
 //! | UnreleasedPartitions | any heartbeat arrives |
 //! | Unknown | it rejoins without partitions; otherwise it is fenced |
+//!
+//! Unknown stands for any state that a later version of Kafka has written to the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,6 +33,17 @@ pub struct Reconciliation<'a> {
     pub owned: Option<&'a TopicPartitions>,
     /// Tells whether any member, including this one, is assigned a partition or has yet to revoke it.
     pub is_held: &'a dyn Fn(Uuid, i32) -> bool,
+}
+
+/// What becomes of the partitions that a member has, and of those in its target.
+#[derive(Default)]
+struct PartitionsByFate {
+    kept: PartitionEpochs,
+    revoked: PartitionEpochs,
+    /// The new partitions of the target that are free.
+    added: Vec<(Uuid, i32)>,
+    /// True if another member still holds a partition of the target.
+    has_unreleased: bool,
 }
 
 impl Reconciliation<'_> {
@@ -71,7 +84,8 @@ impl Reconciliation<'_> {
     fn drop_unsubscribed(&self, member: &ConsumerMember) -> ConsumerMember {
         let mut assigned = (*member.assigned).clone();
         let mut revoked = (*member.pending_revocation).clone();
-        // Kafka treats a member without subscriptions as changed even if it had no partitions.
+        // As in Kafka, a member that subscribes to nothing and has nothing to revoke yet counts as changed,
+        // even if it has no topic to drop.
         let counts_as_changed = self.subscribed_topic_ids.is_empty() && revoked.is_empty();
         for (topic_id, partitions) in &*member.assigned {
             if !self.subscribed_topic_ids.contains(topic_id) {
@@ -79,7 +93,8 @@ impl Reconciliation<'_> {
                 revoked.entry(*topic_id).or_default().extend(partitions);
             }
         }
-        if assigned.len() == member.assigned.len() && !counts_as_changed {
+        let has_dropped_topic = assigned.len() < member.assigned.len();
+        if !has_dropped_topic && !counts_as_changed {
             return member.clone();
         }
         let mut next = member.clone();
@@ -93,50 +108,59 @@ impl Reconciliation<'_> {
         next
     }
 
-    /// `member_epoch` is the member's next epoch if it has to revoke something.
-    fn step(&self, member: &ConsumerMember, member_epoch: i32) -> ConsumerMember {
-        let none = BTreeSet::new();
-        let mut kept = PartitionEpochs::new();
-        let mut revoked = PartitionEpochs::new();
-        let mut added: Vec<(Uuid, i32)> = Vec::new();
-        let mut has_unreleased = false;
+    fn classify(&self, member: &ConsumerMember) -> PartitionsByFate {
+        let no_partitions = BTreeSet::new();
+        let mut fates = PartitionsByFate::default();
         let topic_ids: BTreeSet<&Uuid> = self
             .target
             .keys()
             .chain(member.assigned.keys())
             .collect_by_insert();
-        // First each partition is classed as kept, revoked, added, or unreleased by another member.
         for topic_id in topic_ids {
-            let is_subscribed = self.subscribed_topic_ids.contains(topic_id);
-            let target = self
-                .target
-                .get(topic_id)
-                .filter(|_| is_subscribed)
-                .unwrap_or(&none);
+            let target = match self.target.get(topic_id) {
+                Some(target) if self.subscribed_topic_ids.contains(topic_id) => target,
+                _ => &no_partitions,
+            };
             let assigned = member.assigned.get(topic_id);
-            for (partition, epoch) in assigned.into_iter().flatten() {
-                let side = match target.contains(partition) {
-                    true => &mut kept,
-                    false => &mut revoked,
-                };
-                side.entry(*topic_id).or_default().insert(*partition, *epoch);
+            if let Some(assigned) = assigned {
+                for (partition, epoch) in assigned {
+                    let side = match target.contains(partition) {
+                        true => &mut fates.kept,
+                        false => &mut fates.revoked,
+                    };
+                    side.entry(*topic_id).or_default().insert(*partition, *epoch);
+                }
             }
-            let had_until_now = member.pending_revocation.get(topic_id);
+            let revoking = member.pending_revocation.get(topic_id);
             for partition in target {
                 if assigned.is_some_and(|assigned| assigned.contains_key(partition)) {
                     continue;
                 }
-                let was_its_own = had_until_now.is_some_and(|partitions| partitions.contains_key(partition));
-                match (self.is_held)(*topic_id, *partition) && !was_its_own {
-                    true => has_unreleased = true,
-                    false => added.push((*topic_id, *partition)),
+                // A partition that this member itself was revoking counts as held, but it may have that back.
+                let was_its_own = revoking.is_some_and(|partitions| partitions.contains_key(partition));
+                if (self.is_held)(*topic_id, *partition) && !was_its_own {
+                    fates.has_unreleased = true;
+                } else {
+                    fates.added.push((*topic_id, *partition));
                 }
             }
         }
+        fates
+    }
+
+    /// The member enters the target's epoch, unless it must revoke partitions first. Its epoch is then
+    /// `epoch_while_revoking`.
+    fn step(&self, member: &ConsumerMember, epoch_while_revoking: i32) -> ConsumerMember {
+        let PartitionsByFate {
+            mut kept,
+            revoked,
+            added,
+            has_unreleased,
+        } = self.classify(member);
         let mut next = member.clone();
         // The member gets nothing new while it still runs a partition that it loses.
         if !revoked.is_empty() && self.owns_any_of(&revoked) {
-            next.advance_to(member_epoch);
+            next.advance_to(epoch_while_revoking);
             next.state = MemberState::UnrevokedPartitions;
             next.assigned = Arc::new(kept);
             next.pending_revocation = Arc::new(revoked);

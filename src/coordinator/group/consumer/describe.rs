@@ -28,12 +28,16 @@ impl GroupShard {
         let default = StrBytes::from_static_str(self.config.default_assignor().name());
         let members = group.members().values();
         let members = members.map(|member| describe(group, member, &self.image));
-        // The assignor is that of the present members: the two `None`s say that none leaves and none comes.
+        // The assignor is the one that the present members prefer.
+        let (leaving, coming) = (None, None);
+        let assignor = group
+            .preferred_server_assignor(leaving, coming)
+            .unwrap_or(default);
         described
             .with_group_state(StrBytes::from_static_str(group.state()))
             .with_group_epoch(group.group_epoch())
             .with_assignment_epoch(group.assignment_epoch())
-            .with_assignor_name(group.preferred_server_assignor(None, None).unwrap_or(default))
+            .with_assignor_name(assignor)
             .with_members(members.collect())
     }
 }

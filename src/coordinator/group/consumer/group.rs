@@ -2,8 +2,6 @@
 //!
 //! The group changes only through [`ConsumerGroup::swap`]. That method keeps the counts and indexes (the
 //! fields from `server_assignors` to `partition_epochs`) in step with the members.
-//!
-//! The functions that count take a last argument `add`: true counts something in, and false counts it out.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::swap;
@@ -14,9 +12,15 @@ use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberState, PartitionEpochs};
 use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, MemberProtocol};
-use crate::coordinator::group::membership::{GroupMember, Membership, MembershipChange, swap_entry};
+use crate::coordinator::group::membership::{
+    GroupMember, LEAVE_GROUP_MEMBER_EPOCH, Membership, MembershipChange, swap_entry,
+};
 use crate::coordinator::group::{NameCounts, count_names, most_voted};
 use crate::protocol::StrBytes;
+
+/// The values of `add`, the last argument of the functions that count: one more, or one less.
+const COUNT_IN: bool = true;
+const COUNT_OUT: bool = false;
 
 /// How many members subscribe to a topic by its name, and how many patterns match it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -53,6 +57,7 @@ impl From<MembershipChange<ConsumerMember>> for GroupChange {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerGroup {
+    /// The members, their targets and the group's epochs. `Deref` makes its methods those of the group.
     membership: Membership<ConsumerMember>,
     regexes: BTreeMap<StrBytes, Arc<ResolvedRegex>>,
     /// True if the log still has a ConsumerGroupPartitionMetadata record, which only Kafka before 4.1 writes.
@@ -125,9 +130,9 @@ impl ConsumerGroup {
 
     /// True if a member is assigned the partition or has yet to revoke it.
     pub fn is_held(&self, topic_id: Uuid, partition: i32) -> bool {
-        // The epoch is -1 while a member's records are being deleted.
+        // A member has the leave epoch while its records are being deleted, and then holds nothing.
         let epoch = self.partition_epochs.get(&(topic_id, partition));
-        epoch.is_some_and(|epoch| *epoch != -1)
+        epoch.is_some_and(|epoch| *epoch != LEAVE_GROUP_MEMBER_EPOCH)
     }
 
     #[cfg(test)]
@@ -144,9 +149,11 @@ impl ConsumerGroup {
         coming: Option<&ConsumerMember>,
     ) -> Option<StrBytes> {
         let mut counts = self.server_assignors.clone();
-        for (member, add) in [(leaving, false), (coming, true)] {
-            let name = member.and_then(|member| member.server_assignor.as_ref());
-            count_names(&mut counts, name, add);
+        if let Some(leaving) = leaving {
+            count_names(&mut counts, &leaving.server_assignor, COUNT_OUT);
+        }
+        if let Some(coming) = coming {
+            count_names(&mut counts, &coming.server_assignor, COUNT_IN);
         }
         most_voted(counts.into_iter())
     }
@@ -155,8 +162,8 @@ impl ConsumerGroup {
     pub fn regexes_with(&self, member: &ConsumerMember, updated: &ConsumerMember) -> NameCounts {
         let mut counts = self.subscribed_regexes.clone();
         if member.regex() != updated.regex() {
-            count_names(&mut counts, member.regex(), false);
-            count_names(&mut counts, updated.regex(), true);
+            count_names(&mut counts, member.regex(), COUNT_OUT);
+            count_names(&mut counts, updated.regex(), COUNT_IN);
         }
         counts
     }
@@ -164,15 +171,15 @@ impl ConsumerGroup {
     /// The subscribed topics once `member` has become `updated`.
     pub fn topics_with(&self, member: &ConsumerMember, updated: &ConsumerMember) -> SubscribedTopics {
         let mut topics = self.subscribed_topics.clone();
-        subscribe_by_name(&mut topics, member, false);
-        subscribe_by_name(&mut topics, updated, true);
+        subscribe_by_name(&mut topics, member, COUNT_OUT);
+        subscribe_by_name(&mut topics, updated, COUNT_IN);
         // A pattern's topics go when its last subscriber drops it.
         if let Some(regex) = member.regex()
             && updated.regex() != Some(regex)
             && self.subscribers_of_regex(regex) == 1
             && let Some(resolved) = self.regexes.get(regex)
         {
-            subscribe_by_regex(&mut topics, resolved, false);
+            subscribe_by_regex(&mut topics, resolved, COUNT_OUT);
         }
         topics
     }
@@ -185,10 +192,10 @@ impl ConsumerGroup {
     ) -> SubscribedTopics {
         let mut topics = self.subscribed_topics.clone();
         for member in members {
-            subscribe_by_name(&mut topics, member, false);
+            subscribe_by_name(&mut topics, member, COUNT_OUT);
         }
         for resolved in regexes.iter().filter_map(|regex| self.regexes.get(regex)) {
-            subscribe_by_regex(&mut topics, resolved, false);
+            subscribe_by_regex(&mut topics, resolved, COUNT_OUT);
         }
         topics
     }
@@ -213,7 +220,9 @@ impl ConsumerGroup {
     /// `members` must be distinct members of this group.
     pub fn all_use_classic_protocol_except(&self, members: &[Arc<ConsumerMember>]) -> bool {
         let classic = members.iter().filter(|member| member.uses_classic_protocol());
-        self.classic_member_count - classic.count() == self.len() - members.len()
+        let other_classic_members = self.classic_member_count - classic.count();
+        let other_members = self.len() - members.len();
+        other_classic_members == other_members
     }
 
     /// True if another member still holds a partition of this member's target.
@@ -233,26 +242,27 @@ impl ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Applies a change and returns the change that undoes it.
+    /// Applies a change and returns the change that undoes it. The new value in `change` and the old one in
+    /// the group change places, so `change` becomes its own undoing.
     pub(super) fn swap(&mut self, mut change: GroupChange) -> GroupChange {
         match &mut change {
             GroupChange::Membership(change) => {
                 if let MembershipChange::Member(member_id, member) = change {
                     if let Some(previous) = self.member(member_id).cloned() {
-                        self.count_member(&previous, false);
+                        self.count_member(&previous, COUNT_OUT);
                     }
                     if let Some(member) = member {
-                        self.count_member(member, true);
+                        self.count_member(member, COUNT_IN);
                     }
                 }
                 self.membership.swap(change);
             }
             GroupChange::Regex(regex, resolved) => {
                 if let Some(previous) = self.regexes.get(regex) {
-                    subscribe_by_regex(&mut self.subscribed_topics, previous, false);
+                    subscribe_by_regex(&mut self.subscribed_topics, previous, COUNT_OUT);
                 }
                 if let Some(resolved) = resolved {
-                    subscribe_by_regex(&mut self.subscribed_topics, resolved, true);
+                    subscribe_by_regex(&mut self.subscribed_topics, resolved, COUNT_IN);
                 }
                 swap_entry(&mut self.regexes, regex, resolved);
             }
@@ -281,28 +291,40 @@ impl ConsumerGroup {
     fn count_partitions(&mut self, partitions: &PartitionEpochs, epoch: i32, add: bool) {
         for (topic_id, partitions) in partitions {
             for partition in partitions.keys() {
-                let key = (*topic_id, *partition);
-                let current = self.partition_epochs.get(&key).copied();
-                match (add, current) {
-                    (true, Some(current)) if current >= epoch => tracing::error!(
-                        group = %self.group_id(), %topic_id, partition, epoch, current,
-                        "a partition is given to a member while another has it"
-                    ),
-                    (true, _) => {
-                        self.partition_epochs.insert(key, epoch);
-                    }
-                    (false, Some(current)) if current == epoch => {
-                        self.partition_epochs.remove(&key);
-                    }
-                    // A member in a later epoch has taken the partition over.
-                    (false, _) => {}
+                match add {
+                    true => self.hold_partition(*topic_id, *partition, epoch),
+                    false => self.release_partition(*topic_id, *partition, epoch),
                 }
             }
         }
     }
+
+    /// Notes that a member with this epoch holds the partition. It replaces only a holder with a lower epoch.
+    fn hold_partition(&mut self, topic_id: Uuid, partition: i32, epoch: i32) {
+        let key = (topic_id, partition);
+        if let Some(current) = self.partition_epochs.get(&key).copied()
+            && current >= epoch
+        {
+            tracing::error!(
+                group = %self.group_id(), %topic_id, partition, epoch, current,
+                "a partition is given to a member while another has it"
+            );
+        } else {
+            self.partition_epochs.insert(key, epoch);
+        }
+    }
+
+    fn release_partition(&mut self, topic_id: Uuid, partition: i32, epoch: i32) {
+        let key = (topic_id, partition);
+        // With another epoch, the entry belongs to a member that has taken the partition over.
+        if self.partition_epochs.get(&key) == Some(&epoch) {
+            self.partition_epochs.remove(&key);
+        }
+    }
 }
 
-fn subscribe(topics: &mut SubscribedTopics, topic: &StrBytes, change: impl Fn(&mut SubscriptionCount)) {
+/// Changes the counts of a topic, and removes the topic if both become zero.
+fn change_count(topics: &mut SubscribedTopics, topic: &StrBytes, change: impl Fn(&mut SubscriptionCount)) {
     let count = topics.entry(topic.clone()).or_default();
     change(count);
     if *count == SubscriptionCount::default() {
@@ -312,7 +334,7 @@ fn subscribe(topics: &mut SubscribedTopics, topic: &StrBytes, change: impl Fn(&m
 
 fn subscribe_by_name(topics: &mut SubscribedTopics, member: &ConsumerMember, add: bool) {
     for topic in &*member.subscribed_topic_names {
-        subscribe(topics, topic, |count| match add {
+        change_count(topics, topic, |count| match add {
             true => count.by_name += 1,
             false => count.by_name = count.by_name.saturating_sub(1),
         });
@@ -321,14 +343,15 @@ fn subscribe_by_name(topics: &mut SubscribedTopics, member: &ConsumerMember, add
 
 pub fn subscribe_by_regex(topics: &mut SubscribedTopics, resolved: &ResolvedRegex, add: bool) {
     for topic in &resolved.topics {
-        subscribe(topics, topic, |count| match add {
+        change_count(topics, topic, |count| match add {
             true => count.by_regex += 1,
             false => count.by_regex = count.by_regex.saturating_sub(1),
         });
     }
 }
 
-/// True if all members subscribe to the same topics, by the test of Kafka's `ConsumerGroup.subscriptionType`.
+/// True if all members subscribe to the same topics, by the test of Kafka's `ConsumerGroup.subscriptionType`:
+/// without patterns, all members name every topic. Otherwise all use one pattern, and none names a topic.
 pub fn is_homogeneous(regexes: &NameCounts, topics: &SubscribedTopics, members: usize) -> bool {
     match regexes.values().next() {
         None => topics.values().all(|count| count.by_name == members),

@@ -32,6 +32,9 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::security::acl::Requester;
 use crate::stable_sort::CollectByInsert;
 
+/// The rebalance timeout of a request that leaves the field out.
+const TIMEOUT_LEFT_OUT: i32 = -1;
+
 /// The sender of a heartbeat.
 #[derive(Debug, Clone)]
 pub struct HeartbeatClient {
@@ -39,7 +42,7 @@ pub struct HeartbeatClient {
     pub client_host: StrBytes,
     /// Becomes the member id if the request has none, which version 0 allows.
     pub new_member_id: StrBytes,
-    /// It is `None` if the sender may describe every topic.
+    /// The sender, for checks of its permissions. `None` means that it may describe every topic.
     pub requester: Option<Arc<Requester>>,
 }
 
@@ -64,41 +67,28 @@ pub fn heartbeat_error(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
 impl ConsumerOperation<'_> {
     pub fn heartbeat(
         &mut self,
-        context: &HeartbeatClient,
+        client: &HeartbeatClient,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
         let instance_id = request.instance_id.as_ref().map(owned);
         self.check_capacity(&request.member_id, instance_id.as_ref())?;
         let member_id = match request.member_id.is_empty() {
-            true => context.new_member_id.clone(),
+            true => client.new_member_id.clone(),
             false => owned(&request.member_id),
         };
-        let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
-            let mut owned_partitions = TopicPartitions::new();
-            for topic in topics {
-                let partitions = owned_partitions.entry(topic.topic_id).or_default();
-                partitions.extend(&topic.partitions);
-            }
-            owned_partitions
-        });
+        let owned_partitions = reported_partitions(request);
         let owned_partitions = owned_partitions.as_ref();
         let sender = MemberClaim::new(&member_id, instance_id.as_ref(), request.member_epoch);
         let member = self.find_member(sender, owned_partitions)?;
-        let updated = updated_member(&member, context, request);
-        let change = self.change_member(&member, &updated, context.requester.as_ref())?;
+        let updated = updated_member(&member, client, request);
+        let change = self.change_member(&member, &updated, client.requester.as_ref())?;
         let target = self.target_for(&change, &member, &updated)?;
         let updated = self.reconcile(updated, target, &change, owned_partitions)?;
         self.effects
             .push(self.group.session_deadline(&updated.member_id, self.settings));
 
-        // A client sends all fields again after an error or a lost response, and then needs its assignment
-        // too. A timeout of -1 means that the field is left out.
-        let is_subscribing =
-            request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-        let is_full_request =
-            request.rebalance_timeout_ms != -1 && is_subscribing && request.topic_partitions.is_some();
         let sends_assignment = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH
-            || is_full_request
+            || is_full_request(request)
             || member.assigned != updated.assigned;
         Ok(ConsumerGroupHeartbeatResponse::default()
             .with_error_message(None)
@@ -126,19 +116,25 @@ impl ConsumerOperation<'_> {
     fn find_member(
         &mut self,
         sender: MemberClaim,
-        owned: Option<&TopicPartitions>,
+        owned_partitions: Option<&TopicPartitions>,
     ) -> Result<ConsumerMember, ApiError> {
         let (group, member_id) = (self.group, sender.member_id);
         if sender.epoch != JOIN_GROUP_MEMBER_EPOCH {
             let member = group.sender(member_id, sender.instance_id)?;
-            check_member_epoch(member, sender.epoch, owned)?;
+            check_member_epoch(member, sender.epoch, owned_partitions)?;
             return Ok((**member).clone());
         }
-        let existing = sender.instance_id.and_then(|id| group.static_member(id));
-        let Some((existing, instance_id)) = existing.zip(sender.instance_id) else {
+        let Some(instance_id) = sender.instance_id else {
             return Ok(group.member_or_new(member_id));
         };
-        if !existing.uses_classic_protocol() && existing.member_epoch != LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+        let Some(existing) = group.static_member(instance_id) else {
+            return Ok(group.member_or_new(member_id));
+        };
+        // The instance id is free if its member has left with the intention to return. A member of the
+        // classic protocol can be replaced at any time.
+        let is_replaceable =
+            existing.uses_classic_protocol() || existing.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+        if !is_replaceable {
             let message = format!(
                 "Static member {member_id} with instance id {instance_id} cannot join the group because the \
                  instance id is owned by {} member.",
@@ -165,14 +161,37 @@ impl ConsumerOperation<'_> {
     }
 }
 
+/// The partitions that the sender says it owns. `None` means that they are unchanged.
+fn reported_partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<TopicPartitions> {
+    let mut reported = TopicPartitions::new();
+    for topic in request.topic_partitions.as_ref()? {
+        let partitions = reported.entry(topic.topic_id).or_default();
+        partitions.extend(&topic.partitions);
+    }
+    Some(reported)
+}
+
+/// A client sends all fields again after an error or a lost response, and then needs its assignment too.
+fn is_full_request(request: &ConsumerGroupHeartbeatRequest) -> bool {
+    let has_subscription =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let has_timeout = request.rebalance_timeout_ms != TIMEOUT_LEFT_OUT;
+    has_subscription && has_timeout && request.topic_partitions.is_some()
+}
+
 /// Also accepts the previous epoch, because the response that raised it may have been lost.
 fn check_member_epoch(
     member: &ConsumerMember,
     member_epoch: i32,
-    owned: Option<&TopicPartitions>,
+    owned_partitions: Option<&TopicPartitions>,
 ) -> Result<(), ApiError> {
     let current = member.member_epoch;
     if member_epoch == current {
+        return Ok(());
+    }
+    let missed_response =
+        member_epoch == member.previous_member_epoch && is_subset(owned_partitions, &member.assigned);
+    if member_epoch < current && missed_response {
         return Ok(());
     }
     let comparison = if member_epoch > current {
@@ -180,10 +199,6 @@ fn check_member_epoch(
     } else {
         "smaller"
     };
-    let missed_response = member_epoch == member.previous_member_epoch && is_subset(owned, &member.assigned);
-    if member_epoch < current && missed_response {
-        return Ok(());
-    }
     let message = format!(
         "The consumer group member has a {comparison} member epoch ({member_epoch}) than the one known by the group \
          coordinator ({current}). The member must abandon all its partitions and rejoin."
@@ -192,17 +207,18 @@ fn check_member_epoch(
 }
 
 /// True if the member has reported its partitions, and all of them are assigned to it.
-fn is_subset(owned: Option<&TopicPartitions>, assigned: &PartitionEpochs) -> bool {
-    owned.is_some_and(|owned| {
-        owned.iter().all(|(topic_id, partitions)| {
-            let assigned = assigned.get(topic_id);
-            assigned.is_some_and(|assigned| {
-                partitions
-                    .iter()
-                    .all(|partition| assigned.contains_key(partition))
-            })
+fn is_subset(owned_partitions: Option<&TopicPartitions>, assigned: &PartitionEpochs) -> bool {
+    let Some(owned_partitions) = owned_partitions else {
+        return false;
+    };
+    owned_partitions
+        .iter()
+        .all(|(topic_id, partitions)| match assigned.get(topic_id) {
+            Some(assigned) => partitions
+                .iter()
+                .all(|partition| assigned.contains_key(partition)),
+            None => false,
         })
-    })
 }
 
 /// Steps 2 to 4, which the JoinGroup of a classic member also takes.
@@ -216,46 +232,48 @@ impl ConsumerOperation<'_> {
         requester: Option<&Arc<Requester>>,
     ) -> Result<SubscriptionChange, ApiError> {
         let group_id = self.group.group_id().clone();
-        let mut is_names_changed = false;
         if updated != member {
             self.records.push(records::member_metadata(&group_id, updated));
-            is_names_changed = updated.subscribed_topic_names != member.subscribed_topic_names;
         }
+        let is_names_changed = updated.subscribed_topic_names != member.subscribed_topic_names;
         let is_regex_changed = member.subscribed_topic_regex != updated.subscribed_topic_regex;
-        let is_regex_resolved = self.update_regexes(member, updated, requester)?;
-        // `bump` says that the group epoch must rise. A new pattern raises it only once it is resolved, which
-        // means that its topics are known. A classic member can only drop a pattern.
-        let bump = match updated.uses_classic_protocol() {
-            true => is_names_changed || is_regex_changed,
-            false => is_names_changed || is_regex_resolved || self.is_assignor_changed(member, updated),
+        // This is true if the pattern has changed and the topics that it matches are known already. Otherwise
+        // a new pattern raises the group epoch later, when its topics have been looked up.
+        let has_new_regex_topics = self.update_regexes(member, updated, requester)?;
+        let must_raise_epoch = if updated.uses_classic_protocol() {
+            // A classic member can only drop a pattern, so there is nothing to look up.
+            is_names_changed || is_regex_changed
+        } else {
+            is_names_changed || has_new_regex_topics || self.is_assignor_changed(member, updated)
         };
-        let mut change = SubscriptionChange {
+        let change = SubscriptionChange {
             is_subscription_changed: is_names_changed || is_regex_changed,
             group_epoch: self.group.group_epoch(),
             is_homogeneous: None,
         };
-        if bump || self.group.has_metadata_expired(self.now_ms) {
-            self.update_subscription_metadata(bump, member, updated, &mut change);
+        if must_raise_epoch || self.group.has_metadata_expired(self.now_ms) {
+            return Ok(self.update_subscription_metadata(must_raise_epoch, member, updated, change));
         }
         Ok(change)
     }
 
     fn is_assignor_changed(&self, member: &ConsumerMember, updated: &ConsumerMember) -> bool {
         let default = || StrBytes::from_static_str(self.config.default_assignor().name());
+        // The arguments are the member that leaves and the one that comes in its place.
         let current = self.group.preferred_server_assignor(None, None);
         let next = self.group.preferred_server_assignor(Some(member), Some(updated));
         current.unwrap_or_else(default) != next.unwrap_or_else(default)
     }
 
-    /// Hashes the subscribed topics again, and raises the group epoch if the hash has changed or `bump` is
-    /// set.
+    /// Hashes the metadata of the subscribed topics again, and raises the group epoch if the hash has changed
+    /// or `must_raise_epoch` is set. Returns `change` with the new `group_epoch` and `is_homogeneous`.
     fn update_subscription_metadata(
         &mut self,
-        bump: bool,
+        must_raise_epoch: bool,
         member: &ConsumerMember,
         updated: &ConsumerMember,
-        change: &mut SubscriptionChange,
-    ) {
+        mut change: SubscriptionChange,
+    ) -> SubscriptionChange {
         let regexes = self.group.regexes_with(member, updated);
         let topics = self.group.topics_with(member, updated);
         let hash = self.hashes.group_hash(&topics, self.image);
@@ -267,7 +285,7 @@ impl ConsumerOperation<'_> {
         let is_new = self.group.member(&updated.member_id).is_none() && !is_replacement;
         let members = self.group.len() + usize::from(is_new);
         change.is_homogeneous = Some(is_homogeneous(&regexes, &topics, members));
-        if bump || hash != self.group.metadata_hash() {
+        if must_raise_epoch || hash != self.group.metadata_hash() {
             change.group_epoch += 1;
             let record = records::group_epoch(self.group.group_id(), change.group_epoch, hash);
             self.records.push(record);
@@ -276,14 +294,16 @@ impl ConsumerOperation<'_> {
             );
         }
         self.group.set_refreshed(self.now_ms, change.group_epoch);
-        // Only Kafka before 4.1 writes this record, so it is deleted.
+        // Kafka before 4.1 kept the subscribed topics in a record of their own. Such a record is deleted.
         if self.group.has_subscription_metadata_record() {
             let record = records::subscription_metadata_tombstone(self.group.group_id());
             self.records.push(record);
         }
+        change
     }
 
-    /// Returns the assignment epoch and the member's target. A new target waits for the assignment interval.
+    /// Returns the assignment epoch and the member's target. A new target is computed only if the group epoch
+    /// is ahead of the assignment epoch, and the assignment interval has passed.
     pub fn target_for(
         &mut self,
         change: &SubscriptionChange,
@@ -306,7 +326,7 @@ impl ConsumerOperation<'_> {
         member: ConsumerMember,
         (target_epoch, target): (i32, Arc<TopicPartitions>),
         change: &SubscriptionChange,
-        owned: Option<&TopicPartitions>,
+        owned_partitions: Option<&TopicPartitions>,
     ) -> Result<ConsumerMember, ApiError> {
         if !change.is_subscription_changed && member.is_reconciled_to(target_epoch) {
             return Ok(member);
@@ -317,7 +337,7 @@ impl ConsumerOperation<'_> {
             target: &target,
             subscribed_topic_ids: &subscribed,
             has_subscription_changed: change.is_subscription_changed,
-            owned,
+            owned: owned_partitions,
             is_held: &|topic_id, partition| self.group.is_held(topic_id, partition),
         };
         let next = reconciliation.next(&member)?;
@@ -345,7 +365,7 @@ fn assignment(partitions: &PartitionEpochs) -> Assignment {
 /// Fields that the request leaves out keep their values.
 fn updated_member(
     member: &ConsumerMember,
-    context: &HeartbeatClient,
+    client: &HeartbeatClient,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> ConsumerMember {
     let mut updated = member.clone();
@@ -361,7 +381,7 @@ fn updated_member(
         &mut updated.subscribed_topic_regex,
         &request.subscribed_topic_regex,
     );
-    if request.rebalance_timeout_ms != -1 {
+    if request.rebalance_timeout_ms != TIMEOUT_LEFT_OUT {
         updated.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     if let Some(names) = &request.subscribed_topic_names {
@@ -370,8 +390,8 @@ fn updated_member(
             updated.subscribed_topic_names = Arc::new(names);
         }
     }
-    updated.client_id = context.client_id.clone();
-    updated.client_host = context.client_host.clone();
+    updated.client_id = client.client_id.clone();
+    updated.client_host = client.client_host.clone();
     updated.classic = None;
     updated
 }

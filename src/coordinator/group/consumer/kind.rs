@@ -1,4 +1,5 @@
-//! A consumer group as the shard sees it. Pure.
+//! A consumer group as the shard sees it. The shard holds the groups of one partition of
+//! `__consumer_offsets`. Pure.
 
 use std::collections::HashSet;
 
@@ -37,16 +38,20 @@ impl GroupKind for ConsumerGroup {
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {
-        records::group_tombstones(self, None)
+        let renamed_member = None;
+        records::group_tombstones(self, renamed_member)
     }
 
-    /// `None` allows the whole commit. A `PartitionCheck` is then asked for each partition.
+    /// `Ok(None)` allows the whole commit. `Ok(Some(check))` allows only the partitions that pass `check`.
     fn validate_commit(&self, committer: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
         // An admin client, or a producer that names no member, may commit without being one.
         let Some(member) = self.committing_member(committer)? else {
             return Ok(None);
         };
-        if !committer.is_transactional && !member.uses_classic_protocol() && !committer.knows_member_epochs {
+        // OffsetCommit knows member epochs only from version 9, which a member of the consumer protocol must
+        // therefore use. An older TxnOffsetCommit is accepted, and its generation is checked as the epoch.
+        let needs_member_epoch = !committer.is_transactional && !member.uses_classic_protocol();
+        if needs_member_epoch && !committer.knows_member_epochs {
             return Err(ErrorCode::UnsupportedVersion);
         }
         let epoch = committer.sender.epoch;
@@ -58,12 +63,12 @@ impl GroupKind for ConsumerGroup {
         }
         // An older epoch is good for the partitions that the member has held since then (KIP-1251).
         let member = member.clone();
-        Ok(Some(Box::new(move |_, topic_id, partition| {
-            match member.epoch_of(topic_id, partition) {
+        Ok(Some(Box::new(
+            move |_topic_name, topic_id, partition| match member.epoch_of(topic_id, partition) {
                 Some(held_since) if held_since <= epoch => Ok(()),
                 _ => Err(member.stale_epoch_error()),
-            }
-        })))
+            },
+        )))
     }
 
     fn validate_fetch(&self, member_id: Option<&StrBytes>, epoch: i32) -> Result<(), ApiError> {

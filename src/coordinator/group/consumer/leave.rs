@@ -15,6 +15,9 @@ use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use crate::protocol::{ApiError, StrBytes};
 use crate::stable_sort::CollectByInsert;
 
+/// Makes `count_names` count one member less.
+const COUNT_OUT: bool = false;
+
 impl GroupShard {
     pub(super) fn consumer_group_leave(
         &mut self,
@@ -34,8 +37,10 @@ impl GroupShard {
             let mut absent = (*member).clone();
             absent.member_epoch = LEAVE_GROUP_STATIC_MEMBER_EPOCH;
             absent.pending_revocation = Arc::default();
-            // It returns in epoch 0, so its partitions count as held since that epoch.
-            absent.assigned = Arc::new(with_epoch(&without_epochs(&member.assigned), 0));
+            // Each partition has the epoch in which the member got it. The member will return in epoch 0, so
+            // its partitions count as held since that epoch.
+            let partitions = without_epochs(&member.assigned);
+            absent.assigned = Arc::new(with_epoch(&partitions, 0));
             let record = records::current_assignment(group_id, &absent);
             return Ok(GroupOutcome::with_records(vec![record], response));
         }
@@ -44,8 +49,8 @@ impl GroupShard {
         Ok(outcome.map(|()| response))
     }
 
-    /// Removes members. If only members of the classic protocol remain, the group is downgraded, which can
-    /// fail.
+    /// Removes members. If only members of the classic protocol remain, the group is downgraded to a classic
+    /// group, which can fail.
     pub fn fence_consumer_members(
         &mut self,
         context: &OperationContext,
@@ -55,10 +60,12 @@ impl GroupShard {
         if members.is_empty() {
             return Ok(GroupOutcome::of(()));
         }
-        let mut consumer = self.consumer(None, group_id, context.now_ms)?;
+        let created_group = None;
+        let mut consumer = self.consumer(created_group, group_id, context.now_ms)?;
         if may_downgrade_without(consumer.group, members, consumer.config) {
-            let reason = "the last member of the consumer protocol has left";
-            return self.downgrade(context, group_id, members, None, Some(reason));
+            let joining_member = None;
+            let rebalance_reason = Some("the last member of the consumer protocol has left");
+            return self.downgrade(context, group_id, members, joining_member, rebalance_reason);
         }
         consumer.fence_members(members);
         Ok(consumer.finish(()))
@@ -72,8 +79,7 @@ impl ConsumerOperation<'_> {
         let mut remaining = group.subscribed_regexes().clone();
         for member in members {
             self.remove_member(&member.member_id);
-            // `false` counts the member's pattern down.
-            count_names(&mut remaining, member.regex(), false);
+            count_names(&mut remaining, member.regex(), COUNT_OUT);
         }
         let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect_by_insert();
         unused.retain(|regex| !remaining.contains_key(regex));
@@ -83,7 +89,8 @@ impl ConsumerOperation<'_> {
         let hash = self.hashes.group_hash(&topics, self.image);
         let epoch = group.group_epoch() + 1;
         self.records.push(records::group_epoch(group_id, epoch, hash));
-        // An empty group needs no assignor. The timestamp 0 lets its next assignment follow at once.
+        // If the group becomes empty, its target is up to date without running the assignor. The timestamp 0
+        // lets the next assignment follow at once, without waiting for the assignment interval.
         if group.len() == members.len() {
             self.records.push(records::target_metadata(group_id, epoch, 0));
         }

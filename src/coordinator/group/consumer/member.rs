@@ -1,5 +1,7 @@
 //! One member of a consumer group (KIP-848): its subscription, its epoch and its partitions. Pure.
 //!
+//! The member's *target* is what the assignor has given it. The member moves towards that step by step.
+//!
 //! | state | meaning |
 //! | --- | --- |
 //! | Stable | it has all the partitions that the target of its epoch gives it |
@@ -26,6 +28,10 @@ use crate::protocol::{ErrorCode, StrBytes};
 /// Partitions with the epoch in which the member got each, by topic id.
 pub type PartitionEpochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
+/// The rebalance timeout of a member, or of a request, that has not named one.
+const NO_TIMEOUT: i32 = -1;
+
+/// The numbers are those in the member's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MemberState {
     #[default]
@@ -80,7 +86,7 @@ impl GroupMember for ConsumerMember {
         Self {
             member_id,
             previous_member_epoch: -1,
-            rebalance_timeout_ms: -1,
+            rebalance_timeout_ms: NO_TIMEOUT,
             subscribed_topic_regex: Some(StrBytes::new()),
             ..Self::default()
         }
@@ -146,10 +152,15 @@ impl ConsumerMember {
         classic: &ClassicGroupMember,
         subscription: &ConsumerProtocolSubscription,
     ) {
-        let rack_id = subscription.rack_id.as_ref().filter(|rack| !rack.is_empty());
-        self.instance_id = classic.group_instance_id.clone().or(self.instance_id.take());
-        self.rack_id = rack_id.map(owned).or(self.rack_id.take());
-        if classic.rebalance_timeout_ms != -1 {
+        if let Some(instance_id) = &classic.group_instance_id {
+            self.instance_id = Some(instance_id.clone());
+        }
+        if let Some(rack_id) = &subscription.rack_id
+            && !rack_id.is_empty()
+        {
+            self.rack_id = Some(owned(rack_id));
+        }
+        if classic.rebalance_timeout_ms != NO_TIMEOUT {
             self.rebalance_timeout_ms = classic.rebalance_timeout_ms;
         }
         self.subscribed_topic_names = Arc::new(subscription.topics.iter().map(owned).collect());
@@ -206,7 +217,8 @@ impl ConsumerMember {
     }
 }
 
-/// Records from before Kafka 4.4 have no epoch for each partition, so the member epoch stands in.
+/// Records from before Kafka 4.4 have no epoch for each partition, so the member epoch stands in. A
+/// member that has left has a negative epoch, for which 0 is used.
 fn from_record(topics: &[AssignedTopic], member_epoch: i32) -> PartitionEpochs {
     let mut partitions = PartitionEpochs::new();
     for topic in topics {

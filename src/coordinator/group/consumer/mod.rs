@@ -1,9 +1,9 @@
 //! The consumer group protocol (KIP-848), in which the coordinator computes the assignment. Pure.
 //!
 //! A ConsumerGroupHeartbeat passes `service`, which validates it, and this file, which finds or creates its
-//! group. `leave` or `heartbeat` then handles it, the latter with the help of `regexes`,
-//! `target_assignment` and `current_assignment`. `group`, `member` and `records` hold the data, and `kind`
-//! shows it to the shard.
+//! group. The request then goes to `leave` or to `heartbeat`. `heartbeat` uses `regexes`,
+//! `target_assignment` and `current_assignment`. `group`, `member` and `records` hold a group's data, and
+//! `kind` shows that data to the shard.
 
 mod current_assignment;
 mod describe;
@@ -70,42 +70,55 @@ impl GroupShard {
         }
         let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
         let mut replies = Vec::new();
-        // The response of this outcome is the group if it is new or upgraded, and `None` if it exists
-        // already.
+        // If the heartbeat creates the group, or upgrades a classic group, then `creation` has the records
+        // for that, and the new group as its response.
         let creation = match self.groups.get_mut(&group_id) {
-            Some(Group::Consumer(_)) => Ok(GroupOutcome::of(None)),
-            None if is_joining => Ok(GroupOutcome::of(Some(ConsumerGroup::new(group_id.clone())))),
+            Some(Group::Consumer(_)) => None,
+            None if is_joining => Some(GroupOutcome::of(ConsumerGroup::new(group_id.clone()))),
             Some(Group::Classic(classic)) if is_joining => {
                 validate_upgrade(classic, &self.config)?;
                 // The JoinGroup and SyncGroup requests that wait in the classic group are told to join again.
                 // As in Kafka, that holds even if the upgrade then fails.
                 replies = fail_parked_requests(classic, ErrorCode::RebalanceInProgress);
-                // A large assignment normally runs as a job outside the shard, and the heartbeat is then
-                // repeated. But the classic group has changed now, and its timers would remove the answered
-                // members meanwhile. So the assignor must run at once.
+                // A large assignment is normally computed elsewhere, and this heartbeat is run again later.
+                // But if members were just answered, the timers of the classic group would remove them during
+                // that wait. So the assignor must then run at once.
                 if !replies.is_empty() {
                     self.assignor_slot = AssignorSlot::Inline;
                 }
-                upgrade(classic, &self.image, &mut self.topic_hashes).map(|outcome| outcome.map(Some))
+                match upgrade(classic, &self.image, &mut self.topic_hashes) {
+                    Ok(upgraded) => Some(upgraded),
+                    Err(error) => return fail_with_replies(error, replies),
+                }
             }
-            Some(_) => Err(wrong_kind::<ConsumerGroup>(&group_id)),
+            Some(_) => return Err(wrong_kind::<ConsumerGroup>(&group_id)),
             None => {
                 let message = format!("Consumer group {group_id} not found.");
-                Err(ApiError::new(ErrorCode::GroupIdNotFound, message))
+                return Err(ApiError::new(ErrorCode::GroupIdNotFound, message));
             }
         };
-        let result = creation.and_then(|creation| {
-            let mut consumer = self.consumer(creation.response.as_ref(), &group_id, context.now_ms)?;
-            (consumer.records, consumer.effects) = (creation.records, creation.effects);
-            let response = consumer.heartbeat(client, request)?;
-            Ok(consumer.finish(response))
-        });
-        match result {
+        match self.run_consumer_heartbeat(context, client, request, &group_id, creation) {
             Ok(outcome) => Ok(outcome.with_effects(replies)),
-            // An `Err` carries no effects, so with replies to send the error must travel as a response.
-            Err(error) if replies.is_empty() => Err(error),
-            Err(error) => Ok(GroupOutcome::of(heartbeat_error(&error)).with_effects(replies)),
+            Err(error) => fail_with_replies(error, replies),
         }
+    }
+
+    fn run_consumer_heartbeat(
+        &mut self,
+        context: &OperationContext,
+        client: &HeartbeatClient,
+        request: &ConsumerGroupHeartbeatRequest,
+        group_id: &StrBytes,
+        creation: Option<GroupOutcome<ConsumerGroup>>,
+    ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, ApiError> {
+        let (created, records, effects) = match creation {
+            Some(creation) => (Some(creation.response), creation.records, creation.effects),
+            None => (None, Vec::new(), Vec::new()),
+        };
+        let mut consumer = self.consumer(created.as_ref(), group_id, context.now_ms)?;
+        (consumer.records, consumer.effects) = (records, effects);
+        let response = consumer.heartbeat(client, request)?;
+        Ok(consumer.finish(response))
     }
 
     /// Begins an operation on the group with this id, or on `created`, whose records are not replayed yet.
@@ -137,4 +150,15 @@ impl GroupShard {
     pub fn known_consumer_group(&self, group_id: &StrBytes) -> Result<&ConsumerGroup, ApiError> {
         self.known_group(group_id)
     }
+}
+
+/// An `Err` cannot carry replies to other requests. So if there are any, the error travels as a response.
+fn fail_with_replies(
+    error: ApiError,
+    replies: Vec<GroupEffect>,
+) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, ApiError> {
+    if replies.is_empty() {
+        return Err(error);
+    }
+    Ok(GroupOutcome::of(heartbeat_error(&error)).with_effects(replies))
 }

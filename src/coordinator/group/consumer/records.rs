@@ -173,7 +173,8 @@ pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRec
     ]
 }
 
-/// `renamed` has the old and the new id of a static member that the same operation has just replaced.
+/// The records that delete the group. `renamed` has the old and the new id of a static member that the same
+/// operation has just replaced. `group` still shows the old id, but the tombstones must name the new one.
 pub fn group_tombstones(group: &ConsumerGroup, renamed: Option<(&StrBytes, &StrBytes)>) -> Vec<GroupRecord> {
     let group_id = group.group_id();
     let member_ids = || {
@@ -182,6 +183,7 @@ pub fn group_tombstones(group: &ConsumerGroup, renamed: Option<(&StrBytes, &StrB
             _ => member_id,
         })
     };
+    // Each member has three records, and so has the group itself, apart from its regular expressions.
     let mut records = Vec::with_capacity(3 * group.len() + 3);
     records.extend(member_ids().map(|id| GroupRecord::tombstone(current_assignment_key(group_id, id))));
     records.extend(member_ids().map(|id| GroupRecord::tombstone(target_key(group_id, id))));
@@ -198,6 +200,7 @@ pub fn group_tombstones(group: &ConsumerGroup, renamed: Option<(&StrBytes, &StrB
 pub fn whole_group(group: &ConsumerGroup) -> Vec<GroupRecord> {
     let group_id = group.group_id();
     let members = || group.members().values();
+    // Each member has three records, and the group itself has two.
     let mut records = Vec::with_capacity(3 * group.len() + 2);
     records.extend(members().map(|member| member_metadata(group_id, member)));
     records.push(group_epoch(group_id, group.group_epoch(), group.metadata_hash()));
@@ -218,33 +221,51 @@ pub fn change_of(
     key: &GroupRecordKey,
     value: Option<&GroupRecordValue>,
 ) -> Option<GroupChange> {
-    type Key = GroupRecordKey;
-    type Value = GroupRecordValue;
-    let edit_member = |member_id, edit: &dyn Fn(&mut ConsumerMember)| -> GroupChange {
-        let mut member = group.member_or_new(member_id);
-        edit(&mut member);
-        MembershipChange::Member(member.member_id.clone(), Some(Arc::new(member))).into()
-    };
-    // A tombstone removes what its key names. That of the target's metadata leaves the assignment epoch -1.
-    let Some(value) = value else {
-        return Some(match key {
-            Key::ConsumerGroupPartitionMetadata(_) => GroupChange::SubscriptionMetadata(false),
-            Key::ConsumerGroupMemberMetadata(key) => {
-                MembershipChange::Member(owned(&key.member_id), None).into()
-            }
-            Key::ConsumerGroupTargetAssignmentMetadata(_) => MembershipChange::TargetMetadata(-1, 0).into(),
-            Key::ConsumerGroupTargetAssignmentMember(key) => {
-                MembershipChange::Target(owned(&key.member_id), None).into()
-            }
-            Key::ConsumerGroupCurrentMemberAssignment(key) if group.member(&key.member_id).is_some() => {
-                edit_member(&key.member_id, &ConsumerMember::forget_assignment)
-            }
-            Key::ConsumerGroupRegularExpression(key) => {
-                GroupChange::Regex(owned(&key.regular_expression), None)
-            }
-            _ => return None,
-        });
-    };
+    match value {
+        Some(value) => change_of_value(group, key, value),
+        None => change_of_tombstone(group, key),
+    }
+}
+
+/// A tombstone removes what its key names.
+fn change_of_tombstone(group: &ConsumerGroup, key: &GroupRecordKey) -> Option<GroupChange> {
+    use GroupRecordKey as Key;
+    Some(match key {
+        Key::ConsumerGroupPartitionMetadata(_) => GroupChange::SubscriptionMetadata(false),
+        Key::ConsumerGroupMemberMetadata(key) => MembershipChange::Member(owned(&key.member_id), None).into(),
+        Key::ConsumerGroupTargetAssignmentMetadata(_) => {
+            let (no_assignment_epoch, no_timestamp_ms) = (-1, 0);
+            MembershipChange::TargetMetadata(no_assignment_epoch, no_timestamp_ms).into()
+        }
+        Key::ConsumerGroupTargetAssignmentMember(key) => {
+            MembershipChange::Target(owned(&key.member_id), None).into()
+        }
+        // An unknown member has no assignment to forget, and `edit_member` would create that member.
+        Key::ConsumerGroupCurrentMemberAssignment(key) if group.member(&key.member_id).is_some() => {
+            edit_member(group, &key.member_id, ConsumerMember::forget_assignment)
+        }
+        Key::ConsumerGroupRegularExpression(key) => GroupChange::Regex(owned(&key.regular_expression), None),
+        _ => return None,
+    })
+}
+
+/// The change that replaces a member by an edited copy. An unknown member starts as a new one.
+fn edit_member(
+    group: &ConsumerGroup,
+    member_id: &StrBytes,
+    edit: impl FnOnce(&mut ConsumerMember),
+) -> GroupChange {
+    let mut member = group.member_or_new(member_id);
+    edit(&mut member);
+    MembershipChange::Member(member.member_id.clone(), Some(Arc::new(member))).into()
+}
+
+fn change_of_value(
+    group: &ConsumerGroup,
+    key: &GroupRecordKey,
+    value: &GroupRecordValue,
+) -> Option<GroupChange> {
+    use {GroupRecordKey as Key, GroupRecordValue as Value};
     Some(match (key, value) {
         (_, Value::ConsumerGroupMetadata(value)) => {
             MembershipChange::Epoch(value.epoch, value.metadata_hash).into()
@@ -254,12 +275,12 @@ pub fn change_of(
             MembershipChange::TargetMetadata(value.assignment_epoch, value.assignment_timestamp).into()
         }
         (Key::ConsumerGroupMemberMetadata(key), Value::ConsumerGroupMemberMetadata(value)) => {
-            edit_member(&key.member_id, &|member| member.update_metadata(value))
+            edit_member(group, &key.member_id, |member| member.update_metadata(value))
         }
         (
             Key::ConsumerGroupCurrentMemberAssignment(key),
             Value::ConsumerGroupCurrentMemberAssignment(value),
-        ) => edit_member(&key.member_id, &|member| member.update_assignment(value)),
+        ) => edit_member(group, &key.member_id, |member| member.update_assignment(value)),
         (
             Key::ConsumerGroupTargetAssignmentMember(key),
             Value::ConsumerGroupTargetAssignmentMember(value),

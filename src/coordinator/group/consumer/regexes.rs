@@ -2,9 +2,10 @@
 //!
 //! A heartbeat schedules the resolution of all of its group's patterns when one is new, when a topic was
 //! created or an ACL changed, or when the refresh interval has passed, but at most every ten seconds. As in
-//! Kafka, they match only the topics that the sender of this heartbeat may describe. Members get the topics
-//! with a later heartbeat.
+//! Kafka, the patterns match only the topics that the sender of this heartbeat (the `requester`) may
+//! describe. Members get the topics with a later heartbeat.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::group::{ResolvedRegex, subscribe_by_regex};
@@ -21,9 +22,14 @@ use crate::security::acl::Requester;
 /// Kafka's `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`.
 const REFRESH_INTERVAL_MIN_MS: i64 = 10_000;
 
+/// The last argument of `subscribe_by_regex`: it counts a pattern's topics into the group's, or out of them.
+const COUNT_IN: bool = true;
+const COUNT_OUT: bool = false;
+
 impl ConsumerOperation<'_> {
-    /// Handles a change of the member's pattern, and schedules a resolution if one is due. Returns true if
-    /// the pattern changed and the resulting topics are already known.
+    /// Handles a change of the pattern from `member` to `updated`, and schedules a resolution if one is due.
+    /// Returns true if the pattern changed and the resulting topics are already known, so that the caller
+    /// must raise the group epoch now. For unknown topics, `resolve_regexes` raises it later.
     pub fn update_regexes(
         &mut self,
         member: &ConsumerMember,
@@ -33,7 +39,7 @@ impl ConsumerOperation<'_> {
         let mut is_resolved = false;
         let mut is_new_to_group = false;
         if member.subscribed_topic_regex != updated.subscribed_topic_regex {
-            // The result of the old pattern goes with its last subscriber.
+            // If this member was the last subscriber of its old pattern, that pattern's result is deleted.
             if let Some(old) = member.regex()
                 && self.group.subscribers_of_regex(old) == 1
             {
@@ -46,15 +52,15 @@ impl ConsumerOperation<'_> {
                     is_new_to_group = true;
                 }
                 Some(new) => is_resolved = self.group.regexes().contains_key(new),
-                // The member has dropped its pattern, which leaves nothing to resolve.
+                // The member has no pattern now. If it had one, that is a change with nothing to resolve.
                 None => is_resolved = member.regex().is_some(),
             }
         }
-        self.maybe_resolve(member, updated, is_new_to_group, requester);
+        self.schedule_resolution_if_due(member, updated, is_new_to_group, requester);
         Ok(is_resolved)
     }
 
-    fn maybe_resolve(
+    fn schedule_resolution_if_due(
         &mut self,
         member: &ConsumerMember,
         updated: &ConsumerMember,
@@ -65,31 +71,34 @@ impl ConsumerOperation<'_> {
         if !is_new_to_group && group.subscribed_regexes().is_empty() {
             return;
         }
-        // All patterns are resolved together, so any of them tells when that was last done.
-        let last = group.regexes().values().next();
-        let last_ms = last.map_or(i64::MIN, |resolved| resolved.timestamp_ms);
-        let clock_went_back = self.now_ms < last_ms;
-        if last.is_some()
-            && !clock_went_back
-            && self.now_ms <= last_ms.saturating_add(REFRESH_INTERVAL_MIN_MS)
-        {
+        // All patterns are resolved together, so the result of any of them tells when that was last done.
+        let results = group.regexes();
+        let last = results.values().next();
+        if last.is_some_and(|last| self.was_resolved_within(REFRESH_INTERVAL_MIN_MS, last)) {
             return;
         }
         let subscribed = group.regexes_with(member, updated);
-        // Both versions are offsets of the metadata log: that of the last resolution, and that of the last
-        // new topic or changed ACL.
-        let version = last.map_or(0, |resolved| resolved.version);
-        // A pattern is new or has no result yet, topics or ACLs have changed since, or the result is too old.
-        let is_due = is_new_to_group
-            || subscribed.len() != group.regexes().len()
-            || version < self.new_topics_version
-            || clock_went_back
-            || self.now_ms > last_ms.saturating_add(self.config.consumer_group_regex_refresh_interval_ms);
+        let lacks_result = is_new_to_group || subscribed.len() != results.len();
+        let is_due = lacks_result || last.is_some_and(|last| self.is_stale(last));
         if is_due && !subscribed.is_empty() {
             let regexes = subscribed.into_keys().collect();
+            // The timer fires at once, and calls `resolve_regexes`.
             let timer = GroupTimer::ResolveRegexes(group.group_id().clone(), regexes, requester.cloned());
             self.effects.push(timer.after_if_absent(0));
         }
+    }
+
+    /// A result from the future, after the clock was set back, does not count as recent.
+    fn was_resolved_within(&self, span_ms: i64, result: &ResolvedRegex) -> bool {
+        (result.timestamp_ms..=result.timestamp_ms.saturating_add(span_ms)).contains(&self.now_ms)
+    }
+
+    fn is_stale(&self, result: &ResolvedRegex) -> bool {
+        // Both versions are offsets of the metadata log: that of the resolution, and that of the last new
+        // topic or changed ACL.
+        let has_missed_change = result.version < self.new_topics_version;
+        let interval_ms = self.config.consumer_group_regex_refresh_interval_ms;
+        has_missed_change || !self.was_resolved_within(interval_ms, result)
     }
 }
 
@@ -110,15 +119,21 @@ fn resolve(
     now_ms: i64,
     requester: Option<&Requester>,
 ) -> ResolvedRegex {
-    let pattern = SubscriptionRegex::new(regex)
-        .inspect_err(|error| tracing::error!(%regex, %error, "an invalid pattern matches no topic"));
-    let names = image.topics.iter().map(|topic| &topic.name);
-    let names = names.filter(|name| pattern.as_ref().is_ok_and(|pattern| pattern.matches(name)));
-    let names = names.filter(|name| {
-        requester.is_none_or(|requester| requester.may_describe_topic(&image.acls.index, name))
-    });
+    let may_describe =
+        |name: &str| requester.is_none_or(|requester| requester.may_describe_topic(&image.acls.index, name));
+    let topics = match SubscriptionRegex::new(regex) {
+        Ok(pattern) => {
+            let names = image.topics.iter().map(|topic| &topic.name);
+            let matching = names.filter(|name| pattern.matches(name) && may_describe(name));
+            matching.map(|name| StrBytes::from(name.to_string())).collect()
+        }
+        Err(error) => {
+            tracing::error!(%regex, %error, "an invalid pattern matches no topic");
+            BTreeSet::new()
+        }
+    };
     ResolvedRegex {
-        topics: names.map(|name| StrBytes::from(name.to_string())).collect(),
+        topics,
         version: image.offset(),
         timestamp_ms: now_ms,
     }
@@ -133,17 +148,19 @@ impl GroupShard {
         regexes: &[StrBytes],
         requester: Option<&Requester>,
     ) -> GroupOutcome<()> {
-        let Ok(mut consumer) = self.consumer(None, group_id, context.now_ms) else {
+        // This begins an operation on the group.
+        let created_group = None;
+        let Ok(mut consumer) = self.consumer(created_group, group_id, context.now_ms) else {
             return GroupOutcome::of(());
         };
         let group = consumer.group;
         let mut topics = group.subscribed_topics().clone();
         let mut has_result_changed = false;
-        // The last subscriber of a pattern may have left since this was scheduled.
-        for regex in regexes
-            .iter()
-            .filter(|regex| group.subscribers_of_regex(regex) > 0)
-        {
+        for regex in regexes {
+            // The last subscriber of a pattern may have left since this was scheduled.
+            if group.subscribers_of_regex(regex) == 0 {
+                continue;
+            }
             let new = resolve(regex, consumer.image, context.now_ms, requester);
             let old = group.regexes().get(regex);
             let is_same = match old {
@@ -152,11 +169,10 @@ impl GroupShard {
             };
             if !is_same {
                 has_result_changed = true;
-                // The old result is taken out of the group's topics, and the new one is put in.
                 if let Some(old) = old {
-                    subscribe_by_regex(&mut topics, old, false);
+                    subscribe_by_regex(&mut topics, old, COUNT_OUT);
                 }
-                subscribe_by_regex(&mut topics, &new, true);
+                subscribe_by_regex(&mut topics, &new, COUNT_IN);
             }
             let record = records::regular_expression(group_id, regex, &new);
             consumer.records.push(record);

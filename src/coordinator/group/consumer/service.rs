@@ -17,6 +17,9 @@ use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::security::acl::Requester;
 
+/// The rebalance timeout of a request that leaves the field out.
+const TIMEOUT_LEFT_OUT: i32 = -1;
+
 fn check_assignor(name: &str, assignors: &[Assignor]) -> Result<(), ApiError> {
     if assignors.iter().any(|assignor| assignor.name() == name) {
         return Ok(());
@@ -42,8 +45,8 @@ pub fn validate_heartbeat(
     let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let is_blank = |text: &StrBytes| text.trim().is_empty();
     let epoch = request.member_epoch;
-    let names_member = needs_member_id || epoch > 0 || epoch == LEAVE_GROUP_MEMBER_EPOCH;
-    if names_member && is_blank(&request.member_id) {
+    let must_name_member = needs_member_id || epoch > 0 || epoch == LEAVE_GROUP_MEMBER_EPOCH;
+    if must_name_member && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
     }
     if is_blank(&request.group_id.0) {
@@ -56,14 +59,11 @@ pub fn validate_heartbeat(
         return invalid("RackId can't be empty.");
     }
     if epoch == JOIN_GROUP_MEMBER_EPOCH {
-        if request.rebalance_timeout_ms == -1 {
+        if request.rebalance_timeout_ms == TIMEOUT_LEFT_OUT {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
         }
-        if request
-            .topic_partitions
-            .as_ref()
-            .is_none_or(|topics| !topics.is_empty())
-        {
+        let has_empty_list = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+        if !has_empty_list {
             return invalid("TopicPartitions must be empty when (re-)joining.");
         }
         if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
@@ -114,13 +114,16 @@ impl GroupCoordinatorService {
         let result = self.write_assigning(&group_id, move |shard, operation| {
             shard.consumer_group_heartbeat(operation, &client, &request)
         });
-        result
-            .await
-            .unwrap_or_else(|error| match coordinator_error(error.code) {
-                code if code == error.code => heartbeat_error(&error),
-                // The message of a failed append would mislead the client.
-                code => heartbeat_error(&code.into()),
-            })
+        result.await.unwrap_or_else(|error| {
+            let code = coordinator_error(error.code);
+            if code == error.code {
+                heartbeat_error(&error)
+            } else {
+                // An append has failed, and its error was translated into one of a coordinator. The message
+                // of the append is dropped, because it would mislead the client.
+                heartbeat_error(&code.into())
+            }
+        })
     }
 
     pub async fn describe_consumer_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {

@@ -35,15 +35,23 @@ impl AssignorInput for (Assignor, GroupSpec) {
     type Output = GroupAssignment;
 
     fn size(&self) -> usize {
-        let (members, topics) = (self.1.members.values(), self.1.topics.values());
-        let subscriptions = members.map(|member| 1 + member.subscribed_topic_ids.len());
-        subscriptions
-            .chain(topics.map(|topic| topic.partition_count as usize))
-            .sum()
+        let (_, spec) = self;
+        let subscriptions: usize = spec
+            .members
+            .values()
+            .map(|member| member.subscribed_topic_ids.len())
+            .sum();
+        let partitions: usize = spec
+            .topics
+            .values()
+            .map(|topic| topic.partition_count as usize)
+            .sum();
+        spec.members.len() + subscriptions + partitions
     }
 
     fn assign(&self) -> GroupAssignment {
-        self.0.assign(&self.1)
+        let (assignor, spec) = self;
+        assignor.assign(spec)
     }
 }
 
@@ -60,13 +68,16 @@ impl ConsumerOperation<'_> {
         // A group is homogeneous if all its members subscribe to the same topics.
         let is_homogeneous = change.is_homogeneous.unwrap_or_else(|| group.is_homogeneous());
         let spec = group_spec(group, updated, is_homogeneous, self.image);
+        // For a large group this can fail, to have the assignor run on another thread. The operation is then
+        // repeated with the result.
         let assignment = self.assignor_slot.assign((assignor, spec))?;
-        let previous = group.members_with(updated);
-        let previous: HashMap<_, _> = previous
+        let previous_targets: HashMap<_, _> = group
+            .members_with(updated)
             .map(|(member, target)| (&member.member_id, target))
             .collect();
         for (member_id, target) in &assignment {
-            if previous.get(member_id) != Some(&Some(target)) {
+            let previous = previous_targets.get(member_id).copied().flatten();
+            if previous != Some(target) {
                 self.records.push(records::target(group_id, member_id, target));
             }
         }

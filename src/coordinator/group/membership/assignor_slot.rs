@@ -39,15 +39,19 @@ pub enum AssignorSlot {
 }
 
 impl AssignorSlot {
-    /// The caller must pass an error on, and must not have changed its group before.
+    /// An error means that a job was left in the slot. The caller must pass the error on, and must not have
+    /// changed its group before, because the operation will be repeated.
     pub fn assign<I: AssignorInput>(&mut self, input: I) -> Result<I::Output, ApiError> {
         let Self::Repeatable(finished) = self else {
             return Ok(input.assign());
         };
-        if let Some(Ok(finished)) = finished.take().map(|any| any.downcast::<(I, I::Output)>())
-            && finished.0 == input
+        if let Some(finished) = finished.take()
+            && let Ok(finished) = finished.downcast::<(I, I::Output)>()
         {
-            return Ok(finished.1);
+            let (finished_input, output) = *finished;
+            if finished_input == input {
+                return Ok(output);
+            }
         }
         if input.size() <= INLINE_SIZE_MAX {
             return Ok(input.assign());

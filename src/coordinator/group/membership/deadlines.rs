@@ -49,7 +49,8 @@ pub fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffe
 }
 
 impl GroupShard {
-    /// Returns `None` if no group of this kind has a member to which the deadline still applies.
+    /// Removes the member that has missed `deadline` from its group of kind `K`. Returns `None` if there is
+    /// no such member, or if the deadline no longer applies to it.
     pub fn on_deadline_in<K: ReplayedKind + GroupVariant>(
         &mut self,
         context: &OperationContext,
@@ -68,9 +69,11 @@ impl GroupShard {
             .after_if_absent(DEADLINE_RETRY_MS);
         Some(match K::expel(self, context, group_id, member_id) {
             Ok(mut outcome) => {
-                // If the removal is not committed, the deadline fires again.
-                outcome.pending = Some(Box::new(|_, _, result| {
-                    GroupOutcome::of(()).with_effects(result.is_err().then_some(retry))
+                // This runs when the removal is committed or has failed. If it has failed, the deadline fires
+                // again.
+                outcome.pending = Some(Box::new(|_, _, result| match result {
+                    Ok(()) => GroupOutcome::of(()),
+                    Err(_) => GroupOutcome::of(()).with_effects([retry]),
                 }));
                 outcome
             }

@@ -10,7 +10,7 @@
 //! | this file | the epochs, members and targets of one group |
 //! | `senders` | finds the member that a request comes from |
 //! | `metadata_hash` | notices that the group's topics have changed |
-//! | `assignor_slot` | runs an assignor, or hands a large input out of the shard's turn |
+//! | `assignor_slot` | runs an assignor, or has a large input assigned on another thread |
 //! | `deadlines` | removes members that miss a deadline |
 
 pub mod assignor_slot;
@@ -60,7 +60,7 @@ pub trait GroupMember: Clone {
     }
 }
 
-/// What one record sets in a [`Membership`]. `None` removes the entry.
+/// What one record sets in a [`Membership`]. The string is a member id, and `None` removes its entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MembershipChange<M: GroupMember> {
     Member(StrBytes, Option<Arc<M>>),
@@ -69,6 +69,14 @@ pub enum MembershipChange<M: GroupMember> {
     Epoch(i32, i64),
     /// The assignment epoch and its timestamp.
     TargetMetadata(i32, i64),
+}
+
+/// When the subscribed topics must be hashed again. The default asks for that at once.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+struct MetadataRefresh {
+    deadline_ms: i64,
+    /// The group epoch for which the topics were last hashed.
+    group_epoch: i32,
 }
 
 /// The epochs, members and targets of a group. Apart from `refresh`, it changes only through
@@ -85,8 +93,8 @@ pub struct Membership<M: GroupMember> {
     targets: BTreeMap<StrBytes, Arc<M::Target>>,
     /// Member ids by instance id.
     static_members: HashMap<StrBytes, StrBytes>,
-    /// When to hash the subscribed topics again, and the group epoch of the last hash. It is not in the log.
-    refresh: Cell<(i64, i32)>,
+    /// This is not in the log. It is a `Cell` so that operations, which only read the group, can set it.
+    refresh: Cell<MetadataRefresh>,
 }
 
 impl<M: GroupMember> Membership<M> {
@@ -152,7 +160,8 @@ impl<M: GroupMember> Membership<M> {
         self.members.is_empty()
     }
 
-    /// True if the group may have `max` members and the sender is one of them, or can become one.
+    /// True if the sender fits into a group of at most `max` members. A sender that is a member already, or
+    /// that replaces a static member, always fits.
     pub fn has_room_for(&self, member_id: &StrBytes, instance_id: Option<&StrBytes>, max: usize) -> bool {
         let is_replacement = instance_id.is_some_and(|instance| self.static_member(instance).is_some());
         is_replacement || self.len() < max || self.member(member_id).is_some()
@@ -196,38 +205,45 @@ impl<M: GroupMember> Membership<M> {
         &'a self,
         updated: &'a M,
     ) -> impl Iterator<Item = (&'a M, Option<&'a Arc<M::Target>>)> {
-        let replaced = updated.instance_id().and_then(|id| self.static_members.get(id));
-        let previous_id = replaced.unwrap_or(updated.member_id());
-        let others = self.members.iter();
-        let others = others.filter(move |(id, _)| *id != updated.member_id() && *id != previous_id);
-        let others = others.map(|(id, member)| (&**member, self.targets.get(id)));
+        let updated_id = updated.member_id();
+        let replaced_id = updated.instance_id().and_then(|id| self.static_members.get(id));
+        let previous_id = replaced_id.unwrap_or(updated_id);
+        let others = self
+            .members
+            .iter()
+            .filter(move |(id, _)| *id != updated_id && *id != previous_id)
+            .map(|(id, member)| (&**member, self.targets.get(id)));
         others.chain([(updated, self.targets.get(previous_id))])
     }
 
     /// True if the target is older than `group_epoch`, and the assignment interval has passed (KIP-1263).
     pub fn is_assignment_due(&self, group_epoch: i32, interval_ms: i64, now_ms: i64) -> bool {
         let last_ms = self.assignment_timestamp_ms;
-        // If the clock was set back, `last_ms` is in the future and must not delay the assignment.
-        let waits = (last_ms..last_ms.saturating_add(interval_ms)).contains(&now_ms);
-        self.assignment_epoch < group_epoch && (last_ms == 0 || !waits)
+        // If the clock was set back, `now_ms` lies before this range, so the assignment is not delayed.
+        let interval = last_ms..last_ms.saturating_add(interval_ms);
+        let must_wait = last_ms != 0 && interval.contains(&now_ms);
+        self.assignment_epoch < group_epoch && !must_wait
     }
 
     /// True if the subscribed topics must be hashed again: a refresh is due, or the last hash was for a group
     /// epoch that was never written.
     pub fn has_metadata_expired(&self, now_ms: i64) -> bool {
-        let (deadline_ms, epoch) = self.refresh.get();
-        now_ms >= deadline_ms || self.group_epoch < epoch
+        let refresh = self.refresh.get();
+        now_ms >= refresh.deadline_ms || self.group_epoch < refresh.group_epoch
     }
 
     /// Notes that the topics were hashed for `group_epoch`. The note lapses if that epoch is never written.
     pub fn set_refreshed(&self, now_ms: i64, group_epoch: i32) {
         let deadline_ms = now_ms + METADATA_REFRESH_INTERVAL_MS;
-        self.refresh.set((deadline_ms, group_epoch));
+        self.refresh.set(MetadataRefresh {
+            deadline_ms,
+            group_epoch,
+        });
     }
 
     /// Makes the next heartbeat check whether the subscribed topics have changed.
     pub fn request_metadata_refresh(&self) {
-        self.refresh.set((0, 0));
+        self.refresh.set(MetadataRefresh::default());
     }
 
     /// Requests a refresh if one of the group's `topics` is among the `changed` ones.
@@ -246,19 +262,7 @@ impl<M: GroupMember> Membership<M> {
     pub fn swap(&mut self, change: &mut MembershipChange<M>) {
         match change {
             MembershipChange::Member(member_id, member) => {
-                let previous = self
-                    .members
-                    .get(member_id)
-                    .and_then(|member| member.instance_id());
-                // Another member may have taken the instance over.
-                if let Some(instance_id) = previous
-                    && self.static_members.get(instance_id) == Some(member_id)
-                {
-                    self.static_members.remove(instance_id);
-                }
-                if let Some(instance_id) = member.as_ref().and_then(|member| member.instance_id()) {
-                    self.static_members.insert(instance_id.clone(), member_id.clone());
-                }
+                self.update_static_members(member_id, member.as_deref());
                 swap_entry(&mut self.members, member_id, member);
             }
             MembershipChange::Target(member_id, target) => swap_entry(&mut self.targets, member_id, target),
@@ -270,6 +274,20 @@ impl<M: GroupMember> Membership<M> {
                 swap(&mut self.assignment_epoch, epoch);
                 swap(&mut self.assignment_timestamp_ms, timestamp_ms);
             }
+        }
+    }
+
+    /// Prepares `static_members` for `new` to replace the member with this id. `None` removes the member.
+    fn update_static_members(&mut self, member_id: &StrBytes, new: Option<&M>) {
+        // If another member has taken the old instance over, the entry is that member's, and stays.
+        if let Some(old) = self.members.get(member_id)
+            && let Some(instance_id) = old.instance_id()
+            && self.static_members.get(instance_id) == Some(member_id)
+        {
+            self.static_members.remove(instance_id);
+        }
+        if let Some(instance_id) = new.and_then(|member| member.instance_id()) {
+            self.static_members.insert(instance_id.clone(), member_id.clone());
         }
     }
 }

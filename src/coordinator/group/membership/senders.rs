@@ -6,6 +6,9 @@ use super::{GroupMember, Membership};
 use crate::coordinator::group::kind::Committer;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
+/// The epoch in a commit whose sender is no member.
+const NO_MEMBER_EPOCH: i32 = -1;
+
 impl<M: GroupMember> Membership<M> {
     pub fn known_member(&self, member_id: &StrBytes) -> Result<&Arc<M>, ApiError> {
         self.members.get(member_id).ok_or_else(|| {
@@ -36,16 +39,18 @@ impl<M: GroupMember> Membership<M> {
     /// Returns `None` for a sender that may commit without being a member.
     pub fn committing_member(&self, committer: Committer) -> Result<Option<&Arc<M>>, ErrorCode> {
         let sender = committer.sender;
-        // It is an admin client, or a consumer that assigns its partitions itself.
-        let is_alone = sender.epoch < 0 && self.is_empty();
-        // A producer that names no member is fenced by its producer epoch alone (KIP-447).
-        let is_producer = committer.is_transactional && sender.epoch == -1 && sender.is_anonymous();
-        match is_alone || is_producer {
-            true => Ok(None),
-            false => Ok(Some(
-                self.member(sender.member_id).ok_or(ErrorCode::UnknownMemberId)?,
-            )),
+        // A negative epoch comes from an admin client, or from a consumer that assigns its partitions itself.
+        // These may commit while the group has no members.
+        if sender.epoch < 0 && self.is_empty() {
+            return Ok(None);
         }
+        // A producer that names no member is fenced by its producer epoch alone (KIP-447).
+        let names_no_member = sender.epoch == NO_MEMBER_EPOCH && sender.is_anonymous();
+        if committer.is_transactional && names_no_member {
+            return Ok(None);
+        }
+        let member = self.member(sender.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        Ok(Some(member))
     }
 
     /// Returns `None` for an admin client.
@@ -57,7 +62,7 @@ impl<M: GroupMember> Membership<M> {
         match member_id {
             Some(member_id) => self.known_member(member_id).map(Some),
             None if epoch < 0 => Ok(None),
-            // Kafka throws an exception here.
+            // An epoch without a member id makes Kafka throw an exception, which gives this error.
             None => Err(ErrorCode::UnknownServerError.into()),
         }
     }

@@ -3,6 +3,9 @@
 //! Such a member sees its member epoch as the generation, never becomes the leader and waits for no other
 //! member. JoinGroup does the work of a ConsumerGroupHeartbeat, SyncGroup returns the resulting assignment,
 //! and Heartbeat tells the member to join again whenever its assignment can move on.
+//!
+//! A member's *target* is what the assignor has given it. To *reconcile* is to move the member's assignment
+//! one step towards that target.
 
 use indexmap::IndexMap;
 
@@ -39,20 +42,16 @@ impl GroupShard {
             joining.member_id = StrBytes::from_string(directory_id_text(join.client.random));
         }
         let (member_id, instance_id) = (&joining.member_id, joining.group_instance_id.as_ref());
-        // This begins an operation on the group. `None` says that the group is not newly created.
-        let mut consumer = self.consumer(None, &group_id, context.now_ms)?;
+        // `consumer` is an operation on the group, which collects records until `finish`.
+        let created_group = None;
+        let mut consumer = self.consumer(created_group, &group_id, context.now_ms)?;
         let group = consumer.group;
         let protocol = consumer.admit_classic_member(&joining, &join.request.protocol_type)?;
+        // A new dynamic member is only told its id, and must join again with it (KIP-394).
         if join.client.requires_known_member_id && is_new && instance_id.is_none() {
             return Ok(join.refused(member_id, ErrorCode::MemberIdRequired));
         }
-        // The sender is a known static member, a restarted one that takes its instance over, or any other.
-        let replaced = instance_id.and_then(|id| group.static_member(id));
-        let member = match replaced {
-            _ if instance_id.is_some() && !is_new => (**group.sender(member_id, instance_id)?).clone(),
-            Some(replaced) => consumer.replace_member(replaced, member_id),
-            None => group.member_or_new(member_id),
-        };
+        let member = consumer.find_or_replace_member(&joining, is_new)?;
         let subscription =
             embedded::subscription(&protocol.metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
         // As for a ConsumerGroupHeartbeat, the new subscription is written, and may raise the group epoch.
@@ -63,8 +62,10 @@ impl GroupShard {
 
         let mut effects = vec![MemberDeadline::Join.of(&group_id, member_id).cancel()];
         // If the last member of the consumer protocol comes back as a classic one, the group is downgraded.
-        let last_consumer = replaced.filter(|old| may_downgrade_with_replaced(group, old, consumer.config));
-        let outcome = if let Some(replaced) = last_consumer {
+        let outcome = if let Some(replaced) = instance_id.and_then(|id| group.static_member(id))
+            && may_downgrade_with_replaced(group, replaced, consumer.config)
+        {
+            // No new target is computed here. A stale one is left to the rebalance of the classic group.
             let is_target_stale = group.assignment_epoch() < change.group_epoch;
             if !is_target_stale {
                 let target = (group.assignment_epoch(), group.target_of(&updated));
@@ -75,9 +76,10 @@ impl GroupShard {
             let must_rebalance = is_target_stale || !group.is_reconciled_except(replaced);
             let reason = must_rebalance.then_some("the group was downgraded during a reassignment");
             let joined = consumer.finish(());
-            let mut outcome = self.downgrade(context, &group_id, &[], Some(&updated), reason)?;
-            outcome.records.splice(0..0, joined.records);
-            outcome.with_effects(joined.effects)
+            let mut downgraded = self.downgrade(context, &group_id, &[], Some(&updated), reason)?;
+            // The records of the join go first, because the downgrade has the tombstones for them.
+            downgraded.records.splice(0..0, joined.records);
+            downgraded.with_effects(joined.effects)
         } else {
             // The usual case: the group stays a consumer group, and the member moves towards its target.
             let target = consumer.target_for(&change, &member, &updated)?;
@@ -112,10 +114,10 @@ impl GroupShard {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }
         let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
-        // There is a newer target, so the member must join again. One that has to revoke partitions is
-        // answered all the same, because it learns from its reduced assignment what to revoke.
-        if group.assignment_epoch() > member.member_epoch && member.state != MemberState::UnrevokedPartitions
-        {
+        // A member with a newer target must join again. But one that has to revoke partitions is answered
+        // all the same, because it learns from its reduced assignment what to revoke.
+        let has_newer_target = group.assignment_epoch() > member.member_epoch;
+        if has_newer_target && member.state != MemberState::UnrevokedPartitions {
             return Ok(GroupOutcome::of(()).with_effects([
                 timer(MemberDeadline::Join).after_if_absent(member.rebalance_timeout_ms),
                 Effect::Reply(token, sync_error(ErrorCode::RebalanceInProgress)),
@@ -145,18 +147,20 @@ impl GroupShard {
         identities: &[MemberIdentity],
     ) -> Result<GroupOutcome<LeaveGroupResponse>, ApiError> {
         let group = self.known_consumer_group(group_id)?;
+        // This is a map because the request may name a member twice.
         let mut leaving = IndexMap::new();
         let response = leave_each(identities, |identity| {
             let (member_id, instance_id) = (&identity.member_id, identity.group_instance_id.as_ref());
             let member = match instance_id.and_then(|id| group.static_member(id)) {
+                // An administrator may name a static member by its instance id alone.
                 Some(member) if member_id.is_empty() => member,
                 _ => group.sender(member_id, instance_id).map_err(|error| error.code)?,
             };
             leaving.insert(member.member_id.clone(), member.clone());
             Ok(())
         });
-        let outcome =
-            self.fence_consumer_members(context, group_id, &Vec::from_iter(leaving.into_values()))?;
+        let leaving = Vec::from_iter(leaving.into_values());
+        let outcome = self.fence_consumer_members(context, group_id, &leaving)?;
         Ok(outcome.map(|()| response))
     }
 }
@@ -185,6 +189,28 @@ impl ConsumerOperation<'_> {
             _ => Err(ErrorCode::InconsistentGroupProtocol.into()),
         }
     }
+
+    /// Returns the member as it was before this JoinGroup. `is_new` says that the request had no member id.
+    /// A known static member without a member id has restarted. This function then writes the records that
+    /// give the member its old place.
+    fn find_or_replace_member(
+        &mut self,
+        joining: &ClassicGroupMember,
+        is_new: bool,
+    ) -> Result<ConsumerMember, ApiError> {
+        let (group, member_id) = (self.group, &joining.member_id);
+        let Some(instance_id) = &joining.group_instance_id else {
+            return Ok(group.member_or_new(member_id));
+        };
+        if !is_new {
+            let known = group.sender(member_id, Some(instance_id))?;
+            return Ok((**known).clone());
+        }
+        match group.static_member(instance_id) {
+            Some(replaced) => Ok(self.replace_member(replaced, member_id)),
+            None => Ok(group.member_or_new(member_id)),
+        }
+    }
 }
 
 pub fn classic_heartbeat(
@@ -194,16 +220,20 @@ pub fn classic_heartbeat(
     let (member, classic) = classic_sender(group, sender)?;
     let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
     let session = timer(MemberDeadline::Session).after(classic.session_timeout_ms);
-    // There is a newer target, or the member has partitions to revoke, or those that it waited for are free.
-    let must_rejoin = member.member_epoch < group.assignment_epoch()
-        || member.state == MemberState::UnrevokedPartitions
-        || member.state == MemberState::UnreleasedPartitions && !group.waits_for_unreleased_partition(member);
+    let has_newer_target = member.member_epoch < group.assignment_epoch();
+    let must_revoke = member.state == MemberState::UnrevokedPartitions;
+    let must_rejoin = has_newer_target || must_revoke || are_awaited_partitions_free(group, member);
     if !must_rejoin {
         return Ok(GroupOutcome::of(ErrorCode::None).with_effects([session]));
     }
     // The time to rejoin runs from the first response that asks for it.
     let rejoin = timer(MemberDeadline::Join).after_if_absent(member.rebalance_timeout_ms);
     Ok(GroupOutcome::of(ErrorCode::RebalanceInProgress).with_effects([session, rejoin]))
+}
+
+/// True if the member has waited for others to release partitions, and they have all done so.
+fn are_awaited_partitions_free(group: &ConsumerGroup, member: &ConsumerMember) -> bool {
+    member.state == MemberState::UnreleasedPartitions && !group.waits_for_unreleased_partition(member)
 }
 
 fn classic_sender<'a>(
@@ -220,8 +250,9 @@ fn classic_sender<'a>(
 
 /// Holds `effects` back until the outcome is committed. If it fails, the runtime answers with the error.
 fn once_committed(mut outcome: GroupOutcome<()>, effects: Vec<GroupEffect>) -> GroupOutcome<()> {
-    outcome.pending = Some(Box::new(|_, _, result| {
-        GroupOutcome::of(()).with_effects(result.map_or(Vec::new(), |()| effects))
+    outcome.pending = Some(Box::new(|_, _, result| match result {
+        Ok(()) => GroupOutcome::of(()).with_effects(effects),
+        Err(_) => GroupOutcome::of(()),
     }));
     outcome
 }

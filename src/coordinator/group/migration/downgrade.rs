@@ -17,6 +17,7 @@ use crate::coordinator::group::records::GroupRecord;
 use crate::coordinator::group::shard::groups::Group;
 use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
 use crate::coordinator::runtime::OperationContext;
+use crate::metadata::MetadataImage;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 /// True if the group should be downgraded when the members in `leaving` are removed.
@@ -25,12 +26,12 @@ pub fn may_downgrade_without(
     leaving: &[Arc<ConsumerMember>],
     config: &GroupConfig,
 ) -> bool {
-    let left = group.len() - leaving.len();
-    group.all_use_classic_protocol_except(leaving) && left > 0 && may_downgrade(group, left, config)
+    let staying = group.len() - leaving.len();
+    group.all_use_classic_protocol_except(leaving) && staying > 0 && may_downgrade(group, staying, config)
 }
 
 /// True if the group should be downgraded when the static member `replaced` returns with the classic
-/// protocol.
+/// protocol. That requires `replaced` to be the last member of the consumer protocol.
 pub fn may_downgrade_with_replaced(
     group: &ConsumerGroup,
     replaced: &Arc<ConsumerMember>,
@@ -41,6 +42,7 @@ pub fn may_downgrade_with_replaced(
         && may_downgrade(group, group.len(), config)
 }
 
+/// True if the settings allow a downgrade to a classic group with this many members. Logs why if they do not.
 fn may_downgrade(group: &ConsumerGroup, members: usize, config: &GroupConfig) -> bool {
     let why_not = if !config.consumer_group_migration_policy.downgrade {
         "the online downgrade is disabled"
@@ -57,8 +59,8 @@ impl GroupShard {
     /// Replaces the group by a classic one without the members in `leaving`. A static member in `joining`
     /// takes the place of its instance. With a `rebalance_reason`, the new group starts a rebalance.
     ///
-    /// This changes the shard itself, so the records are only written and not replayed, as for every classic
-    /// group.
+    /// This puts the classic group into the shard directly. So the outcome's records are only written to the
+    /// log, and not replayed into the shard, as for every classic group.
     pub fn downgrade(
         &mut self,
         context: &OperationContext,
@@ -69,47 +71,58 @@ impl GroupShard {
     ) -> Result<GroupOutcome<()>, ApiError> {
         let group = self.known_consumer_group(group_id)?;
         let replaced = joining.and_then(|joining| group.static_member(joining.instance_id.as_ref()?));
-        let renamed = replaced
-            .zip(joining)
-            .map(|(old, new)| (&old.member_id, &new.member_id));
         let gone: HashSet<_> = leaving
             .iter()
             .chain(replaced)
             .map(|gone| &gone.member_id)
             .collect();
-        let staying = group.members().values().map(|member| &**member);
-        let members = staying
-            .filter(|member| !gone.contains(&member.member_id))
-            .chain(joining);
-
+        let all = group.members().values().map(|member| &**member);
+        let mut members = Vec::from_iter(all.filter(|member| !gone.contains(&member.member_id)));
+        members.extend(joining);
         let mut classic = Box::new(ClassicGroup::new(group_id.clone(), context.now_ms));
-        classic.adopt_consumers(group.group_epoch(), members.clone().map(classic_member));
-        // Each assignment is encoded in the version of the consumer protocol that its member's subscription
-        // has.
-        let protocol = classic.protocol_name().cloned().unwrap_or_default();
-        for member in members {
-            if let Some(converted) = classic.member_mut(&member.member_id) {
-                let target = group.target_of(member);
-                converted.assignment = embedded::version(&converted.metadata(&protocol).unwrap_or_default())
-                    .and_then(|version| embedded::serialize_assignment(&target, version, &self.image))
-                    .map_err(|_| cannot_downgrade(group_id))?;
-            }
-        }
+        classic.adopt_consumers(group.group_epoch(), members.iter().copied().map(classic_member));
+        assign_targets(&mut classic, group, &members, &self.image)?;
 
         // The consumer group's records and timers go, and those of the classic group take their place.
+        // With `joining`, the caller writes the records of that join before these. They move the replaced
+        // member to its new id, which `group` does not show yet. So the member's tombstones need the new id.
+        let renamed = match (replaced, joining) {
+            (Some(old), Some(new)) => Some((&old.member_id, &new.member_id)),
+            _ => None,
+        };
         let mut written = records::group_tombstones(group, renamed);
         written.push(GroupRecord::group_metadata(&classic, &classic.assignments()));
         let member_ids = group.members().keys();
         let mut outcome = GroupOutcome::with_records(written, ())
-            .with_effects(member_ids.flat_map(|member_id| cancel_deadlines(group_id, member_id)))
-            .with_effects(
-                ClassicOperation::new(&mut classic, &self.config, context).activate(rebalance_reason),
-            );
+            .with_effects(member_ids.flat_map(|member_id| cancel_deadlines(group_id, member_id)));
+        let started = ClassicOperation::new(&mut classic, &self.config, context).activate(rebalance_reason);
+        outcome.effects.extend(started);
         outcome.replay = false;
         self.set_group(context.next_offset, group_id, Some(Group::Classic(classic)));
         tracing::info!(group = %group_id, "converted a consumer group to a classic group");
         Ok(outcome)
     }
+}
+
+/// Gives each of the `members` its target in `group` as its assignment in `classic`. The assignment is
+/// encoded in the version of the embedded protocol that the member's subscription has.
+fn assign_targets(
+    classic: &mut ClassicGroup,
+    group: &ConsumerGroup,
+    members: &[&ConsumerMember],
+    image: &MetadataImage,
+) -> Result<(), ApiError> {
+    let protocol = classic.protocol_name().cloned().unwrap_or_default();
+    for &member in members {
+        if let Some(converted) = classic.member_mut(&member.member_id) {
+            let target = group.target_of(member);
+            let subscription = converted.metadata(&protocol).unwrap_or_default();
+            converted.assignment = embedded::version(&subscription)
+                .and_then(|version| embedded::serialize_assignment(&target, version, image))
+                .map_err(|_| cannot_downgrade(group.group_id()))?;
+        }
+    }
+    Ok(())
 }
 
 fn cannot_downgrade(group_id: &StrBytes) -> ApiError {
@@ -127,7 +140,8 @@ fn classic_member(member: &ConsumerMember) -> ClassicGroupMember {
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         session_timeout_ms: classic.map_or(0, |classic| classic.session_timeout_ms),
         protocols: classic.map_or(Vec::new(), |classic| classic.protocols.clone()),
-        // If the group is upgraded before this member rejoins, these must not go to another member.
+        // The member consumes these partitions until it rejoins. If the group is upgraded again before that,
+        // they must not go to another member.
         held: Some(member.held_partitions()),
         ..Default::default()
     }

@@ -27,6 +27,11 @@ use crate::metadata::MetadataImage;
 use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
+type TopicIdAndPartition = (Uuid, i32);
+
+/// Differs from the hash of any topics, so the next heartbeat raises the group epoch.
+const STALE_METADATA_HASH: i64 = 0;
+
 fn cannot_upgrade(group: &ClassicGroup, why: &str) -> ApiError {
     let group_id = group.group_id();
     tracing::info!(group = %group_id, why, "a classic group cannot become a consumer group");
@@ -35,9 +40,10 @@ fn cannot_upgrade(group: &ClassicGroup, why: &str) -> ApiError {
 }
 
 pub fn validate_upgrade(group: &ClassicGroup, config: &GroupConfig) -> Result<(), ApiError> {
-    let why = if group.is_in(Empty) {
+    if group.is_in(Empty) {
         return Ok(());
-    } else if !config.consumer_group_migration_policy.upgrade {
+    }
+    let why = if !config.consumer_group_migration_policy.upgrade {
         "online upgrade is disabled"
     } else if !group.uses_consumer_group_protocol() {
         "the group does not use the consumer embedded protocol"
@@ -84,24 +90,23 @@ fn add_members(
     image: &MetadataImage,
 ) -> Result<(), ApiError> {
     let epoch = classic.generation_id();
+    let mut members = BTreeMap::new();
     // `owners` has the member that each partition is assigned to. `claims` has what each member may still
     // consume, which differs in the middle of a cooperative rebalance.
-    let (mut members, mut owners, mut claims) = (BTreeMap::new(), HashMap::new(), BTreeSet::new());
+    let mut owners: HashMap<TopicIdAndPartition, &StrBytes> = HashMap::new();
+    let mut claims: BTreeSet<(&StrBytes, TopicIdAndPartition)> = BTreeSet::new();
     for old in classic.members() {
         let assigned = assigned_partitions(classic, old, image)?;
         let subscription = subscription_of(classic, old)?;
-        if each_partition(&assigned).any(|partition| owners.insert(partition, &old.member_id).is_some()) {
-            // A client's assignor did this, and both members would keep the partition. Kafka fails here too.
-            tracing::warn!(group = %classic.group_id(), "cannot upgrade: a partition is assigned twice");
-            return Err(ErrorCode::UnknownServerError.into());
+        for partition in each_partition(&assigned) {
+            let other_owner = owners.insert(partition, &old.member_id);
+            if other_owner.is_some() {
+                // A client's assignor did this, and both members would keep it. Kafka fails here too.
+                tracing::warn!(group = %classic.group_id(), "cannot upgrade: a partition is assigned twice");
+                return Err(ErrorCode::UnknownServerError.into());
+            }
         }
-        let mut claimed = match &old.held {
-            // The member has not joined since a downgrade, and still consumes what it had then.
-            Some(held) => held.clone(),
-            None if is_eager(classic) => TopicPartitions::new(),
-            None => embedded::owned_partitions(&subscription, image),
-        };
-        claimed.retain(|topic_id, _| image.topics.by_id(*topic_id).is_some());
+        let claimed = claimed_partitions(classic, old, &subscription, image);
         claims.extend(each_partition(&claimed).map(|partition| (&old.member_id, partition)));
         let mut member = ConsumerMember::new(old.member_id.clone());
         member.update_from_classic(old, &subscription);
@@ -118,45 +123,62 @@ fn add_members(
     Ok(())
 }
 
-fn each_partition(topics: &TopicPartitions) -> impl Iterator<Item = (Uuid, i32)> {
+/// The partitions of existing topics that a member may still consume, whatever it is assigned.
+fn claimed_partitions(
+    classic: &ClassicGroup,
+    member: &ClassicGroupMember,
+    subscription: &ConsumerProtocolSubscription,
+    image: &MetadataImage,
+) -> TopicPartitions {
+    let mut claimed = if let Some(held) = &member.held {
+        // The member has not joined since a downgrade, and still consumes what it had then.
+        held.clone()
+    } else if is_eager(classic) {
+        TopicPartitions::new()
+    } else {
+        embedded::owned_partitions(subscription, image)
+    };
+    claimed.retain(|topic_id, _| image.topics.by_id(*topic_id).is_some());
+    claimed
+}
+
+fn each_partition(topics: &TopicPartitions) -> impl Iterator<Item = TopicIdAndPartition> {
     let topics = topics.iter();
     topics.flat_map(|(topic_id, partitions)| partitions.iter().map(|partition| (*topic_id, *partition)))
 }
 
-/// Differs from the hash of any topics, so the next heartbeat raises the group epoch.
-const STALE_METADATA_HASH: i64 = 0;
-
 /// True if the classic assignment covers exactly the partitions that are subscribed to now. That is not so in
-/// the middle of a rebalance, or before the leader has noticed a changed topic. Kafka computes a new target
-/// only if the upgrading member changes a subscription, and can otherwise leave partitions unassigned.
+/// the middle of a rebalance, or before the leader has noticed a changed topic. `upgrade` then stores a stale
+/// hash, so that the next heartbeat brings a new target. Kafka computes one only if the upgrading member
+/// changes a subscription, and can otherwise leave partitions unassigned.
 fn is_target_up_to_date(group: &ConsumerGroup, image: &MetadataImage) -> bool {
-    let mut assigned: BTreeMap<Uuid, usize> = BTreeMap::new();
+    let mut assigned_counts: BTreeMap<Uuid, usize> = BTreeMap::new();
     for (member_id, target) in group.targets() {
-        let names = group
-            .member(member_id)
-            .map(|member| &*member.subscribed_topic_names);
         for (topic_id, partitions) in &**target {
-            let topic = image.topics.by_id(*topic_id);
-            let is_wanted = topic.zip(names).is_some_and(|(topic, names)| {
-                let exists = |partition| topic.partitions.contains_key(partition);
-                names.contains(topic.name.as_bytes()) && partitions.iter().all(exists)
-            });
-            if !is_wanted {
+            let (Some(member), Some(topic)) = (group.member(member_id), image.topics.by_id(*topic_id)) else {
+                return false;
+            };
+            let is_subscribed = member.subscribed_topic_names.contains(topic.name.as_bytes());
+            let all_exist = partitions
+                .iter()
+                .all(|partition| topic.partitions.contains_key(partition));
+            if !is_subscribed || !all_exist {
                 return false;
             }
-            *assigned.entry(*topic_id).or_default() += partitions.len();
+            *assigned_counts.entry(*topic_id).or_default() += partitions.len();
         }
     }
+    // No partition is assigned twice, so equal counts mean that every partition is assigned.
     let mut topics = group
         .subscribed_topics()
         .keys()
         .filter_map(|name| image.topics.by_name(name));
-    topics.all(|topic| assigned.get(&topic.id).copied().unwrap_or_default() == topic.partitions.len())
+    topics.all(|topic| assigned_counts.get(&topic.id).copied().unwrap_or_default() == topic.partitions.len())
 }
 
-/// With these assignors a member revokes everything before it joins, so the partitions that it claims are
-/// ignored. librdkafka claims some if a rebalance begins before the application has taken the last
-/// assignment.
+/// With these assignors a member revokes everything before it joins, so any partitions that it claims are
+/// ignored. Such claims do occur: librdkafka sends them if a rebalance begins before the application has
+/// taken the last assignment.
 const EAGER_PROTOCOLS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
 fn is_eager(group: &ClassicGroup) -> bool {
@@ -170,33 +192,39 @@ fn is_eager(group: &ClassicGroup) -> bool {
 /// (`owners`) have to wait. Kafka hands them out at once, so that two members consume them for a while.
 fn keep_unrevoked_partitions<'a>(
     members: &mut BTreeMap<StrBytes, ConsumerMember>,
-    mut owners: HashMap<(Uuid, i32), &'a StrBytes>,
-    claims: &BTreeSet<(&'a StrBytes, (Uuid, i32))>,
+    mut owners: HashMap<TopicIdAndPartition, &'a StrBytes>,
+    claims: &BTreeSet<(&'a StrBytes, TopicIdAndPartition)>,
 ) {
-    for &(member_id, key @ (topic_id, partition)) in claims {
+    for &(member_id, key) in claims {
+        let (topic_id, partition) = key;
         let owner = owners.get(&key).copied();
-        // The member that has the partition also consumes it, so there is nothing to revoke.
+        // The owner also consumes the partition, so there is nothing to revoke.
         if owner.is_some_and(|owner| claims.contains(&(owner, key))) {
             continue;
         }
-        // The claiming member keeps the partition, and the one that it is assigned to waits for it.
+        // The claiming member becomes the owner, so any further claim to the partition is skipped above.
         owners.insert(key, member_id);
         if let Some(waiting) = owner.and_then(|owner| members.get_mut(owner)) {
-            let assigned = Arc::make_mut(&mut waiting.assigned);
-            let partitions = assigned.entry(topic_id).or_default();
-            partitions.remove(&partition);
-            if partitions.is_empty() {
-                assigned.remove(&topic_id);
-            }
-            if waiting.state == MemberState::Stable {
-                waiting.state = MemberState::UnreleasedPartitions;
-            }
+            withhold_partition(waiting, key);
         }
         if let Some(keeping) = members.get_mut(member_id) {
             let pending = Arc::make_mut(&mut keeping.pending_revocation).entry(topic_id);
             pending.or_default().insert(partition, keeping.member_epoch);
             keeping.state = MemberState::UnrevokedPartitions;
         }
+    }
+}
+
+/// Takes a partition out of a member's assignment. It stays in the target, so the member waits for it.
+fn withhold_partition(member: &mut ConsumerMember, (topic_id, partition): TopicIdAndPartition) {
+    let assigned = Arc::make_mut(&mut member.assigned);
+    let partitions = assigned.entry(topic_id).or_default();
+    partitions.remove(&partition);
+    if partitions.is_empty() {
+        assigned.remove(&topic_id);
+    }
+    if member.state == MemberState::Stable {
+        member.state = MemberState::UnreleasedPartitions;
     }
 }
 

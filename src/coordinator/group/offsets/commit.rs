@@ -24,6 +24,9 @@ use crate::protocol::messages::{
 use crate::protocol::records::group::OffsetCommitValue;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
+/// As a retention time or as an expire timestamp, this says that the broker's own retention applies.
+const BROKER_RETENTION: i64 = -1;
+
 /// Turns the partitions of one request into records.
 struct CommitWriter {
     group_id: StrBytes,
@@ -65,7 +68,16 @@ impl GroupShard {
     ) -> Result<GroupOutcome<OffsetCommitResponse>, ApiError> {
         let (group_id, epoch) = (&request.group_id, request.generation_id_or_member_epoch);
         let sender = MemberClaim::new(&request.member_id, request.group_instance_id.as_ref(), epoch);
-        let mut writer = self.begin_commit(context, group_id, sender, false, knows_member_epochs)?;
+        let committer = Committer {
+            sender,
+            is_transactional: false,
+            knows_member_epochs,
+        };
+        let mut writer = self.begin_commit(context, group_id, committer)?;
+        let expire_timestamp = match request.retention_time_ms {
+            BROKER_RETENTION => BROKER_RETENTION,
+            retention_ms => context.now_ms.saturating_add(retention_ms),
+        };
         let mut response = OffsetCommitResponse::default();
         for topic in &request.topics {
             let mut results = OffsetCommitResponseTopic::default();
@@ -76,29 +88,27 @@ impl GroupShard {
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.clone().unwrap_or_default(),
                     commit_timestamp: context.now_ms,
-                    // In both fields, -1 stands for the broker's own retention.
-                    expire_timestamp: match request.retention_time_ms {
-                        -1 => -1,
-                        retention_ms => context.now_ms.saturating_add(retention_ms),
-                    },
+                    expire_timestamp,
                     topic_id: topic.topic_id,
                     ..Default::default()
                 };
+                let error_code = writer.write(&topic.name, partition.partition_index, value)?;
                 let result = OffsetCommitResponsePartition::default()
                     .with_partition_index(partition.partition_index)
-                    .with_error_code(writer.write(&topic.name, partition.partition_index, value)?);
+                    .with_error_code(error_code);
                 results.partitions.push(result);
             }
             response.topics.push(results);
         }
-        // In the classic protocol a commit also counts as a heartbeat.
+        // In a classic group a commit also counts as a heartbeat. For other groups this returns `None`.
         let renewal = self.with_classic(context, group_id, |group| group.renew_session(sender.member_id));
         let effects = renewal.unwrap_or_default().effects;
         Ok(GroupOutcome::with_records(writer.records, response).with_effects(effects))
     }
 
-    /// `guard` proves to the log that the transaction was verified. `knows_member_epochs` is true from
-    /// version 6.
+    /// Handles TxnOffsetCommit. `guard` proves to the log that the transaction was verified.
+    /// `knows_member_epochs` is true from version 6 of the request. An older client gets ILLEGAL_GENERATION
+    /// in place of STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
     pub fn commit_transactional_offsets(
         &mut self,
         context: &OperationContext,
@@ -112,8 +122,14 @@ impl GroupShard {
         };
         let (group_id, epoch) = (&request.group_id, request.generation_id_or_member_epoch);
         let sender = MemberClaim::new(&request.member_id, request.group_instance_id.as_ref(), epoch);
-        let writer = self.begin_commit(context, group_id, sender, true, knows_member_epochs);
-        let mut writer = writer.map_err(for_version)?;
+        let committer = Committer {
+            sender,
+            is_transactional: true,
+            knows_member_epochs,
+        };
+        let mut writer = self
+            .begin_commit(context, group_id, committer)
+            .map_err(for_version)?;
         let mut response = TxnOffsetCommitResponse::default();
         for topic in &request.topics {
             let mut results = TxnOffsetCommitResponseTopic::default();
@@ -124,7 +140,7 @@ impl GroupShard {
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.clone().unwrap_or_default(),
                     commit_timestamp: context.now_ms,
-                    expire_timestamp: -1,
+                    expire_timestamp: BROKER_RETENTION,
                     topic_id: topic.topic_id,
                     ..Default::default()
                 };
@@ -150,22 +166,16 @@ impl GroupShard {
         &mut self,
         context: &OperationContext,
         group_id: &StrBytes,
-        sender: MemberClaim,
-        is_transactional: bool,
-        knows_member_epochs: bool,
+        committer: Committer,
     ) -> Result<CommitWriter, ErrorCode> {
         let check = match self.groups.get(group_id) {
-            None if sender.epoch < 0 => {
+            None if committer.sender.epoch < 0 => {
                 self.create_classic_group(context.next_offset, context.now_ms, &owned(group_id));
                 None
             }
-            None if knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
+            None if committer.knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
             None => return Err(ErrorCode::IllegalGeneration),
-            Some(group) => group.validate_commit(Committer {
-                sender,
-                is_transactional,
-                knows_member_epochs,
-            })?,
+            Some(group) => group.validate_commit(committer)?,
         };
         Ok(CommitWriter {
             group_id: group_id.clone(),

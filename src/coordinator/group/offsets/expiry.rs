@@ -1,4 +1,7 @@
-//! Removes expired offsets and groups. A round goes over all of them in slices. Pure.
+//! Removes expired offsets and groups. Pure.
+//!
+//! A *round* goes over all groups and offsets in the order of their keys. It does so in *slices* of
+//! `EXPIRY_SLICE` entries, each of which is one operation, so that requests are served in between.
 //!
 //! Each kind of group says when the retention of an offset starts: `GroupKind::retention_start_ms`.
 
@@ -15,6 +18,7 @@ use crate::protocol::StrBytes;
 pub struct ExpiryRound {
     /// Where the next slice begins, or `None` between rounds.
     next: Option<OffsetKey>,
+    /// How many tombstones the round has made so far.
     tombstones: usize,
 }
 
@@ -29,11 +33,13 @@ impl GroupShard {
         if next.is_some() {
             self.expiry.next = next;
             // Once this slice is committed, the timer is brought forward and the next slice follows at once.
-            outcome.pending = Some(Box::new(|_, _, result| {
-                GroupOutcome::of(()).with_effects(result.ok().map(|()| GroupTimer::Expiration.after(0)))
+            outcome.pending = Some(Box::new(|_, _, result| match result {
+                Ok(()) => GroupOutcome::of(()).with_effects([GroupTimer::Expiration.after(0)]),
+                Err(_) => GroupOutcome::of(()),
             }));
             return outcome;
         }
+        // The round is complete.
         self.forget_unused_topic_names();
         let tombstones = std::mem::take(&mut self.expiry.tombstones);
         if tombstones > 0 {
@@ -57,16 +63,13 @@ impl GroupShard {
                 return (records, Some(keys.start));
             }
             examined += 1;
-            // The group can go only if all its offsets do.
-            let mut all_expired = !self.offsets.has_open_transaction(group_id);
+            // A pending offset, or a committed one that stays, keeps the group from expiring.
+            let mut keeps_an_offset = self.offsets.has_open_transaction(group_id);
             if *group_id == from.group {
-                // The previous slice ended within this group. Any offset before `from` was kept by it or has
-                // been committed since, and so keeps the group.
-                all_expired &= self
-                    .offsets
-                    .of_group(group_id)
-                    .next()
-                    .is_none_or(|(key, _)| *key >= from);
+                // The previous slice ended within this group. Any offset before `from` was kept by that slice
+                // or has been committed since.
+                let first = self.offsets.of_group(group_id).next();
+                keeps_an_offset |= first.is_some_and(|(key, _)| *key < from);
                 keys.start = from.clone();
             }
             for (key, offset) in self.offsets.committed.range(keys) {
@@ -76,10 +79,10 @@ impl GroupShard {
                 examined += 1;
                 match self.is_expired(group, key, offset, now_ms) {
                     true => records.push(GroupRecord::offset_tombstone(key)),
-                    false => all_expired = false,
+                    false => keeps_an_offset = true,
                 }
             }
-            if all_expired && group.is_unused() {
+            if !keeps_an_offset && group.is_unused() {
                 records.extend(group.tombstones());
             }
         }

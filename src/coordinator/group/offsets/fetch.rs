@@ -1,61 +1,91 @@
 //! OffsetFetch for one group. Pure.
 //!
 //! An ordinary fetch reads the offsets as of the high watermark. A fetch of stable offsets (KIP-447) reads
-//! the latest ones, waits until they are committed, and gets UNSTABLE_OFFSET_COMMIT where a transaction is
-//! open.
+//! the latest ones, and gets UNSTABLE_OFFSET_COMMIT where a transaction is open. The caller holds back that
+//! response until the state that was read is committed.
 
 use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::coordinator::group::shard::GroupShard;
 use crate::protocol::messages::TopicName;
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use crate::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OffsetView {
+    AtHighWatermark(i64),
+    Stable,
+}
+
+impl OffsetView {
+    /// The offset of the log at which the store is read. `i64::MAX` gives its latest state.
+    fn read_at(self) -> i64 {
+        match self {
+            Self::AtHighWatermark(offset) => offset,
+            Self::Stable => i64::MAX,
+        }
+    }
+}
+
 impl GroupShard {
-    /// `committed` is the high watermark for an ordinary fetch, and `None` for a fetch of stable offsets.
+    /// An ordinary fetch passes the `high_watermark` of the log, and a fetch of stable offsets passes `None`.
     pub fn fetch_offsets(
         &self,
         request: &OffsetFetchRequestGroup,
-        committed: Option<i64>,
+        high_watermark: Option<i64>,
     ) -> Result<OffsetFetchResponseGroup, ApiError> {
         let mut response = OffsetFetchResponseGroup::default().with_group_id(request.group_id.clone());
+        let view = high_watermark.map_or(OffsetView::Stable, OffsetView::AtHighWatermark);
         let (group_id, epoch) = (&request.group_id.0, request.member_epoch);
         // This is false for a share group, which keeps its progress elsewhere.
         let mut has_offsets = true;
-        // A missing group is no shortcut, because its deletion may not be committed yet.
+        // The offsets are read even if the group is missing. Its deletion may not be committed yet, and then
+        // they still exist at the high watermark.
         if let Some(group) = self.groups.get(group_id) {
             group.validate_fetch(request.member_id.as_ref(), epoch)?;
             has_offsets = group.has_offsets();
         }
         response.topics = match &request.topics {
-            None if has_offsets => self.all_offsets(group_id, committed),
+            None if has_offsets => self.all_offsets(group_id, view),
             None => Vec::new(),
-            Some(topics) => {
-                let topics = topics.iter().map(|topic| {
-                    let partitions = topic.partition_indexes.iter().map(|partition| {
-                        let key = OffsetKey::new(group_id, &topic.name, *partition);
-                        self.offset_response(&key, topic.topic_id, has_offsets, committed)
-                    });
-                    OffsetFetchResponseTopics::default()
-                        .with_name(topic.name.clone())
-                        .with_topic_id(topic.topic_id)
-                        .with_partitions(partitions.collect())
-                });
-                topics.collect()
-            }
+            Some(topics) => topics
+                .iter()
+                .map(|topic| self.topic_response(group_id, topic, has_offsets, view))
+                .collect(),
         };
         Ok(response)
     }
 
-    fn all_offsets(&self, group_id: &StrBytes, committed: Option<i64>) -> Vec<OffsetFetchResponseTopics> {
-        let (range, read_at) = (OffsetKey::range_of(group_id), committed.unwrap_or(i64::MAX));
+    fn topic_response(
+        &self,
+        group_id: &StrBytes,
+        topic: &OffsetFetchRequestTopics,
+        has_offsets: bool,
+        view: OffsetView,
+    ) -> OffsetFetchResponseTopics {
+        let partitions = topic.partition_indexes.iter().map(|&partition| {
+            if !has_offsets {
+                return no_offset(partition);
+            }
+            let key = OffsetKey::new(group_id, &topic.name, partition);
+            self.partition_response(&key, topic.topic_id, view)
+        });
+        OffsetFetchResponseTopics::default()
+            .with_name(topic.name.clone())
+            .with_topic_id(topic.topic_id)
+            .with_partitions(partitions.collect())
+    }
+
+    fn all_offsets(&self, group_id: &StrBytes, view: OffsetView) -> Vec<OffsetFetchResponseTopics> {
+        let range = OffsetKey::range_of(group_id);
         let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-        for (key, _) in self.offsets.committed.range_at(range, read_at) {
-            let partition = self.offset_response(key, Uuid::nil(), true, committed);
+        // The keys are sorted, so the partitions of a topic follow one another.
+        for (key, _) in self.offsets.committed.range_at(range, view.read_at()) {
+            let partition = self.partition_response(key, Uuid::nil(), view);
             match topics.last_mut() {
                 Some(topic) if topic.name.0 == key.topic => topic.partitions.push(partition),
                 _ => topics.push(
@@ -68,33 +98,35 @@ impl GroupShard {
         topics
     }
 
-    fn offset_response(
+    /// An offset that was committed for another topic of the same name is not returned. The topics are
+    /// told apart by their ids, so the offset is returned if `topic_id` or the id in the commit is nil.
+    fn partition_response(
         &self,
         key: &OffsetKey,
         topic_id: Uuid,
-        has_offsets: bool,
-        committed: Option<i64>,
+        view: OffsetView,
     ) -> OffsetFetchResponsePartitions {
-        let no_offset = OffsetFetchResponsePartitions::default()
-            .with_partition_index(key.partition)
-            .with_committed_offset(-1)
-            .with_committed_leader_epoch(-1)
-            .with_metadata(Some(StrBytes::new()));
-        if !has_offsets {
-            return no_offset;
+        let response = no_offset(key.partition);
+        if view == OffsetView::Stable && self.offsets.is_in_open_transaction(key) {
+            return response.with_error_code(ErrorCode::UnstableOffsetCommit.code());
         }
-        if committed.is_none() && self.offsets.is_in_open_transaction(key) {
-            return no_offset.with_error_code(ErrorCode::UnstableOffsetCommit.code());
-        }
-        let of_another_topic = |value: &OffsetAndMetadata| {
-            !value.topic_id.is_nil() && !topic_id.is_nil() && value.topic_id != topic_id
+        let is_of_topic = |value: &OffsetAndMetadata| {
+            value.topic_id.is_nil() || topic_id.is_nil() || value.topic_id == topic_id
         };
-        match self.offsets.committed.get_at(key, committed.unwrap_or(i64::MAX)) {
-            Some(value) if !of_another_topic(value) => no_offset
+        match self.offsets.committed.get_at(key, view.read_at()) {
+            Some(value) if is_of_topic(value) => response
                 .with_committed_offset(value.committed_offset)
                 .with_committed_leader_epoch(value.leader_epoch)
                 .with_metadata(Some(value.metadata.clone())),
-            _ => no_offset,
+            _ => response,
         }
     }
+}
+
+fn no_offset(partition: i32) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions::default()
+        .with_partition_index(partition)
+        .with_committed_offset(-1)
+        .with_committed_leader_epoch(-1)
+        .with_metadata(Some(StrBytes::new()))
 }

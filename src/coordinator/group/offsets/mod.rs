@@ -1,7 +1,7 @@
 //! The store of a shard's committed offsets, and of those that wait in open transactions. Pure.
 //!
-//! A parameter `offset` is never a consumer's offset. It is the place of a record in `__consumer_offsets`, by
-//! which a `TimelineMap` can undo that record's change until the record is replicated.
+//! A `record_offset` is not a consumer's offset, but the place of a record in `__consumer_offsets`. A
+//! `TimelineMap` notes it with each change, so that it can undo the change until that record is replicated.
 
 mod commit;
 mod delete;
@@ -18,6 +18,7 @@ use uuid::Uuid;
 pub use self::expiry::ExpiryRound;
 use super::records::GroupRecord;
 use crate::protocol::StrBytes;
+use crate::record::NO_PRODUCER_ID;
 use crate::stable_sort::CollectByInsert;
 use crate::timeline::TimelineMap;
 
@@ -97,8 +98,8 @@ pub struct OffsetStore {
     groups_by_topic: TimelineMap<(StrBytes, StrBytes), ()>,
     /// The offsets of open transactions, by producer id.
     pending: TimelineMap<(i64, OffsetKey), OffsetAndMetadata>,
-    /// An index of `pending`, with the two parts of its key the other way round.
-    open: TimelineMap<(OffsetKey, i64), ()>,
+    /// The keys of `pending` with their two parts the other way round, to find the producers of an offset.
+    pending_by_key: TimelineMap<(OffsetKey, i64), ()>,
 }
 
 impl OffsetStore {
@@ -137,118 +138,132 @@ impl OffsetStore {
     }
 
     fn groups_of<'a>(&'a self, topic: &'a StrBytes) -> impl Iterator<Item = &'a StrBytes> {
-        let from_first = self.groups_by_topic.range((topic.clone(), StrBytes::new())..);
-        from_first.map_while(move |((found, group), ())| (found == topic).then_some(group))
+        let from_topic_on = self.groups_by_topic.range((topic.clone(), StrBytes::new())..);
+        let of_topic = from_topic_on.take_while(move |((found, _), ())| found == topic);
+        of_topic.map(|((_, group), ())| group)
     }
 
     pub fn has_topic(&self, topic: &StrBytes) -> bool {
         self.groups_of(topic).next().is_some()
     }
 
-    fn insert_committed(&mut self, offset: i64, key: OffsetKey, value: OffsetAndMetadata) {
-        let (pair, count) = ((key.topic.clone(), key.group.clone()), self.committed.len());
-        self.committed.insert(offset, key, value);
-        if self.committed.len() > count && self.groups_by_topic.get(&pair).is_none() {
-            self.groups_by_topic.insert(offset, pair, ());
+    fn insert_committed(&mut self, record_offset: i64, key: OffsetKey, value: OffsetAndMetadata) {
+        let topic_and_group = (key.topic.clone(), key.group.clone());
+        let count_before = self.committed.len();
+        self.committed.insert(record_offset, key, value);
+        // Only a new key can be the group's first for its topic, so other commits are spared the lookup.
+        let is_new_key = self.committed.len() > count_before;
+        if is_new_key && self.groups_by_topic.get(&topic_and_group).is_none() {
+            self.groups_by_topic.insert(record_offset, topic_and_group, ());
         }
     }
 
-    fn remove_committed(&mut self, offset: i64, key: &OffsetKey) {
-        self.committed.remove(offset, key);
+    fn remove_committed(&mut self, record_offset: i64, key: &OffsetKey) {
+        self.committed.remove(record_offset, key);
         if self.of_group_and_topic(&key.group, &key.topic).next().is_none() {
             self.groups_by_topic
-                .remove(offset, &(key.topic.clone(), key.group.clone()));
+                .remove(record_offset, &(key.topic.clone(), key.group.clone()));
         }
     }
 
-    fn open_of(&self, key: &OffsetKey) -> impl Iterator<Item = &(OffsetKey, i64)> {
+    /// The ids of the producers whose open transaction has an offset for this key.
+    fn pending_producers_of(&self, key: &OffsetKey) -> impl Iterator<Item = i64> {
         let range = (key.clone(), i64::MIN)..=(key.clone(), i64::MAX);
-        self.open.range(range).map(|(open, ())| open)
+        self.pending_by_key
+            .range(range)
+            .map(|((_, producer_id), ())| *producer_id)
     }
 
     pub fn is_in_open_transaction(&self, key: &OffsetKey) -> bool {
-        self.open_of(key).next().is_some()
+        self.pending_producers_of(key).next().is_some()
     }
 
-    fn open_of_group(&self, group: &StrBytes) -> impl Iterator<Item = &OffsetKey> {
+    fn pending_keys_of(&self, group: &StrBytes) -> impl Iterator<Item = &OffsetKey> {
         let range = OffsetKey::range_of(group);
         let range = (range.start, i64::MIN)..(range.end, i64::MIN);
-        self.open.range(range).map(|((key, _), ())| key)
+        self.pending_by_key.range(range).map(|((key, _), ())| key)
     }
 
     pub fn has_open_transaction(&self, group: &StrBytes) -> bool {
-        self.open_of_group(group).next().is_some()
+        self.pending_keys_of(group).next().is_some()
     }
 
-    /// `producer_id` is -1 outside of transactions.
+    /// Applies an offset commit, or a tombstone if there is no `value`.
     pub fn replay(
         &mut self,
-        offset: i64,
+        record_offset: i64,
         producer_id: i64,
         key: OffsetKey,
         value: Option<OffsetAndMetadata>,
     ) {
         match value {
-            Some(value) if producer_id == -1 => self.insert_committed(offset, key, value),
+            Some(value) if producer_id == NO_PRODUCER_ID => self.insert_committed(record_offset, key, value),
             Some(value) => {
-                self.open.insert(offset, (key.clone(), producer_id), ());
-                self.pending.insert(offset, (producer_id, key), value);
+                self.pending_by_key
+                    .insert(record_offset, (key.clone(), producer_id), ());
+                self.pending.insert(record_offset, (producer_id, key), value);
             }
             None => {
                 // A tombstone also removes the key from all open transactions.
-                self.remove_committed(offset, &key);
-                let open: Vec<_> = self.open_of(&key).cloned().collect();
-                for (key, producer_id) in open {
-                    self.pending.remove(offset, &(producer_id, key.clone()));
-                    self.open.remove(offset, &(key, producer_id));
+                self.remove_committed(record_offset, &key);
+                let producer_ids: Vec<i64> = self.pending_producers_of(&key).collect();
+                for producer_id in producer_ids {
+                    self.remove_pending(record_offset, producer_id, &key);
                 }
             }
         }
     }
 
-    pub fn end_transaction(&mut self, offset: i64, producer_id: i64, committed: bool) {
-        let before_all = OffsetKey::first_of(&StrBytes::new());
-        let range = (producer_id, before_all.clone())..(producer_id.saturating_add(1), before_all);
+    fn remove_pending(&mut self, record_offset: i64, producer_id: i64, key: &OffsetKey) {
+        self.pending.remove(record_offset, &(producer_id, key.clone()));
+        self.pending_by_key
+            .remove(record_offset, &(key.clone(), producer_id));
+    }
+
+    /// Applies a transaction marker: the producer's pending offsets become committed ones, or are dropped.
+    pub fn end_transaction(&mut self, record_offset: i64, producer_id: i64, committed: bool) {
+        // The producer's entries end where those of the next producer id would begin.
+        let smallest_key = OffsetKey::first_of(&StrBytes::new());
+        let range = (producer_id, smallest_key.clone())..(producer_id.saturating_add(1), smallest_key);
         let ended: Vec<(OffsetKey, OffsetAndMetadata)> = self
             .pending
             .range(range)
             .map(|((_, key), value)| (key.clone(), value.clone()))
             .collect();
         for (key, value) in ended {
-            self.pending.remove(offset, &(producer_id, key.clone()));
-            self.open.remove(offset, &(key.clone(), producer_id));
-            let newer = |existing: &OffsetAndMetadata| existing.record_offset >= value.record_offset;
-            if committed && !self.committed.get(&key).is_some_and(newer) {
-                self.insert_committed(offset, key, value);
+            self.remove_pending(record_offset, producer_id, &key);
+            let is_older = |existing: &OffsetAndMetadata| existing.record_offset < value.record_offset;
+            if committed && self.committed.get(&key).is_none_or(is_older) {
+                self.insert_committed(record_offset, key, value);
             }
         }
     }
 
     /// The records below this offset of the log are replicated, so they will not be undone.
-    pub fn commit(&mut self, offset: i64) {
-        self.committed.commit(offset);
-        self.groups_by_topic.commit(offset);
-        self.pending.commit(offset);
-        self.open.commit(offset);
+    pub fn commit(&mut self, record_offset: i64) {
+        self.committed.commit(record_offset);
+        self.groups_by_topic.commit(record_offset);
+        self.pending.commit(record_offset);
+        self.pending_by_key.commit(record_offset);
     }
 
     /// Undoes the changes of the records at and above this offset of the log.
-    pub fn revert(&mut self, offset: i64) {
-        self.committed.revert(offset);
-        self.groups_by_topic.revert(offset);
-        self.pending.revert(offset);
-        self.open.revert(offset);
+    pub fn revert(&mut self, record_offset: i64) {
+        self.committed.revert(record_offset);
+        self.groups_by_topic.revert(record_offset);
+        self.pending.revert(record_offset);
+        self.pending_by_key.revert(record_offset);
     }
 
     pub fn tombstones_of_group(&self, group: &StrBytes) -> Vec<GroupRecord> {
         let committed = self.of_group(group).map(|(key, _)| key);
-        tombstones(committed.chain(self.open_of_group(group)))
+        tombstones(committed.chain(self.pending_keys_of(group)))
     }
 
     /// Spares offsets that were committed for a newer topic of the same name.
     pub fn tombstones_of_topics(&self, topics: &[DeletedTopic]) -> Vec<GroupRecord> {
         let by_name: HashMap<&StrBytes, Uuid> = topics.iter().map(|topic| (&topic.name, topic.id)).collect();
-        let gone = |key: &OffsetKey, value: &OffsetAndMetadata| {
+        let is_deleted = |key: &OffsetKey, value: &OffsetAndMetadata| {
             let id = by_name.get(&key.topic);
             id.is_some_and(|id| value.topic_id.is_nil() || value.topic_id == *id)
         };
@@ -257,7 +272,9 @@ impl OffsetStore {
             groups.flat_map(|group| self.of_group_and_topic(group, &topic.name))
         });
         let pending = self.pending.iter().map(|((_, key), value)| (key, value));
-        let deleted = committed.chain(pending).filter(|(key, value)| gone(key, value));
+        let deleted = committed
+            .chain(pending)
+            .filter(|(key, value)| is_deleted(key, value));
         tombstones(deleted.map(|(key, _)| key))
     }
 }

@@ -9,7 +9,10 @@ use super::{OffsetAndMetadata, OffsetKey};
 use crate::coordinator::group::shard::GroupShard;
 use crate::protocol::StrBytes;
 
+/// The record type with which the key of an offset commit begins.
 const OFFSET_COMMIT_KEY: i16 = 1;
+/// The tag and the size with which the tagged field of the topic id begins.
+const TOPIC_ID_TAG_AND_SIZE: [u8; 2] = [0, 16];
 
 #[derive(Debug, PartialEq)]
 struct RawCommit<'a> {
@@ -19,6 +22,7 @@ struct RawCommit<'a> {
     value: Option<OffsetAndMetadata>,
 }
 
+/// Holds the bytes that are not read yet. A read returns `None` if they are not what it expects.
 struct OffsetRecordReader<'a>(&'a [u8]);
 
 impl<'a> OffsetRecordReader<'a> {
@@ -65,8 +69,21 @@ impl<'a> OffsetRecordReader<'a> {
         }
     }
 
-    fn end(&self) -> Option<()> {
-        self.0.is_empty().then_some(())
+    /// Reads the tagged fields of a value, which must be none or only the topic id. Without one, it is nil.
+    fn tagged_topic_id(&mut self) -> Option<Uuid> {
+        let [field_count] = self.array()?;
+        if field_count == 0 {
+            return Some(Uuid::nil());
+        }
+        let tag_and_size: [u8; 2] = self.array()?;
+        if field_count != 1 || tag_and_size != TOPIC_ID_TAG_AND_SIZE {
+            return None;
+        }
+        self.array().map(Uuid::from_bytes)
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -77,7 +94,9 @@ fn parse<'a>(record_offset: i64, key: &'a [u8], value: Option<&'a [u8]>) -> Opti
         return None;
     }
     let (group, topic, partition) = (fields.string()?, fields.string()?, fields.i32()?);
-    fields.end()?;
+    if !fields.is_at_end() {
+        return None;
+    }
     let value = match value {
         Some(value) => Some(parse_value(record_offset, value)?),
         None => None,
@@ -90,14 +109,14 @@ fn parse<'a>(record_offset: i64, key: &'a [u8], value: Option<&'a [u8]>) -> Opti
     })
 }
 
-/// Reads an `OffsetCommitValue`, whose versions are 0 to 4.
+/// Reads an `OffsetCommitValue`, whose versions are 0 to 4. A number that a version lacks is -1, for none.
 fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
     let mut fields = OffsetRecordReader(value);
     let version = fields.i16()?;
     if !(0..=4).contains(&version) {
         return None;
     }
-    let offset = fields.i64()?;
+    let committed_offset = fields.i64()?;
     let leader_epoch = if version >= 3 { fields.i32()? } else { -1 };
     let metadata = match version {
         4 => fields.compact_string()?,
@@ -105,24 +124,17 @@ fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
     };
     let commit_timestamp_ms = fields.i64()?;
     let expire_timestamp_ms = if version == 1 { fields.i64()? } else { -1 };
-    let mut topic_id = Uuid::nil();
-    if version == 4 {
-        // There is either no tagged field or one: tag 0 with the 16 bytes of the topic id.
-        match fields.array()? {
-            [0] => {}
-            [1] => {
-                if fields.array()? != [0, 16] {
-                    return None;
-                }
-                topic_id = Uuid::from_bytes(fields.array()?);
-            }
-            [_] => return None,
-        }
+    let topic_id = if version == 4 {
+        fields.tagged_topic_id()?
+    } else {
+        Uuid::nil()
+    };
+    if !fields.is_at_end() {
+        return None;
     }
-    fields.end()?;
     Some(OffsetAndMetadata {
         record_offset,
-        committed_offset: offset,
+        committed_offset,
         leader_epoch,
         metadata: StrBytes::from_string(metadata.to_owned()),
         commit_timestamp_ms,
@@ -132,7 +144,8 @@ fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
 }
 
 impl GroupShard {
-    /// Returns false, without applying the record, if the fast reader cannot read it.
+    /// Applies the record at `offset` of the log. Returns false, and does nothing, if the fast reader cannot
+    /// read it.
     pub fn replay_raw_offset(
         &mut self,
         offset: i64,
@@ -148,6 +161,7 @@ impl GroupShard {
         true
     }
 
+    /// Applies the offset commit at `offset` of the log, or a tombstone if there is no `value`.
     pub fn replay_offset(
         &mut self,
         offset: i64,
@@ -155,6 +169,7 @@ impl GroupShard {
         (group, topic, partition): (&str, &str, i32),
         value: Option<OffsetAndMetadata>,
     ) {
+        // The keys of the offsets share the strings of their group and topic, which saves memory.
         let group = match self.groups.get_key_value(group.as_bytes()) {
             Some((known, _)) => known.clone(),
             None => {

@@ -17,16 +17,18 @@ use crate::protocol::{ErrorCode, StrBytes};
 impl GroupShard {
     /// An empty filter matches every group. Filters ignore case.
     pub fn list_groups(&self, states: &[StrBytes], types: &[StrBytes]) -> Vec<ListedGroup> {
-        let lower = |names: &[StrBytes]| -> HashSet<String> {
-            names.iter().map(|name| name.to_lowercase()).collect()
-        };
-        let states: HashSet<String> = lower(states).into_iter().map(|name| name.trim().into()).collect();
-        let types = lower(types);
-        let wanted = |group: &Group| {
-            (states.is_empty() || states.contains(&group.state_name().to_lowercase()))
-                && (types.is_empty() || types.contains(group.type_name()))
-        };
-        let listed = self.groups.iter().filter(|(_, group)| wanted(group));
+        let states: HashSet<String> = states
+            .iter()
+            .map(|name| name.to_lowercase().trim().into())
+            .collect();
+        let types: HashSet<String> = types.iter().map(|name| name.to_lowercase()).collect();
+        let has_state =
+            |group: &Group| states.is_empty() || states.contains(&group.state_name().to_lowercase());
+        let has_type = |group: &Group| types.is_empty() || types.contains(group.type_name());
+        let listed = self
+            .groups
+            .iter()
+            .filter(|(_, group)| has_state(group) && has_type(group));
         listed
             .map(|(group_id, group)| {
                 ListedGroup::default()
@@ -41,7 +43,7 @@ impl GroupShard {
     /// `knows_group_id_not_found` is true from version 6. Before that, an unknown group is only called Dead.
     pub fn describe_group(&self, group_id: &StrBytes, knows_group_id_not_found: bool) -> DescribedGroup {
         let described = DescribedGroup::default().with_group_id(GroupId(group_id.clone()));
-        let error = match self.known_group(group_id) {
+        let error = match self.known_group::<ClassicGroup>(group_id) {
             Ok(group) => return describe_classic(group, described),
             Err(error) => error,
         };
@@ -54,32 +56,45 @@ impl GroupShard {
         }
     }
 
-    /// The tombstones of a large group take several batches. Its offsets go first, so that a failure in
-    /// between leaves a group that can be deleted again. Apache Kafka cannot delete such a group.
+    /// The tombstones of a large group take several batches. Those of its offsets go first, so that a
+    /// failure in between leaves a group that can be deleted again. Apache Kafka cannot delete a group whose
+    /// tombstones do not fit into one batch.
     pub fn delete_groups(&self, group_ids: &[StrBytes]) -> GroupOutcome<Vec<DeletableGroupResult>> {
         let (mut records, mut results) = (Vec::new(), Vec::new());
         let mut deleted = HashSet::new();
         for group_id in group_ids {
-            let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound);
-            let error = match group.and_then(|group| group.validate_deletion().map(|()| group)) {
-                Err(error) => error,
-                // The request names this group twice, and its tombstones are there already.
-                Ok(_) if !deleted.insert(group_id) => ErrorCode::None,
+            let error = match self.deletable_group(group_id) {
                 Ok(group) => {
-                    records.extend(self.offsets.tombstones_of_group(group_id));
-                    records.extend(group.tombstones());
+                    // A request may name a group twice, but its tombstones are written only once.
+                    let is_first_mention = deleted.insert(group_id);
+                    if is_first_mention {
+                        records.extend(self.offsets.tombstones_of_group(group_id));
+                        records.extend(group.tombstones());
+                    }
                     ErrorCode::None
                 }
+                Err(error) => error,
             };
             let result = DeletableGroupResult::default().with_group_id(GroupId(group_id.clone()));
             results.push(result.with_error_code(error.code()));
         }
         GroupOutcome::splittable(records).map(|()| results)
     }
+
+    fn deletable_group(&self, group_id: &StrBytes) -> Result<&Group, ErrorCode> {
+        let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
+        group.validate_deletion()?;
+        Ok(group)
+    }
 }
 
 fn describe_classic(group: &ClassicGroup, described: DescribedGroup) -> DescribedGroup {
-    let protocol = group.protocol_name().filter(|_| group.is_in(Stable));
+    // Only a stable group shows its protocol, and its members' metadata for that protocol.
+    let protocol = if group.is_in(Stable) {
+        group.protocol_name()
+    } else {
+        None
+    };
     let members = group.members().map(|member| {
         let metadata = protocol.and_then(|protocol| member.metadata(protocol));
         DescribedGroupMember::default()

@@ -24,10 +24,10 @@ pub trait GroupVariant: Into<Group> {
     fn of_mut(group: &mut Group) -> Option<&mut Self>;
 }
 
-/// Declares [`Group`] and all that depends on the list of its kinds. A call enters at the second rule, with
-/// the kinds other than classic. That adds the classic kind and passes the whole list to the rule `@all`.
+/// Declares the enum [`Group`] with a variant for each kind. It derefs to the [`GroupKind`] inside, and each
+/// kind's type gets [`GroupVariant`] and a conversion into it.
 macro_rules! group_kinds {
-    (@all $($variant:ident($kind:ty) $name:literal,)*) => {
+    ($($variant:ident($kind:ty) $name:literal,)*) => {
         #[derive(Debug, Clone, PartialEq)]
         pub enum Group {
             $($variant(Box<$kind>),)*
@@ -71,37 +71,46 @@ macro_rules! group_kinds {
             }
         })*
     };
-    ($($variant:ident($kind:ty) $name:literal,)*) => {
-        group_kinds!(@all Classic(ClassicGroup) "classic", $($variant($kind) $name,)*);
-
-        impl GroupShard {
-            /// Replays the record as the first kind that knows its key. Returns false, and does nothing, if
-            /// the record is of a classic group or an offset.
-            pub(super) fn replay_by_kind(&mut self, offset: i64, record: &GroupRecord) -> bool {
-                $(self.replay_in::<$kind>(offset, record))||*
-            }
-
-            pub(super) fn on_member_deadline(
-                &mut self,
-                context: &OperationContext,
-                group_id: &StrBytes,
-                member_id: &StrBytes,
-                deadline: MemberDeadline,
-            ) -> GroupOutcome<()> {
-                $(if let Some(outcome) = self.on_deadline_in::<$kind>(context, group_id, member_id, deadline) {
-                    return outcome;
-                })*
-                GroupOutcome::of(())
-            }
-        }
-    };
 }
 
-// Each kind beside the classic one implements `ReplayedKind` and has a line here.
 group_kinds! {
+    Classic(ClassicGroup) "classic",
     Consumer(ConsumerGroup) "consumer",
     Share(ShareGroup) "share",
     Streams(StreamsGroup) "streams",
+}
+
+/// These two methods list the kinds that implement `ReplayedKind`, which are all but the classic one.
+impl GroupShard {
+    /// Replays the record as the first kind that knows its key. Returns false, and does nothing, if the
+    /// record is of a classic group or an offset.
+    pub(super) fn replay_by_kind(&mut self, offset: i64, record: &GroupRecord) -> bool {
+        self.replay_in::<ConsumerGroup>(offset, record)
+            || self.replay_in::<ShareGroup>(offset, record)
+            || self.replay_in::<StreamsGroup>(offset, record)
+    }
+
+    pub(super) fn on_member_deadline(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        member_id: &StrBytes,
+        deadline: MemberDeadline,
+    ) -> GroupOutcome<()> {
+        let outcome = match self.groups.get(group_id) {
+            Some(Group::Consumer(_)) => {
+                self.on_deadline_in::<ConsumerGroup>(context, group_id, member_id, deadline)
+            }
+            Some(Group::Share(_)) => {
+                self.on_deadline_in::<ShareGroup>(context, group_id, member_id, deadline)
+            }
+            Some(Group::Streams(_)) => {
+                self.on_deadline_in::<StreamsGroup>(context, group_id, member_id, deadline)
+            }
+            Some(Group::Classic(_)) | None => None,
+        };
+        outcome.unwrap_or_default()
+    }
 }
 
 /// The error for a request that names a group of another kind than `K`.
@@ -133,6 +142,7 @@ impl<'a> MemberClaim<'a> {
     }
 }
 
+/// Undoes what a record did to a group, in case the record cannot be written.
 pub enum GroupUndo {
     /// Puts back the group that had this id before, if there was one.
     Replace(Option<Group>),
@@ -159,8 +169,9 @@ impl GroupShard {
         if group.is_none() {
             self.rebalances.forget(group_id);
         }
-        let undo = GroupUndo::Replace(replace_group(&mut self.groups, group_id.clone(), group));
-        self.undo.push(offset, (group_id.clone(), undo));
+        let previous = replace_group(&mut self.groups, group_id.clone(), group);
+        self.undo
+            .push(offset, (group_id.clone(), GroupUndo::Replace(previous)));
     }
 
     pub fn create_classic_group(&mut self, offset: i64, now_ms: i64, group_id: &StrBytes) {
@@ -179,7 +190,8 @@ impl GroupShard {
                     }
                 }
                 GroupUndo::Replace(previous) => {
-                    if let Some(mut removed) = replace_group(&mut self.groups, group_id.clone(), previous) {
+                    let removed = replace_group(&mut self.groups, group_id.clone(), previous);
+                    if let Some(mut removed) = removed {
                         effects.extend(removed.on_creation_undone());
                     }
                     if let Some(restored) = self.groups.get(&group_id) {
@@ -192,6 +204,7 @@ impl GroupShard {
     }
 }
 
+/// Sets or (with `None`) removes the group with this id, and returns the group that had the id.
 fn replace_group(
     groups: &mut BTreeMap<StrBytes, Group>,
     id: StrBytes,

@@ -40,7 +40,7 @@ pub type GroupEffect = Effect<GroupTimer, GroupReply>;
 pub type GroupPending =
     Box<dyn FnOnce(&mut GroupShard, &OperationContext, Result<(), ErrorCode>) -> GroupOutcome<()> + Send>;
 
-/// The response to a parked request.
+/// The response to a JoinGroup or SyncGroup. These are *parked*: they wait until an operation answers them.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupReply {
     Join(JoinGroupResponse),
@@ -50,16 +50,18 @@ pub enum GroupReply {
 pub struct GroupShard {
     pub(super) config: Arc<GroupConfig>,
     pub(super) groups: BTreeMap<StrBytes, Group>,
+    /// How to undo each change of a group whose record is not committed yet, with the group's id.
     undo: UndoLog<(StrBytes, GroupUndo)>,
     pub(super) offsets: OffsetStore,
     /// How far the present pass over the offsets, which expires them in slices, has come.
     pub(super) expiry: ExpiryRound,
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
+    /// Through this the present operation runs an assignor, or asks for it to be run on another thread.
     pub(super) assignor_slot: AssignorSlot,
     pub(super) rebalances: RecentRebalances,
-    /// The metadata offset of the latest topic creation or change of ACLs, or of the load. The regular
-    /// expressions of subscriptions that were resolved before it are stale.
+    /// The metadata offset of the latest topic creation or change of ACLs, or of the load. If a regular
+    /// expression of a subscription was resolved at a lower offset, the topics found for it are stale.
     pub(super) new_topics_version: i64,
     /// Topic names in use, so that a million offsets of one topic share one name.
     topics: HashSet<StrBytes>,
@@ -82,6 +84,7 @@ impl GroupShard {
         }
     }
 
+    /// Returns the shared copy of a topic name.
     pub fn intern(&mut self, topic: &str) -> StrBytes {
         if let Some(known) = self.topics.get(topic.as_bytes()) {
             return known.clone();
@@ -104,11 +107,14 @@ impl CoordinatorShard for GroupShard {
     type Pending = GroupPending;
 
     fn encode(record: &GroupRecord) -> Result<(Bytes, Option<Bytes>), WireError> {
-        let value = record.value.as_ref();
-        let value = value.map(|(value, version)| value.encode(*version)).transpose()?;
+        let value = match &record.value {
+            Some((value, version)) => Some(value.encode(*version)?),
+            None => None,
+        };
         Ok((record.key.encode()?, value))
     }
 
+    /// Returns `None` for a record that is to be skipped.
     fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<GroupRecord>, WireError> {
         let key = GroupRecordKey::decode(key)?;
         if matches!(key, GroupRecordKey::Unknown(_)) {
@@ -123,6 +129,7 @@ impl CoordinatorShard for GroupShard {
         }
     }
 
+    /// The fast path for offset commits. If it returns false, the record goes to `decode` and `replay`.
     fn replay_raw(&mut self, offset: i64, producer_id: i64, key: &[u8], value: Option<&[u8]>) -> bool {
         self.replay_raw_offset(offset, producer_id, key, value)
     }
@@ -137,6 +144,7 @@ impl CoordinatorShard for GroupShard {
 
     fn commit(&mut self, offset: i64) {
         self.offsets.commit(offset);
+        // The records below `offset` can no longer be undone, so their entries are discarded.
         self.undo.commit(offset).for_each(drop);
         self.undo.shrink();
     }
@@ -162,7 +170,8 @@ impl CoordinatorShard for GroupShard {
 
     /// A group that subscribes to a changed topic checks it at its next heartbeat.
     fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
-        // For a pattern, a topic that its members may now describe is as good as a new one.
+        // A change of ACLs can let members describe a topic that was hidden from them. For their regular
+        // expressions, that has the same effect as a new topic.
         if changes.has_new_topics || self.image.acls != image.acls {
             self.new_topics_version = image.offset();
         }
@@ -177,8 +186,11 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn on_unloaded(&mut self) -> Vec<GroupEffect> {
-        let groups = self.groups.values_mut();
-        groups.flat_map(|group| group.on_unloaded()).collect()
+        let mut effects = Vec::new();
+        for group in self.groups.values_mut() {
+            effects.extend(group.on_unloaded());
+        }
+        effects
     }
 
     fn on_timer(&mut self, context: &OperationContext, timer: GroupTimer) -> GroupOutcome<()> {

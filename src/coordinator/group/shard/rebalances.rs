@@ -1,13 +1,14 @@
 //! Finds the groups that keep rebalancing. Pure.
 //!
-//! A rebalance is a new generation or group epoch. Those of a group that only grows or only shrinks do not
-//! count, so that starting or stopping 30 consumers is no trouble:
+//! A rebalance is a new generation or group epoch. The rebalances of a group that only grows or only shrinks
+//! do not count, so that starting or stopping 30 consumers is not reported. What counts depends on the size
+//! of the group after the rebalance:
 //!
-//! | the group is | the rebalance counts |
-//! | --- | --- |
-//! | larger, after it had shrunk | together with the one that shrank it: a member has gone and come back |
-//! | larger otherwise, or smaller | not |
-//! | as large as before | unless the one before changed the size, because a cooperative change takes two |
+//! - It is larger, and its last change of size made it smaller (3, 2, 3). A member has gone and come back, so
+//!   both this rebalance and the one before count.
+//! - It is larger otherwise (2, 3, 4), or smaller. Nothing counts.
+//! - It is as large as before. This counts, unless the rebalance before changed the size (2, 3, 3): with a
+//!   cooperative assignor, one change of size takes two rebalances.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,11 +17,14 @@ use super::GroupShard;
 use crate::common::node_report::TroubleKind;
 use crate::protocol::StrBytes;
 
-/// A group is in trouble with `REBALANCES_MIN` within `WINDOW_MS`, until it has had none for `CALM_MS`.
+/// A group is reported if it has had `REBALANCES_MIN` that count within `WINDOW_MS`, until it has had no
+/// rebalance for `CALM_MS`.
 const REBALANCES_MIN: usize = 10;
 const WINDOW_MS: i64 = 300_000;
 const CALM_MS: i64 = 60_000;
+/// A shard keeps the histories of at most this many groups.
 const GROUPS_MAX: usize = 1000;
+/// A history keeps the times of at most this many rebalances.
 const TIMES_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -44,19 +48,26 @@ impl History {
             Ordering::Equal if !self.was_resized => self.counted.push_back(now_ms),
             _ => {}
         }
-        self.counted.drain(..self.counted.len().saturating_sub(TIMES_MAX));
-        self.has_shrunk = change.is_lt() || change.is_eq() && self.has_shrunk;
-        (self.last_ms, self.members, self.was_resized) = (now_ms, members, change.is_ne());
+        let excess = self.counted.len().saturating_sub(TIMES_MAX);
+        self.counted.drain(..excess);
+        self.was_resized = change != Ordering::Equal;
+        if self.was_resized {
+            self.has_shrunk = change == Ordering::Less;
+        }
+        self.last_ms = now_ms;
+        self.members = members;
     }
 
-    /// Returns the time of the first rebalance in the window and their number, if they are a trouble.
+    /// If the group must be reported, returns the time of the first rebalance in the window and their number.
     fn trouble(&self, now_ms: i64) -> Option<(i64, usize)> {
         let recent = self
             .counted
             .iter()
             .filter(|time_ms| is_within(WINDOW_MS, **time_ms, now_ms));
-        let (first_ms, count) = (*recent.clone().next()?, recent.count());
-        (count >= REBALANCES_MIN && is_within(CALM_MS, self.last_ms, now_ms)).then_some((first_ms, count))
+        let first_ms = *recent.clone().next()?;
+        let count = recent.count();
+        let is_ongoing = is_within(CALM_MS, self.last_ms, now_ms);
+        (count >= REBALANCES_MIN && is_ongoing).then_some((first_ms, count))
     }
 }
 
@@ -69,6 +80,7 @@ fn is_within(span_ms: i64, time_ms: i64, now_ms: i64) -> bool {
 pub struct RecentRebalances {
     /// The time of the present operation. It is `None` during the load, whose rebalances are long past.
     pub(super) now_ms: Option<i64>,
+    /// When the histories without a rebalance in the window were last removed.
     swept_ms: i64,
     groups: BTreeMap<StrBytes, History>,
 }
@@ -77,22 +89,28 @@ impl RecentRebalances {
     /// The group has rebalanced, and now has this many members.
     pub fn note(&mut self, group_id: &StrBytes, members: usize) {
         let Some(now_ms) = self.now_ms else { return };
-        if !is_within(CALM_MS, self.swept_ms, now_ms) {
-            self.groups
-                .retain(|_, history| is_within(WINDOW_MS, history.last_ms, now_ms));
-            self.swept_ms = now_ms;
-        }
+        self.sweep_if_due(now_ms);
         if let Some(history) = self.groups.get_mut(group_id) {
             history.note(members, now_ms);
         } else if self.groups.len() < GROUPS_MAX {
             let history = History {
                 last_ms: now_ms,
                 members,
+                // The size before is unknown, so this rebalance is taken to have changed it.
                 was_resized: true,
                 has_shrunk: false,
                 counted: VecDeque::new(),
             };
             self.groups.insert(group_id.clone(), history);
+        }
+    }
+
+    /// Removes old histories, at most once in `CALM_MS`.
+    fn sweep_if_due(&mut self, now_ms: i64) {
+        if !is_within(CALM_MS, self.swept_ms, now_ms) {
+            self.groups
+                .retain(|_, history| is_within(WINDOW_MS, history.last_ms, now_ms));
+            self.swept_ms = now_ms;
         }
     }
 
@@ -110,7 +128,8 @@ impl GroupShard {
                 group: group_id.to_string(),
                 rebalances: count as u32,
             };
-            (self.groups.get(group_id)?.member_count() > 0).then_some((since_ms, kind))
+            let has_members = self.groups.get(group_id)?.member_count() > 0;
+            has_members.then_some((since_ms, kind))
         });
         restless.collect()
     }

@@ -14,11 +14,13 @@ use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
 
 impl GroupShard {
     pub(super) fn replay_record(&mut self, offset: i64, producer_id: i64, record: GroupRecord) {
-        // This takes the records of consumer, share and streams groups. Offsets and classic groups remain.
-        if self.replay_by_kind(offset, &record) {
+        // The records of consumer, share and streams groups go to `replay_in` for their kind.
+        let is_replayed = self.replay_by_kind(offset, &record);
+        if is_replayed {
             return;
         }
         let value = record.value.as_ref().map(|(value, _)| value);
+        // For an offset, `None` is a tombstone.
         let commit = value.and_then(|value| OffsetAndMetadata::from_record(offset, value));
         match (&record.key, value) {
             (GroupRecordKey::OffsetCommit(key), _) => {
@@ -55,9 +57,12 @@ impl GroupShard {
         };
         let value = record.value.as_ref().map(|(value, _)| value);
         let exists = self.group::<K>(&group_id).is_some();
-        if exists && value.is_none() && K::is_group_key(&record.key) {
+        let is_tombstone = value.is_none();
+        // The record under the group key holds the group epoch, and its tombstone removes the group.
+        let is_group_key = K::is_group_key(&record.key);
+        if exists && is_tombstone && is_group_key {
             self.set_group(offset, &group_id, None);
-        } else if !exists && value.is_some() {
+        } else if !exists && !is_tombstone {
             self.set_group(offset, &group_id, Some(K::new(group_id.clone()).into()));
         }
         if let Some(group) = self.groups.get_mut(&group_id).and_then(K::of_mut)
@@ -65,10 +70,12 @@ impl GroupShard {
         {
             // `apply` returns the change that undoes it, which is kept until the record is committed.
             let inverse = group.apply(change);
-            // This record has the new group epoch, and follows those of the members that have caused it.
-            if K::is_group_key(&record.key) {
+            // A new group epoch is a rebalance. Its record follows those of the members that have caused it,
+            // so the count of members is up to date.
+            if is_group_key {
                 self.rebalances.note(&group_id, group.member_count());
             }
+            // During a load, the records below the high watermark are committed already, and need no undo.
             if !self.undo.is_committed(offset) {
                 let undo = GroupUndo::Change(Box::new(move |group| {
                     if let Some(group) = K::of_mut(group) {

@@ -4,6 +4,8 @@
 //! gets the same number of members: the smallest that leaves no member without a partition. With 5 members
 //! and 2 partitions, that is 3. The numbers of partitions that the members get from one pool differ by one at
 //! most.
+//!
+//! Members are named by their index in the group, and a pool's partitions by their *position* in the pool.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,122 +30,138 @@ impl AssignorInput for ShareGroupSpec {
     type Output = GroupAssignment;
 
     fn size(&self) -> usize {
-        let subscriptions = self
+        let subscriptions: usize = self
             .members
             .values()
-            .map(|member| 1 + member.subscribed_topic_ids.len());
-        subscriptions
-            .chain(self.assignable.values().map(BTreeSet::len))
-            .sum()
+            .map(|member| member.subscribed_topic_ids.len())
+            .sum();
+        let partitions: usize = self.assignable.values().map(BTreeSet::len).sum();
+        self.members.len() + subscriptions + partitions
     }
 
     fn assign(&self) -> GroupAssignment {
         let members: Vec<&MemberSpec> = self.members.values().collect();
+        let mut targets = vec![TopicPartitions::new(); members.len()];
+        // The number of partitions that each member has got so far.
+        let mut loads = vec![0; members.len()];
+        for (mut subscribers, pool) in self.pools() {
+            // `spread` prefers the first members for the partitions that are left over. Those should be the
+            // members that have few from other pools.
+            subscribers.stable_sort_by_key(|index| loads[*index]);
+            let previous = subscribers
+                .iter()
+                .map(|index| positions_in(&pool, &members[*index].assignment));
+            let assigned = spread(pool.len(), previous.collect());
+            for (index, positions) in subscribers.into_iter().zip(assigned) {
+                loads[index] += positions.len();
+                for position in positions {
+                    let (topic_id, partition) = pool[position];
+                    targets[index].entry(topic_id).or_default().insert(partition);
+                }
+            }
+        }
+        let member_ids = self.members.keys().cloned();
+        member_ids.zip(targets.into_iter().map(Arc::new)).collect()
+    }
+}
+
+impl ShareGroupSpec {
+    /// Each pool has the indexes of its members as its key, and its sorted partitions as its value.
+    fn pools(&self) -> BTreeMap<Vec<usize>, Vec<(Uuid, i32)>> {
         let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
-        for (index, member) in members.iter().enumerate() {
+        for (index, member) in self.members.values().enumerate() {
             for topic_id in member.subscribed_topic_ids.iter() {
                 subscribers.entry(*topic_id).or_default().push(index);
             }
         }
-        // Each pool has the indexes of its members as its key, and its partitions as its value.
         let mut pools: BTreeMap<Vec<usize>, Vec<(Uuid, i32)>> = BTreeMap::new();
         for (topic_id, subscribers) in subscribers {
-            if let Some(partitions) = self
-                .assignable
-                .get(&topic_id)
-                .filter(|partitions| !partitions.is_empty())
+            if let Some(partitions) = self.assignable.get(&topic_id)
+                && !partitions.is_empty()
             {
                 let pool = pools.entry(subscribers).or_default();
                 pool.extend(partitions.iter().map(|partition| (topic_id, *partition)));
             }
         }
-        let mut targets = vec![TopicPartitions::new(); members.len()];
-        let mut loads = vec![0; members.len()];
-        for (mut subscribers, partitions) in pools {
-            // A partition that is left over goes to a member that has few from other pools.
-            subscribers.stable_sort_by_key(|index| loads[*index]);
-            let previous = subscribers
-                .iter()
-                .map(|index| positions_in(&partitions, &members[*index].assignment));
-            for (index, positions) in subscribers
-                .iter()
-                .zip(spread(partitions.len(), previous.collect()))
-            {
-                loads[*index] += positions.len();
-                for (topic_id, partition) in positions.into_iter().map(|position| partitions[position]) {
-                    targets[*index].entry(topic_id).or_default().insert(partition);
-                }
-            }
-        }
-        self.members
-            .keys()
-            .cloned()
-            .zip(targets.into_iter().map(Arc::new))
-            .collect()
+        pools
     }
 }
 
 /// Returns the positions in a pool, which is sorted, of the partitions that a target has.
 fn positions_in(pool: &[(Uuid, i32)], target: &TopicPartitions) -> Vec<usize> {
-    let (mut positions, mut first) = (Vec::new(), 0);
-    while let Some(&(topic_id, _)) = pool.get(first) {
-        let partitions = target.get(&topic_id).into_iter().flatten();
-        positions.extend(partitions.filter_map(|partition| pool.binary_search(&(topic_id, *partition)).ok()));
-        first = pool.partition_point(|(other, _)| *other <= topic_id);
+    let (mut positions, mut topic_start) = (Vec::new(), 0);
+    // This visits each topic of the pool once, and jumps over its partitions to the next topic.
+    while let Some(&(topic_id, _)) = pool.get(topic_start) {
+        if let Some(partitions) = target.get(&topic_id) {
+            let position_of = |partition: &i32| pool.binary_search(&(topic_id, *partition)).ok();
+            positions.extend(partitions.iter().filter_map(position_of));
+        }
+        topic_start = pool.partition_point(|(other, _)| *other <= topic_id);
     }
     positions
 }
 
-/// Spreads the partitions `0..count` over members, of which `previous` has the former partitions.
+/// Spreads the partitions `0..count` over members. `previous` has the former partitions of each member, and
+/// the result its new ones. A partition has one *place* for each member that it gets.
 fn spread(count: usize, previous: Vec<Vec<usize>>) -> Vec<Vec<usize>> {
-    let members_per_partition = previous.len().div_ceil(count);
-    let places = count * members_per_partition;
-    // Each member gets `share` partitions, and `extras` of them get one more.
-    let (share, mut extras) = (places / previous.len(), places % previous.len());
-    // A partition has one place for each member that it gets.
-    let mut free = vec![members_per_partition; count];
-    let mut assigned = vec![Vec::new(); previous.len()];
+    let members = previous.len();
+    let places_per_partition = members.div_ceil(count);
+    let places = count * places_per_partition;
+    // Each member gets `quota` partitions, and `extras` of them get one more.
+    let (quota, mut extras) = (places / members, places % members);
+    // The number of free places of each partition.
+    let mut free = vec![places_per_partition; count];
+    let mut assigned: Vec<Vec<usize>> = vec![Vec::new(); members];
     let mut previous: Vec<_> = previous.into_iter().map(Vec::into_iter).collect();
-    // First each member keeps its former partitions up to its share, and then some keep one more.
-    for (own, previous) in assigned.iter_mut().zip(&mut previous) {
-        own.extend(
-            previous
-                .filter(|partition| take_place(&mut free, *partition))
-                .take(share),
-        );
+    // First each member keeps its former partitions up to its quota, and then some keep one more.
+    for (own, former) in assigned.iter_mut().zip(&mut previous) {
+        while own.len() < quota {
+            let Some(partition) = take_next_free(former, &mut free) else {
+                break;
+            };
+            own.push(partition);
+        }
     }
-    for (own, previous) in assigned.iter_mut().zip(&mut previous) {
-        if extras > 0
-            && let Some(partition) = previous.find(|partition| take_place(&mut free, *partition))
-        {
+    for (own, former) in assigned.iter_mut().zip(&mut previous) {
+        if extras == 0 {
+            break;
+        }
+        if let Some(partition) = take_next_free(former, &mut free) {
             own.push(partition);
             extras -= 1;
         }
     }
-    // The free places fill each member up to its share, and those that are left over go out as extras.
-    // A shared partition has several free places, but then `share` is 1 and no member takes two of them here.
+    hand_out_free_places(&mut assigned, free, quota);
+    assigned
+}
+
+/// Advances `partitions` to the next one that has a free place, and takes that place.
+fn take_next_free(partitions: &mut impl Iterator<Item = usize>, free: &mut [usize]) -> Option<usize> {
+    let partition = partitions.find(|partition| free[*partition] > 0)?;
+    free[partition] -= 1;
+    Some(partition)
+}
+
+/// Fills each member up to its quota, and gives each place that is left over to a member without an extra.
+fn hand_out_free_places(assigned: &mut [Vec<usize>], free: Vec<usize>, quota: usize) {
     let mut free_places = free
         .into_iter()
         .enumerate()
         .flat_map(|(partition, places)| std::iter::repeat_n(partition, places));
-    for own in &mut assigned {
-        own.extend(free_places.by_ref().take(share.saturating_sub(own.len())));
+    // No member gets a partition twice here: if partitions have several places, the quota is 1.
+    for own in assigned.iter_mut() {
+        let missing = quota.saturating_sub(own.len());
+        own.extend(free_places.by_ref().take(missing));
     }
-    let mut with_room: VecDeque<_> = assigned.iter_mut().filter(|own| own.len() == share).collect();
+    let mut without_extra: VecDeque<_> = assigned.iter_mut().filter(|own| own.len() == quota).collect();
     for partition in free_places {
-        // There is always one: fewer members have this partition than have room.
-        let taker = with_room.iter().position(|own| !own.contains(&partition));
-        if let Some(own) = taker.and_then(|position| with_room.remove(position)) {
+        // There is always a taker, because fewer members have this partition than have no extra.
+        if let Some(taker) = without_extra.iter().position(|own| !own.contains(&partition))
+            && let Some(own) = without_extra.remove(taker)
+        {
             own.push(partition);
         }
     }
-    assigned
-}
-
-fn take_place(free: &mut [usize], partition: usize) -> bool {
-    let is_free = free[partition] > 0;
-    free[partition] -= usize::from(is_free);
-    is_free
 }
 
 #[cfg(test)]

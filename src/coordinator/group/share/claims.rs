@@ -1,4 +1,5 @@
-//! Lets one change of a share group's state run at a time.
+//! Lets one change of a share group's state run at a time. The *state* is the group's progress in each
+//! partition, which the share coordinators keep. A change holds the group's *claim*, a lock, while it runs.
 //!
 //! Without this, a deletion that is still on its way could remove the state that a new member has just had
 //! initialized, and the group would list state that does not exist.
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 use crate::coordinator::group::owned;
 use crate::protocol::StrBytes;
 
-/// Has an entry for each change that is running.
+/// Has an entry for each group whose claim is held. Its channel closes when the claim is dropped.
 #[derive(Default, Clone)]
 pub struct StateClaims(Arc<Mutex<HashMap<StrBytes, watch::Receiver<()>>>>);
 
@@ -36,7 +37,8 @@ impl StateClaims {
         if running.contains_key(group_id) {
             return None;
         }
-        let (group_id, (held, receiver)) = (owned(group_id), watch::channel(()));
+        let group_id = owned(group_id);
+        let (held, receiver) = watch::channel(());
         running.insert(group_id.clone(), receiver);
         Some(StateClaim {
             claims: self.clone(),

@@ -45,6 +45,7 @@ impl ShareGroupConfig {
         }
     }
 
+    /// A group's own configs override the node's values, within the node's limits.
     pub fn of_group(&self, group_id: &str, image: &MetadataImage) -> GroupSettings {
         let own = configs_of_group(group_id, image);
         let get = |setting: BoundedSetting, key: &str| setting.with_override(own(key));

@@ -3,7 +3,7 @@
 //! The group is Empty or Stable. It never expires, and its name is free only once it has been deleted.
 //!
 //! A member's *target* is the set of partitions that the assignor has chosen for it. A partition *has state*
-//! once a share coordinator has initialized its record of the group's progress there.
+//! once a share coordinator has begun to keep the group's progress in that partition.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Deref;
@@ -24,6 +24,10 @@ use crate::coordinator::runtime::OperationContext;
 use crate::metadata::MetadataImage;
 use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// The values of `add` in `ShareGroup::count`: one more, or one less.
+const COUNT_IN: bool = true;
+const COUNT_OUT: bool = false;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ShareMember {
@@ -61,6 +65,7 @@ impl GroupMember for ShareMember {
     }
 }
 
+/// What one record sets in a share group.
 pub enum ShareGroupChange {
     Membership(MembershipChange<ShareMember>),
     StatePartitions(Arc<StatePartitions>),
@@ -68,8 +73,11 @@ pub enum ShareGroupChange {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ShareGroup {
+    /// The members, their targets and the group's epochs. `Deref` makes its methods those of the group.
     membership: Membership<ShareMember>,
+    /// The partitions that have state, or are about to get or lose it.
     state_partitions: Arc<StatePartitions>,
+    /// For each topic, the number of its subscribers.
     subscribed_topics: NameCounts,
     /// For each topic and partition, the number of targets that have it.
     target_counts: BTreeMap<Uuid, BTreeMap<i32, usize>>,
@@ -115,22 +123,25 @@ impl ShareGroup {
                     add,
                 );
             }
-            MembershipChange::Target(_, Some(target)) => {
-                for (topic_id, partitions) in target.iter() {
-                    let counts = self.target_counts.entry(*topic_id).or_default();
-                    for partition in partitions {
-                        let count = counts.entry(*partition).or_default();
-                        *count = if add { *count + 1 } else { count.saturating_sub(1) };
-                        if *count == 0 {
-                            counts.remove(partition);
-                        }
-                    }
-                    if counts.is_empty() {
-                        self.target_counts.remove(topic_id);
-                    }
+            MembershipChange::Target(_, Some(target)) => self.count_target(target, add),
+            _ => {}
+        }
+    }
+
+    /// Entries whose count falls to 0 are removed, so a topic has as many as it has partitions in targets.
+    fn count_target(&mut self, target: &TopicPartitions, add: bool) {
+        for (topic_id, partitions) in target {
+            let counts = self.target_counts.entry(*topic_id).or_default();
+            for partition in partitions {
+                let count = counts.entry(*partition).or_default();
+                *count = if add { *count + 1 } else { count.saturating_sub(1) };
+                if *count == 0 {
+                    counts.remove(partition);
                 }
             }
-            _ => {}
+            if counts.is_empty() {
+                self.target_counts.remove(topic_id);
+            }
         }
     }
 }
@@ -148,6 +159,7 @@ impl GroupKind for ShareGroup {
         self.len()
     }
 
+    /// Even an empty share group neither expires nor gives its name to a new group.
     fn is_unused(&self) -> bool {
         false
     }
@@ -160,7 +172,8 @@ impl GroupKind for ShareGroup {
         records::group_tombstones(self)
     }
 
-    /// The service answers GROUP_DELETION_FAILED by deleting the state and trying again.
+    /// A group that still has state cannot be deleted. When the service gets GROUP_DELETION_FAILED from here,
+    /// it deletes that state and tries again.
     fn validate_deletion(&self) -> Result<(), ErrorCode> {
         if !self.is_empty() {
             Err(ErrorCode::NonEmptyGroup)
@@ -171,6 +184,7 @@ impl GroupKind for ShareGroup {
         }
     }
 
+    /// A share group has no committed offsets, because the share coordinators keep its progress.
     fn validate_commit(&self, _: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
         Err(ErrorCode::GroupIdNotFound)
     }
@@ -233,9 +247,9 @@ impl ReplayedKind for ShareGroup {
             }
             ShareGroupChange::Membership(change) => {
                 // The swap turns `change` into what it has replaced, so the second count takes that out.
-                self.count(change, true);
+                self.count(change, COUNT_IN);
                 self.membership.swap(change);
-                self.count(change, false);
+                self.count(change, COUNT_OUT);
             }
         }
         change

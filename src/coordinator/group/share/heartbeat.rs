@@ -37,6 +37,10 @@ use crate::stable_sort::CollectByInsert;
 /// A member that waits for partitions is told to come back early, but not earlier than this.
 const SHORT_INTERVAL_MS: i64 = 100;
 
+/// The last argument of `count_names`, which keeps the number of subscribers of each topic.
+const COUNT_IN: bool = true;
+const COUNT_OUT: bool = false;
+
 #[derive(Debug, Clone)]
 pub struct Heartbeat {
     pub client_id: StrBytes,
@@ -96,17 +100,17 @@ impl GroupShard {
         let request = &heartbeat.request;
         let (group_id, member_id) = (&request.group_id.0, &request.member_id);
         if request.member_epoch == LEAVE_GROUP_MEMBER_EPOCH {
-            return Ok(self
-                .remove_share_member(group_id, member_id)?
-                .map(|()| HeartbeatResult {
-                    response: response_for(member_id, LEAVE_GROUP_MEMBER_EPOCH),
-                    lacks_state: false,
-                    has_new_epoch: false,
-                }));
+            let removal = self.remove_share_member(group_id, member_id)?;
+            return Ok(removal.map(|()| HeartbeatResult {
+                response: response_for(member_id, LEAVE_GROUP_MEMBER_EPOCH),
+                lacks_state: false,
+                has_new_epoch: false,
+            }));
         }
         let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
         let group = match self.groups.get(group_id) {
             Some(group) => ShareGroup::of(group).ok_or_else(|| wrong_kind::<ShareGroup>(group_id))?,
+            // This group serves only the present heartbeat. The shard gets its own from the records.
             None if is_joining => &ShareGroup::new(owned(group_id)),
             None => {
                 let message = format!("Share group {group_id} not found.");
@@ -141,13 +145,9 @@ impl GroupShard {
         member_id: &StrBytes,
     ) -> Result<GroupOutcome<()>, ApiError> {
         let group = self.known_group::<ShareGroup>(group_id)?;
-        // `topics` counts the subscribers of each topic, and `count_names` with `false` takes this one off.
+        let member = group.known_member(member_id)?;
         let mut topics = group.subscribed_topics().clone();
-        count_names(
-            &mut topics,
-            group.known_member(member_id)?.subscribed_topic_names.iter(),
-            false,
-        );
+        count_names(&mut topics, member.subscribed_topic_names.iter(), COUNT_OUT);
         let (group_epoch, is_last) = (group.group_epoch().saturating_add(1), group.len() == 1);
         let mut records = Vec::from(records::member_tombstones(group_id, member_id));
         let metadata_hash = self.topic_hashes.group_hash(&topics, &self.image);
@@ -178,16 +178,16 @@ impl HeartbeatOperation<'_> {
         let mut member = self.update_member(&before, heartbeat);
         let mut topics = Cow::Borrowed(group.subscribed_topics());
         let has_new_subscription = member.subscribed_topic_names != before.subscribed_topic_names;
-        // The old subscription is taken off the counts of subscribers, and the new one is added.
         if has_new_subscription {
-            count_names(topics.to_mut(), before.subscribed_topic_names.iter(), false);
-            count_names(topics.to_mut(), member.subscribed_topic_names.iter(), true);
+            count_names(topics.to_mut(), before.subscribed_topic_names.iter(), COUNT_OUT);
+            count_names(topics.to_mut(), member.subscribed_topic_names.iter(), COUNT_IN);
         }
         let has_unassigned = group.has_unassigned_partitions(&topics, self.image);
-        // The epoch rises by itself when the hash of the topics' metadata changes. A partition that has just
-        // got its state does not change that hash, so the epoch is raised to get it assigned.
-        let is_target_outdated = has_unassigned && group.assignment_epoch() >= group.group_epoch();
-        let group_epoch = self.update_group_epoch(&topics, has_new_subscription || is_target_outdated);
+        // Only a new group epoch leads to a new target. A partition that has just got its state changes no
+        // subscription and no metadata, so it has to raise the epoch itself, unless a target is pending.
+        let is_target_pending = group.assignment_epoch() < group.group_epoch();
+        let must_raise_epoch = has_new_subscription || (has_unassigned && !is_target_pending);
+        let group_epoch = self.update_group_epoch(&topics, must_raise_epoch);
 
         // Partitions that nobody reads do not wait for the assignment interval.
         let interval_ms = if has_unassigned {
@@ -200,14 +200,18 @@ impl HeartbeatOperation<'_> {
             false => (group.assignment_epoch(), group.target(&member.member_id)),
         };
         let has_new_epoch = group_epoch != group.group_epoch();
+        // A new group epoch counts even if the target is postponed, because the member may have unsubscribed
+        // from topics of its present target.
         if has_new_epoch || member.member_epoch != target_epoch {
             self.reconcile(&mut member, target_epoch, &target);
         }
 
         let lacks_state = group.lacks_state(&topics, self.image);
         let mut response = response_for(&member.member_id, member.member_epoch);
-        response.heartbeat_interval_ms = self.heartbeat_interval_ms(lacks_state, target_epoch < group_epoch);
-        // A member sends its subscription again whenever it is unsure of the last response.
+        let is_target_postponed = target_epoch < group_epoch;
+        response.heartbeat_interval_ms = self.heartbeat_interval_ms(lacks_state, is_target_postponed);
+        // A member sends its subscription again whenever it is unsure of the last response, so it then gets
+        // its assignment even if that is unchanged.
         if request.subscribed_topic_names.is_some() || member.assigned != before.assigned {
             response.assignment = Some(assignment_of(&member.assigned));
         }
@@ -220,6 +224,7 @@ impl HeartbeatOperation<'_> {
         Ok(GroupOutcome::with_records(self.records, result).with_effects([session]))
     }
 
+    /// Returns the member with the fields of the heartbeat, and writes its record if that changes it.
     fn update_member(&mut self, before: &ShareMember, heartbeat: &Heartbeat) -> ShareMember {
         let mut member = before.clone();
         member.client_id = heartbeat.client_id.clone();
@@ -237,13 +242,13 @@ impl HeartbeatOperation<'_> {
         member
     }
 
-    /// Returns the group epoch, which rises if it `must` or if the hash of the topics' metadata has changed.
-    /// That hash is computed again only when it has expired.
-    fn update_group_epoch(&mut self, topics: &NameCounts, must: bool) -> i32 {
+    /// Returns the group epoch, which rises if `must_raise` or if the hash of the topics' metadata has
+    /// changed. Without `must_raise`, that hash is computed again only when it has expired.
+    fn update_group_epoch(&mut self, topics: &NameCounts, must_raise: bool) -> i32 {
         let (group, mut group_epoch) = (self.group, self.group.group_epoch());
-        if must || group.has_metadata_expired(self.now_ms) {
+        if must_raise || group.has_metadata_expired(self.now_ms) {
             let metadata_hash = self.topic_hashes.group_hash(topics, self.image);
-            if must || metadata_hash != group.metadata_hash() {
+            if must_raise || metadata_hash != group.metadata_hash() {
                 group_epoch = group_epoch.saturating_add(1);
                 self.records
                     .push(records::group_epoch(group.group_id(), group_epoch, metadata_hash));
@@ -260,35 +265,42 @@ impl HeartbeatOperation<'_> {
             .collect_by_insert()
     }
 
-    /// Runs the assignor as if `updated` were in the group already, and returns that member's target.
+    /// The assignor's input, as if `updated` were in the group already.
+    fn group_spec(&self, updated: &ShareMember) -> ShareGroupSpec {
+        // Most members have the same subscription, so its topic ids are looked up only once.
+        let mut known: HashMap<&BTreeSet<StrBytes>, Arc<BTreeSet<Uuid>>> = HashMap::new();
+        let mut spec = ShareGroupSpec::default();
+        for (member, target) in self.group.members_with(updated) {
+            let topic_ids = known
+                .entry(&member.subscribed_topic_names)
+                .or_insert_with(|| Arc::new(self.topic_ids_of(member)));
+            let member_spec = MemberSpec {
+                instance_id: None,
+                subscribed_topic_ids: topic_ids.clone(),
+                assignment: target.cloned().unwrap_or_default(),
+            };
+            spec.members.insert(member.member_id.clone(), member_spec);
+        }
+        for topic_id in known.values().flat_map(|topic_ids| topic_ids.iter()) {
+            if let Some(topic) = self.group.state_partitions().initialized.get(topic_id) {
+                spec.assignable
+                    .entry(*topic_id)
+                    .or_insert_with(|| topic.partitions.clone());
+            }
+        }
+        spec
+    }
+
+    /// Runs the assignor, writes the targets that have changed, and returns the target of `updated`.
     fn next_target(
         &mut self,
         group_epoch: i32,
         updated: &ShareMember,
     ) -> Result<Arc<TopicPartitions>, ApiError> {
         let (group, group_id) = (self.group, self.group.group_id());
-        // Most members have the same subscription, so its topic ids are looked up only once.
-        let mut known: HashMap<&BTreeSet<StrBytes>, Arc<BTreeSet<Uuid>>> = HashMap::new();
-        let mut spec = ShareGroupSpec::default();
-        for (member, target) in group.members_with(updated) {
-            let topic_ids = known.entry(&member.subscribed_topic_names);
-            let member_spec = MemberSpec {
-                instance_id: None,
-                subscribed_topic_ids: topic_ids
-                    .or_insert_with(|| Arc::new(self.topic_ids_of(member)))
-                    .clone(),
-                assignment: target.cloned().unwrap_or_default(),
-            };
-            spec.members.insert(member.member_id.clone(), member_spec);
-        }
-        for topic_id in known.values().flat_map(|topic_ids| topic_ids.iter()) {
-            if let Some(topic) = group.state_partitions().initialized.get(topic_id) {
-                spec.assignable
-                    .entry(*topic_id)
-                    .or_insert_with(|| topic.partitions.clone());
-            }
-        }
-        // For a large group this fails. The assignor then runs on another thread, and the heartbeat again.
+        let spec = self.group_spec(updated);
+        // For a large group this can fail, to have the assignor run on another thread. The heartbeat is then
+        // repeated with the result.
         let assignment = self.assignor_slot.assign(spec)?;
         for (member_id, target) in &assignment {
             if group.targets().get(member_id) != Some(target) {
@@ -318,16 +330,17 @@ impl HeartbeatOperation<'_> {
 
     /// The usual interval, or less if the member can expect new partitions sooner.
     fn heartbeat_interval_ms(&self, lacks_state: bool, is_target_postponed: bool) -> i32 {
-        let due_ms = self
-            .group
-            .assignment_timestamp_ms()
-            .saturating_add(self.settings.assignment_interval_ms);
-        let wanted_ms = match (lacks_state, is_target_postponed) {
-            (true, _) => SHORT_INTERVAL_MS,
-            (false, true) => due_ms.saturating_sub(self.now_ms).max(SHORT_INTERVAL_MS),
-            (false, false) => i64::MAX,
+        let usual_ms = self.settings.heartbeat_interval_ms;
+        let wanted_ms = if lacks_state {
+            SHORT_INTERVAL_MS
+        } else if is_target_postponed {
+            let last_ms = self.group.assignment_timestamp_ms();
+            let due_ms = last_ms.saturating_add(self.settings.assignment_interval_ms);
+            due_ms.saturating_sub(self.now_ms).max(SHORT_INTERVAL_MS)
+        } else {
+            usual_ms
         };
-        i32::try_from(wanted_ms.min(self.settings.heartbeat_interval_ms)).unwrap_or(i32::MAX)
+        i32::try_from(wanted_ms.min(usual_ms)).unwrap_or(i32::MAX)
     }
 }
 

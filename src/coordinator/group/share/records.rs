@@ -1,4 +1,7 @@
 //! The records of share groups (types 10 to 15): how they are built, and what they change. Pure.
+//!
+//! A member's *target* is what the assignor has chosen for it, and its current assignment what it has now.
+//! The *state partitions* are those for which the share coordinators keep the group's progress.
 
 use std::sync::Arc;
 
@@ -25,6 +28,7 @@ use crate::protocol::records::group::{
     ShareGroupTargetAssignmentMetadataValue,
 };
 
+/// Builds a key from clones of the variables that are named like its fields.
 macro_rules! key {
     ($key:ident, $($field:ident),*) => {
         $key { $($field: $field.clone()),* }
@@ -100,27 +104,28 @@ pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, assignment_ti
 }
 
 pub fn state_partitions(group_id: &StrBytes, state: &StatePartitions) -> GroupRecord {
-    let listed = |topics: &StateTopics| {
-        let info = |(topic_id, topic): (&Uuid, &StateTopic)| TopicPartitionsInfo {
-            topic_id: *topic_id,
-            topic_name: topic.name.clone(),
-            partitions: topic.partitions.iter().copied().collect(),
-            ..Default::default()
-        };
-        topics.iter().map(info).collect()
-    };
     let deleting = state.deleting.iter().map(|(topic_id, name)| TopicInfo {
         topic_id: *topic_id,
         topic_name: name.clone(),
         ..Default::default()
     });
     let value = ShareGroupStatePartitionMetadataValue {
-        initializing_topics: listed(&state.initializing),
-        initialized_topics: listed(&state.initialized),
+        initializing_topics: infos_of(&state.initializing),
+        initialized_topics: infos_of(&state.initialized),
         deleting_topics: deleting.collect(),
         ..Default::default()
     };
     GroupRecord::new(key!(ShareGroupStatePartitionMetadataKey, group_id), value)
+}
+
+fn infos_of(topics: &StateTopics) -> Vec<TopicPartitionsInfo> {
+    let infos = topics.iter().map(|(topic_id, topic)| TopicPartitionsInfo {
+        topic_id: *topic_id,
+        topic_name: topic.name.clone(),
+        partitions: topic.partitions.iter().copied().collect(),
+        ..Default::default()
+    });
+    infos.collect()
 }
 
 /// Apache Kafka loads these only in this order.
@@ -151,9 +156,8 @@ pub fn change_of(
     use {GroupRecordKey as Key, GroupRecordValue as Value};
     let change = match (key, value) {
         (_, Some(Value::ShareGroupStatePartitionMetadata(value))) => {
-            return Some(ShareGroupChange::StatePartitions(Arc::new(state_partitions_of(
-                value,
-            ))));
+            let state = Arc::new(state_partitions_of(value));
+            return Some(ShareGroupChange::StatePartitions(state));
         }
         (Key::ShareGroupStatePartitionMetadata(_), None) => {
             return Some(ShareGroupChange::StatePartitions(Arc::default()));
@@ -186,6 +190,8 @@ pub fn change_of(
     Some(ShareGroupChange::Membership(change))
 }
 
+/// A member has two records, its metadata and its current assignment. Returns the member as it is after one
+/// of them, or `None` for any other record.
 fn member_after(
     group: &ShareGroup,
     key: &GroupRecordKey,
@@ -212,6 +218,7 @@ fn member_after(
                 ..group.member_or_new(&key.member_id)
             }
         }
+        // This tombstone precedes that of the member. It changes nothing if the member is unknown.
         (Key::ShareGroupCurrentMemberAssignment(key), None) => ShareMember {
             member_epoch: LEAVE_GROUP_MEMBER_EPOCH,
             previous_member_epoch: LEAVE_GROUP_MEMBER_EPOCH,
@@ -232,21 +239,22 @@ fn partitions_of<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> Arc<
 }
 
 fn state_partitions_of(value: &ShareGroupStatePartitionMetadataValue) -> StatePartitions {
-    let listed = |topics: &[TopicPartitionsInfo]| {
-        let topic = |info: &TopicPartitionsInfo| StateTopic {
-            name: owned(&info.topic_name),
-            partitions: info.partitions.iter().copied().collect(),
-        };
-        topics.iter().map(|info| (info.topic_id, topic(info))).collect()
-    };
     let deleting = value.deleting_topics.iter();
     StatePartitions {
-        initializing: listed(&value.initializing_topics),
-        initialized: listed(&value.initialized_topics),
+        initializing: state_topics_of(&value.initializing_topics),
+        initialized: state_topics_of(&value.initialized_topics),
         deleting: deleting
             .map(|info| (info.topic_id, owned(&info.topic_name)))
             .collect(),
     }
+}
+
+fn state_topics_of(infos: &[TopicPartitionsInfo]) -> StateTopics {
+    let topic_of = |info: &TopicPartitionsInfo| StateTopic {
+        name: owned(&info.topic_name),
+        partitions: info.partitions.iter().copied().collect(),
+    };
+    infos.iter().map(|info| (info.topic_id, topic_of(info))).collect()
 }
 
 #[cfg(test)]

@@ -83,21 +83,23 @@ impl GroupCoordinatorService {
             return Ok(first.response);
         }
         self.start_initialization(persister, &group_id);
-        // If the response is lost, the member retries with its old epoch, which may lag by only one step. So
-        // there is no second run if the first has already raised the epoch of a known member.
-        let epoch = heartbeat.request.member_epoch;
-        if epoch != JOIN_GROUP_MEMBER_EPOCH && epoch != first.response.member_epoch {
+        // If the response is lost, the member retries with its old epoch, and the group accepts that only if
+        // it is the member's previous epoch. So if the first run has raised the epoch of a known member,
+        // there must be no second run, which could raise it again.
+        let sent_epoch = heartbeat.request.member_epoch;
+        let is_known_member = sent_epoch != JOIN_GROUP_MEMBER_EPOCH;
+        if is_known_member && sent_epoch != first.response.member_epoch {
             return Ok(first.response);
         }
-        if tokio::time::timeout(STATE_WAIT, self.share.claims.released(&group_id))
-            .await
-            .is_err()
-        {
+        // The initialization releases the group's claim when it ends.
+        let initialization = tokio::time::timeout(STATE_WAIT, self.share.claims.released(&group_id)).await;
+        if initialization.is_err() {
             return Ok(first.response);
         }
         // This is the heartbeat that the member would send next.
         heartbeat.request.member_epoch = first.response.member_epoch;
         let mut response = self.write_share_heartbeat(heartbeat).await?.response;
+        // The member never sees the first response, so an assignment that only it has is passed on.
         response.assignment = response.assignment.or(first.response.assignment);
         Ok(response)
     }
@@ -108,9 +110,9 @@ impl GroupCoordinatorService {
             shard.share_group_heartbeat(context, &heartbeat)
         });
         let result = written.await.map_err(for_client)?;
-        self.share
-            .rebalances
-            .fetch_add(result.has_new_epoch.into(), Ordering::Relaxed);
+        if result.has_new_epoch {
+            self.share.rebalances.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(result)
     }
 

@@ -1,10 +1,13 @@
 //! The async entry that initializes, alters and deletes the state of a share group at the share coordinators.
 //!
+//! The *state* is the group's progress in each partition. It has a *state epoch*, and a share coordinator
+//! refuses (fences) an initialization with an older one.
+//!
 //! A change writes its intent on the group's shard, calls the share coordinators, and writes the result. It
 //! holds the group's claim, a lock that lets one change run at a time. It runs in a task of its own, so that
 //! it does not stop halfway when its client disconnects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +32,14 @@ const CLAIM_WAIT: Duration = Duration::from_secs(10);
 /// How often a change that waits for a share coordinator checks that this node still coordinates its group.
 const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The answers of the share coordinators, by topic id and partition.
 type Results = BTreeMap<PartitionId, Result<StateAnswer, ApiError>>;
 
-/// A topic's name, its id unless the request failed early for it, and the result.
+/// A topic's name, its id, and the result of its deletion. The id is nil if the shard refused the topic.
 type TopicResult = (StrBytes, Uuid, Result<(), ApiError>);
+
+/// A topic's name, and for some of its partitions the index and the new start offset.
+type TopicStartOffsets = (StrBytes, Vec<(i32, i64)>);
 
 /// One change of one group's state.
 struct StateChange {
@@ -69,20 +76,18 @@ impl StateChange {
                     topic_id,
                     partition,
                 };
-                (
-                    (topic_id, partition),
-                    self.persister.execute(&key, operation, deadline).await,
-                )
+                let result = self.persister.execute(&key, operation, deadline).await;
+                ((topic_id, partition), result)
             });
         tokio::select! {
             biased;
             results = join_all(executions.collect()) => results.into_iter().collect(),
-            error = self.deposed() => ids.into_iter().map(|id| (id, Err(error.into()))).collect(),
+            error = self.leadership_lost() => ids.into_iter().map(|id| (id, Err(error.into()))).collect(),
         }
     }
 
     /// Returns only when this node no longer coordinates the group.
-    async fn deposed(&self) -> ErrorCode {
+    async fn leadership_lost(&self) -> ErrorCode {
         let partition = self.service.partition_for(&self.group_id);
         loop {
             tokio::time::sleep(LEADERSHIP_CHECK_INTERVAL).await;
@@ -92,55 +97,58 @@ impl StateChange {
         }
     }
 
-    async fn initialize(
-        &self,
-        Initialization {
-            state_epoch,
-            start_offsets,
-        }: Initialization,
-    ) -> Results {
-        let operations = start_offsets.into_iter().map(|(id, start_offset)| {
-            (
+    async fn initialize(&self, initialization: Initialization) -> Results {
+        let state_epoch = initialization.state_epoch;
+        let mut operations = Vec::new();
+        for (id, start_offset) in initialization.start_offsets {
+            operations.push((
                 id,
                 StateOperation::Initialize {
                     state_epoch,
                     start_offset,
                 },
-            )
-        });
-        self.execute(operations.collect()).await
+            ));
+        }
+        self.execute(operations).await
     }
 
-    /// Initializes the subscribed partitions that have no state. If one fails, none of its topic is recorded
-    /// as initialized. Otherwise the failed one would later look like a partition that was added to the
-    /// topic, and would start at offset 0 whatever `share.auto.offset.reset` says.
+    /// Initializes the subscribed partitions that have no state. If a partition fails, no partition of its
+    /// topic is recorded as initialized. Otherwise the failed partition would later look as if it had been
+    /// added to the topic, and would start at offset 0 whatever `share.auto.offset.reset` says.
     async fn initialize_subscribed(&self) -> Result<(), ApiError> {
-        let results = self
-            .initialize(self.step(GroupShard::begin_initialization).await?)
-            .await;
-        let (mut failed_topics, mut fenced) = (BTreeSet::new(), Vec::new());
-        for (id, result) in &results {
-            let Err(error) = result else { continue };
-            failed_topics.insert(id.0);
-            if error.code == ErrorCode::FencedStateEpoch {
-                fenced.push((*id, StateOperation::ReadSummary));
-            }
-        }
-        // The group's epoch is raised to the highest one that has fenced it, so that the next attempt
-        // succeeds.
-        let summaries = self.execute(fenced).await.into_values().flatten();
-        let fencing_epoch = summaries.map(|summary| summary.state_epoch).max();
+        let initialization = self.step(GroupShard::begin_initialization).await?;
+        let results = self.initialize(initialization).await;
+        let errors = errors_by_topic(&results);
         let initialized: Vec<_> = results
             .keys()
             .copied()
-            .filter(|id| !failed_topics.contains(&id.0))
+            .filter(|(topic_id, _)| !errors.contains_key(topic_id))
             .collect();
+        // An earlier group of this name may have left state with a higher epoch. `end_initialization` raises
+        // this group's epoch to `fencing_epoch`, so that the next attempt is not fenced.
+        let fencing_epoch = self.read_fencing_epoch(&results).await;
         self.step(move |shard, group_id| shard.end_initialization(group_id, &initialized, fencing_epoch))
             .await?;
-        results.into_values().try_for_each(|result| result.map(drop))
+        for result in results.into_values() {
+            result?;
+        }
+        Ok(())
     }
 
-    async fn alter(self, topics: Vec<(StrBytes, Vec<(i32, i64)>)>) -> Result<Results, ApiError> {
+    /// Asks for the state epochs of the partitions whose initialization was fenced, and returns the highest.
+    async fn read_fencing_epoch(&self, results: &Results) -> Option<i32> {
+        let mut reads = Vec::new();
+        for (id, result) in results {
+            if matches!(result, Err(error) if error.code == ErrorCode::FencedStateEpoch) {
+                reads.push((*id, StateOperation::ReadSummary));
+            }
+        }
+        let summaries = self.execute(reads).await.into_values().filter_map(Result::ok);
+        summaries.map(|summary| summary.state_epoch).max()
+    }
+
+    /// Sets start offsets by initializing the partitions again.
+    async fn alter(self, topics: Vec<TopicStartOffsets>) -> Result<Results, ApiError> {
         let initialization = self
             .step(move |shard, group_id| shard.begin_altering(group_id, &topics))
             .await?;
@@ -150,7 +158,8 @@ impl StateChange {
             .filter(|(_, result)| result.is_ok())
             .map(|(id, _)| *id)
             .collect();
-        // Until this is written, the next member would initialize a new partition again, at another offset.
+        // A partition that had no state before must be recorded as initialized. Otherwise the next member to
+        // join would initialize it again, at another offset.
         if !initialized.is_empty() {
             self.step(move |shard, group_id| shard.end_initialization(group_id, &initialized, None))
                 .await?;
@@ -164,14 +173,12 @@ impl StateChange {
             .step(move |shard, group_id| shard.begin_deletion(group_id, names.as_deref()))
             .await?;
         let mut operations = Vec::new();
-        for (topic_id, (_, partitions)) in &deletion.topics {
-            operations
-                .extend((0..*partitions).map(|partition| ((*topic_id, partition), StateOperation::Delete)));
+        for (topic_id, (_, partition_count)) in &deletion.topics {
+            for partition in 0..*partition_count {
+                operations.push(((*topic_id, partition), StateOperation::Delete));
+            }
         }
-        let mut errors = BTreeMap::new();
-        for ((topic_id, _), result) in self.execute(operations).await {
-            errors.extend(result.err().map(|error| (topic_id, error.code)));
-        }
+        let errors = errors_by_topic(&self.execute(operations).await);
         let deleted: Vec<_> = deletion
             .topics
             .keys()
@@ -180,30 +187,42 @@ impl StateChange {
             .collect();
         self.step(move |shard, group_id| shard.end_deletion(group_id, &deleted))
             .await?;
-        let attempted = deletion.topics.into_iter().map(|(topic_id, (name, _))| {
-            (
-                name,
-                topic_id,
-                errors.get(&topic_id).map_or(Ok(()), |code| Err((*code).into())),
-            )
-        });
-        let refused = deletion
-            .refused
-            .into_iter()
-            .map(|(name, error)| (name, Uuid::nil(), Err(error)));
-        Ok(attempted.chain(refused).collect())
+        let mut results: Vec<TopicResult> = Vec::new();
+        for (topic_id, (name, _)) in deletion.topics {
+            let result = match errors.get(&topic_id) {
+                Some(code) => Err(ApiError::from(*code)),
+                None => Ok(()),
+            };
+            results.push((name, topic_id, result));
+        }
+        for (name, error) in deletion.refused {
+            results.push((name, Uuid::nil(), Err(error)));
+        }
+        Ok(results)
     }
 
+    /// Deletes all state, and then the group itself.
     async fn delete_group(self) -> Result<(), ApiError> {
-        self.delete(None)
-            .await?
-            .into_iter()
-            .try_for_each(|(_, _, result)| result)?;
+        let topic_results = self.delete(None).await?;
+        for (_, _, result) in topic_results {
+            result?;
+        }
         let results = self.service.delete_groups(vec![GroupId(self.group_id)]).await;
         results
             .iter()
             .try_for_each(|result| ApiError::check(result.error_code))
     }
+}
+
+/// For each topic with a partition that has failed, the error of the last such partition.
+fn errors_by_topic(results: &Results) -> BTreeMap<Uuid, ErrorCode> {
+    let mut errors = BTreeMap::new();
+    for ((topic_id, _), result) in results {
+        if let Err(error) = result {
+            errors.insert(*topic_id, error.code);
+        }
+    }
+    errors
 }
 
 impl GroupCoordinatorService {
@@ -230,6 +249,7 @@ impl GroupCoordinatorService {
         });
     }
 
+    /// Waits for the group's claim, and runs `change` in a task that holds it.
     async fn with_claim<T: Send + 'static>(
         &self,
         group_id: &StrBytes,
@@ -253,10 +273,10 @@ impl GroupCoordinatorService {
         self: &Arc<Self>,
         persister: &SharePersister,
         group_id: &StrBytes,
-        topics: Vec<(StrBytes, Vec<(i32, i64)>)>,
+        topics: Vec<TopicStartOffsets>,
     ) -> Result<Results, ApiError> {
-        self.with_claim(group_id, self.state_change(persister, group_id).alter(topics))
-            .await
+        let change = self.state_change(persister, group_id);
+        self.with_claim(group_id, change.alter(topics)).await
     }
 
     pub(crate) async fn delete_share_group_offsets(
@@ -284,7 +304,10 @@ impl GroupCoordinatorService {
         let deletions = with_state.map(|result| async move {
             let change = self.state_change(persister, &result.group_id);
             let deleted = self.with_claim(&result.group_id, change.delete_group()).await;
-            result.error_code = deleted.err().map_or(ErrorCode::None, |error| error.code).code();
+            result.error_code = match deleted {
+                Ok(()) => ErrorCode::None.code(),
+                Err(error) => error.code.code(),
+            };
         });
         join_all(deletions.collect()).await;
         results

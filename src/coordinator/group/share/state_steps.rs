@@ -1,5 +1,8 @@
 //! The steps on a shard before and after the share coordinators initialize or delete a group's state. Pure.
 //!
+//! The *state* is the group's progress in each partition. An initialization carries the group epoch as its
+//! *state epoch*, and a share coordinator refuses (fences) one whose epoch is older than that of the state.
+//!
 //! One record of the group has three *lists* of topics: `initializing`, `initialized` and `deleting`.
 //!
 //! A `begin` step writes the intent and returns the work. An `end` step writes what has succeeded. What has
@@ -26,6 +29,7 @@ const FIRST_GROUP_EPOCH: i32 = 1;
 /// A topic id and a partition.
 pub type PartitionId = (Uuid, i32);
 
+/// The partitions to initialize, each with its start offset.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Initialization {
     pub state_epoch: i32,
@@ -36,16 +40,17 @@ pub struct Initialization {
 pub struct Deletion {
     /// The name and the number of partitions of each topic that loses its state.
     pub topics: BTreeMap<Uuid, (StrBytes, i32)>,
+    /// The requested topics that do not exist or have no state.
     pub refused: Vec<(StrBytes, ApiError)>,
 }
 
 impl ShareGroup {
-    /// Returns the record of the changed lists, unless they stay as they are.
-    fn change_state_partitions(&self, change: impl FnOnce(&mut StatePartitions)) -> Vec<GroupRecord> {
-        let mut state = self.state_partitions().clone();
-        change(&mut state);
-        let is_changed = state != *self.state_partitions();
-        Vec::from_iter(is_changed.then(|| records::state_partitions(self.group_id(), &state)))
+    /// The record that sets the group's lists to `lists`, or no record if they are the same.
+    fn records_for_lists(&self, lists: &StatePartitions) -> Vec<GroupRecord> {
+        if lists == self.state_partitions() {
+            return Vec::new();
+        }
+        vec![records::state_partitions(self.group_id(), lists)]
     }
 
     fn check_is_empty(&self) -> Result<(), ApiError> {
@@ -64,84 +69,86 @@ impl GroupShard {
     ) -> Result<GroupOutcome<Initialization>, ApiError> {
         let group = self.known_group::<ShareGroup>(group_id)?;
         let before = group.state_partitions();
+        let mut lists = before.clone();
         // An initialization is repeated if the record still lists an earlier one of the same topic.
         let (mut start_offsets, mut is_repeated) = (BTreeMap::new(), false);
-        let mut records = group.change_state_partitions(|state| {
-            for name in group.subscribed_topics().keys() {
-                let Some(topic) = self.image.topics.by_name(name) else {
-                    continue;
-                };
-                let known = before.initialized.get(&topic.id);
-                // A partition that is added to a topic in use is read whole, whatever
-                // `share.auto.offset.reset` says. Otherwise its first records would be skipped.
-                let start_offset = if known.is_some() { 0 } else { NO_OFFSET };
-                for partition in topic.partitions.keys() {
-                    if !known.is_some_and(|known| known.partitions.contains(partition)) {
-                        is_repeated |= before.initializing.contains_key(&topic.id);
-                        state.begin_initializing(topic.id, name, *partition);
-                        start_offsets.insert((topic.id, *partition), start_offset);
-                    }
+        for name in group.subscribed_topics().keys() {
+            let Some(topic) = self.image.topics.by_name(name) else {
+                continue;
+            };
+            let initialized = before.initialized.get(&topic.id);
+            // A partition that is added to a topic in use starts at 0, or its first records would be skipped.
+            // `NO_OFFSET` leaves the start to `share.auto.offset.reset`.
+            let start_offset = if initialized.is_some() { 0 } else { NO_OFFSET };
+            for partition in topic.partitions.keys() {
+                let has_state = initialized.is_some_and(|topic| topic.partitions.contains(partition));
+                if !has_state {
+                    is_repeated |= before.initializing.contains_key(&topic.id);
+                    lists.begin_initializing(topic.id, name, *partition);
+                    start_offsets.insert((topic.id, *partition), start_offset);
                 }
             }
-        });
+        }
+        let mut records = group.records_for_lists(&lists);
+        let mut state_epoch = group.group_epoch();
         // A repetition raises the epoch, because the earlier request may still be on its way. Arriving late
         // in the same epoch, it would undo the group's progress.
-        let state_epoch = group.group_epoch().saturating_add(is_repeated.into());
         if is_repeated {
+            state_epoch = state_epoch.saturating_add(1);
             records.push(records::group_epoch(group_id, state_epoch, group.metadata_hash()));
         }
-        Ok(GroupOutcome::with_records(
-            records,
-            Initialization {
-                state_epoch,
-                start_offsets,
-            },
-        ))
+        let initialization = Initialization {
+            state_epoch,
+            start_offsets,
+        };
+        Ok(GroupOutcome::with_records(records, initialization))
     }
 
-    /// Creates the group if there is none. `topics` has the start offsets by topic name and partition; those
-    /// of partitions that do not exist are left out of the result.
+    /// Begins an initialization with the start offsets in `topics`, which are by topic name and partition.
+    /// Partitions that do not exist are left out. A missing group is created if one of the topics exists.
     pub(super) fn begin_altering(
         &self,
         group_id: &StrBytes,
         topics: &[(StrBytes, Vec<(i32, i64)>)],
     ) -> Result<GroupOutcome<Initialization>, ApiError> {
-        let (mut state, mut state_epoch) = (StatePartitions::default(), FIRST_GROUP_EPOCH);
+        // These values are those of a new group. An existing group replaces them by its own.
+        let (mut lists, mut state_epoch) = (StatePartitions::default(), FIRST_GROUP_EPOCH);
         let mut records = Vec::new();
         if self.groups.contains_key(group_id) {
             let group = self.known_group::<ShareGroup>(group_id)?;
             group.check_is_empty()?;
-            (state, state_epoch) = (group.state_partitions().clone(), group.group_epoch());
-            // An earlier request may still be on its way, and must not arrive in the same epoch.
+            (lists, state_epoch) = (group.state_partitions().clone(), group.group_epoch());
+            // As in `begin_initialization`, a repetition raises the epoch.
             let mut named = topics
                 .iter()
                 .filter_map(|(name, _)| self.image.topics.id_of(name));
-            if named.any(|topic_id| state.initializing.contains_key(&topic_id)) {
+            if named.any(|topic_id| lists.initializing.contains_key(&topic_id)) {
                 state_epoch = state_epoch.saturating_add(1);
                 records.push(records::group_epoch(group_id, state_epoch, group.metadata_hash()));
             }
         }
-        let (mut start_offsets, mut names_a_topic) = (BTreeMap::new(), false);
+        let (mut start_offsets, mut any_topic_exists) = (BTreeMap::new(), false);
         for (name, partitions) in topics {
             let Some(topic) = self.image.topics.by_name(name) else {
                 continue;
             };
-            names_a_topic = true;
+            any_topic_exists = true;
             for (partition, start_offset) in partitions {
                 if topic.partitions.contains_key(partition) {
-                    state.begin_initializing(topic.id, name, *partition);
+                    lists.begin_initializing(topic.id, name, *partition);
                     start_offsets.insert((topic.id, *partition), *start_offset);
                 }
             }
         }
-        records.extend(names_a_topic.then(|| records::state_partitions(group_id, &state)));
-        Ok(GroupOutcome::with_records(
-            records,
-            Initialization {
-                state_epoch,
-                start_offsets,
-            },
-        ))
+        // If the group does not exist, the replay of this record creates it.
+        if any_topic_exists {
+            records.push(records::state_partitions(group_id, &lists));
+        }
+        let initialization = Initialization {
+            state_epoch,
+            start_offsets,
+        };
+        Ok(GroupOutcome::with_records(records, initialization))
     }
 
     /// `fencing_epoch` is the highest state epoch that has refused an initialization. State that an earlier
@@ -153,18 +160,20 @@ impl GroupShard {
         fencing_epoch: Option<i32>,
     ) -> Result<GroupOutcome<()>, ApiError> {
         let group = self.known_group::<ShareGroup>(group_id)?;
-        let mut records = group.change_state_partitions(|state| {
-            for (topic_id, partition) in initialized {
-                state.end_initializing(*topic_id, *partition);
-            }
-        });
-        if let Some(epoch) = fencing_epoch.filter(|epoch| *epoch > group.group_epoch()) {
+        let mut lists = group.state_partitions().clone();
+        for (topic_id, partition) in initialized {
+            lists.end_initializing(*topic_id, *partition);
+        }
+        let mut records = group.records_for_lists(&lists);
+        if let Some(epoch) = fencing_epoch
+            && epoch > group.group_epoch()
+        {
             records.push(records::group_epoch(group_id, epoch, group.metadata_hash()));
         }
         Ok(GroupOutcome::with_records(records, ()))
     }
 
-    /// Deletes the state of the topics with these names, or with `None` that of all.
+    /// Lists the topics with these names as deleting, or with `None` all topics that may have state.
     pub(super) fn begin_deletion(
         &self,
         group_id: &StrBytes,
@@ -172,42 +181,50 @@ impl GroupShard {
     ) -> Result<GroupOutcome<Deletion>, ApiError> {
         let group = self.known_group::<ShareGroup>(group_id)?;
         group.check_is_empty()?;
-        let mut listed = group.state_partitions().topics();
-        let mut deletion = Deletion::default();
-        if let Some(names) = names {
-            let mut wanted = BTreeMap::new();
-            for name in names {
-                let error = match self.image.topics.id_of(name) {
-                    Some(topic_id) if listed.contains_key(&topic_id) => {
-                        wanted.insert(topic_id, name.clone());
-                        continue;
-                    }
-                    Some(_) => ApiError::new(
-                        ErrorCode::UnknownTopicOrPartition,
-                        "There is no offset information to delete.",
-                    ),
-                    None => ErrorCode::UnknownTopicOrPartition.into(),
-                };
-                deletion.refused.push((name.clone(), error));
-            }
-            listed = wanted;
+        let listed = group.state_partitions().topics();
+        let (chosen, refused) = match names {
+            Some(names) => self.choose_or_refuse(names, &listed),
+            None => (listed, Vec::new()),
+        };
+        let mut topics = BTreeMap::new();
+        let mut lists = group.state_partitions().clone();
+        for (topic_id, name) in chosen {
+            // A deleted topic gets 0 partitions here, because the share coordinators delete its state by
+            // themselves.
+            let topic = self.image.topics.by_id(topic_id);
+            let partition_count = topic.map_or(0, |topic| topic.partitions.len() as i32);
+            topics.insert(topic_id, (name.clone(), partition_count));
+            lists.begin_deleting(topic_id, name);
         }
-        let records = group.change_state_partitions(|state| {
-            for (topic_id, name) in listed {
-                // A deleted topic gets 0 partitions here, because the share coordinators delete its state by
-                // themselves.
-                let partitions = self
-                    .image
-                    .topics
-                    .by_id(topic_id)
-                    .map_or(0, |topic| topic.partitions.len());
-                deletion
-                    .topics
-                    .insert(topic_id, (name.clone(), partitions as i32));
-                state.begin_deleting(topic_id, name);
+        Ok(GroupOutcome::with_records(
+            group.records_for_lists(&lists),
+            Deletion { topics, refused },
+        ))
+    }
+
+    /// Returns those of the named topics that are `listed`, and then the others, each with its error.
+    fn choose_or_refuse(
+        &self,
+        names: &[StrBytes],
+        listed: &BTreeMap<Uuid, StrBytes>,
+    ) -> (BTreeMap<Uuid, StrBytes>, Vec<(StrBytes, ApiError)>) {
+        let (mut chosen, mut refused) = (BTreeMap::new(), Vec::new());
+        for name in names {
+            match self.image.topics.id_of(name) {
+                Some(topic_id) if listed.contains_key(&topic_id) => {
+                    chosen.insert(topic_id, name.clone());
+                }
+                Some(_) => {
+                    let message = "There is no offset information to delete.";
+                    refused.push((
+                        name.clone(),
+                        ApiError::new(ErrorCode::UnknownTopicOrPartition, message),
+                    ));
+                }
+                None => refused.push((name.clone(), ErrorCode::UnknownTopicOrPartition.into())),
             }
-        });
-        Ok(GroupOutcome::with_records(records, deletion))
+        }
+        (chosen, refused)
     }
 
     pub(super) fn end_deletion(
@@ -215,14 +232,12 @@ impl GroupShard {
         group_id: &StrBytes,
         deleted: &[Uuid],
     ) -> Result<GroupOutcome<()>, ApiError> {
-        let records = self
-            .known_group::<ShareGroup>(group_id)?
-            .change_state_partitions(|state| {
-                for topic_id in deleted {
-                    state.deleting.remove(topic_id);
-                }
-            });
-        Ok(GroupOutcome::with_records(records, ()))
+        let group = self.known_group::<ShareGroup>(group_id)?;
+        let mut lists = group.state_partitions().clone();
+        for topic_id in deleted {
+            lists.deleting.remove(topic_id);
+        }
+        Ok(GroupOutcome::with_records(group.records_for_lists(&lists), ()))
     }
 
     /// The records that take deleted topics out of the lists of all share groups.
@@ -230,19 +245,23 @@ impl GroupShard {
         &self,
         topics: &[DeletedTopic],
     ) -> Vec<GroupRecord> {
-        let forget = |state: &mut StatePartitions| topics.iter().for_each(|topic| state.forget(topic.id));
-        let groups = self.groups.values().filter_map(ShareGroup::of);
-        groups
-            .flat_map(|group| group.change_state_partitions(forget))
-            .collect()
+        let mut records = Vec::new();
+        for group in self.groups.values().filter_map(ShareGroup::of) {
+            let mut lists = group.state_partitions().clone();
+            for topic in topics {
+                lists.forget(topic.id);
+            }
+            records.extend(group.records_for_lists(&lists));
+        }
+        records
     }
 
     /// A group that does not exist, or is of another kind, has none.
     pub(super) fn initialized_partitions(&self, group_id: &StrBytes) -> TopicPartitions {
-        let group = self.group::<ShareGroup>(group_id);
-        let topics = group
-            .into_iter()
-            .flat_map(|group| &group.state_partitions().initialized);
+        let Some(group) = self.group::<ShareGroup>(group_id) else {
+            return TopicPartitions::new();
+        };
+        let topics = group.state_partitions().initialized.iter();
         topics
             .map(|(topic_id, topic)| (*topic_id, topic.partitions.clone()))
             .collect()

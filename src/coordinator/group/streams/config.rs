@@ -45,6 +45,7 @@ pub type AssignmentConfigs = BTreeMap<StrBytes, StrBytes>;
 impl StreamsConfig {
     pub fn new(config: &KafkaConfig) -> Self {
         let int = |name: &str| config.get::<i32>(&format!("group.streams.{name}")).ok();
+        // Some settings have no key for their `min.` or `max.`, and so no limit on that side.
         let bounded = |name: &str| BoundedSetting {
             value_ms: int(name).unwrap_or(0),
             min_ms: int(&format!("min.{name}")).unwrap_or(0),
@@ -97,8 +98,8 @@ impl StreamsConfig {
 }
 
 impl StreamsSettings {
-    /// A group is reassigned when these differ from the stored ones. So they must be spelt as Kafka does, or
-    /// that would happen whenever the coordinator moves between Kafka and kavka.
+    /// A group is reassigned when these differ from the stored ones. So they must be spelt as in Kafka, or
+    /// the group would be reassigned whenever its coordinator moves between Kafka and kavka.
     pub fn assignment_configs(&self) -> AssignmentConfigs {
         let mut configs = AssignmentConfigs::new();
         configs.insert(

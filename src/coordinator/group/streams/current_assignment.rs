@@ -5,6 +5,8 @@
 //!
 //! A task that only changes its role stays with the member, so that its state stores stay open. An active
 //! task becomes a standby at once, and a standby goes on until it can become active.
+//!
+//! A `Task` is a role with a task id. A *copy* is a task in the role of a standby or of a warm-up task.
 
 use std::sync::Arc;
 
@@ -12,6 +14,21 @@ use super::member::{StreamsMember, StreamsMemberState};
 use super::tasks::TaskRole::{self, Active};
 use super::tasks::{Task, TaskEpochs, TaskId, Tasks};
 use crate::protocol::{ApiError, ErrorCode};
+
+/// The epoch that is stored with every copy. An active task has the epoch in which its member got it.
+const COPY_EPOCH: i32 = 0;
+
+/// How a member's tasks differ from its target.
+#[derive(Default)]
+struct TaskMoves<'a> {
+    /// What the member runs even while it revokes other tasks.
+    kept: TaskEpochs,
+    revoked: TaskEpochs,
+    /// What the member gets once it has nothing to revoke.
+    added: Vec<&'a Task>,
+    /// True if a task of the target must wait for another member.
+    has_blocked: bool,
+}
 
 /// The inputs of one step.
 pub struct TaskReconciliation<'a> {
@@ -35,6 +52,7 @@ impl TaskReconciliation<'_> {
             }
             // If there is more to revoke, the next epoch gives the member a new deadline.
             StreamsMemberState::UnrevokedTasks => self.step(member, epoch + 1),
+            // A later version of Kafka wrote this state. The member may go on only if it owns no task.
             StreamsMemberState::Unknown if self.owned.is_some_and(Tasks::is_empty) => {
                 self.step(member, self.target_epoch)
             }
@@ -55,41 +73,15 @@ impl TaskReconciliation<'_> {
 
     /// `revoking_epoch` is the member's next epoch if it has to revoke something.
     fn step(&self, member: &StreamsMember, revoking_epoch: i32) -> StreamsMember {
-        let (mut kept, mut revoked) = (TaskEpochs::new(), TaskEpochs::new());
-        let (mut added, mut has_blocked) = (Vec::new(), false);
-        let with_role = |role: TaskRole, id: &TaskId| (role, id.clone());
-        // First come the target's tasks that the member lacks in their role. One that is here in another role
-        // becomes a standby at once. Only active tasks have an epoch; the others have 0.
-        for task @ (role, id) in self
-            .target
-            .iter()
-            .filter(|task| !member.assigned.contains_key(*task))
-        {
-            let is_here = TaskRole::ALL
-                .iter()
-                .any(|role| member.assigned.contains_key(&with_role(*role, id)));
-            if (self.is_blocked)(task) {
-                has_blocked = true;
-            } else if is_here && *role != Active {
-                kept.insert(task.clone(), 0);
-            } else {
-                added.push(task);
-            }
-        }
-        // Then come the tasks that it has. A copy, which is a standby or a warm-up task, stays if it is to
-        // become active, and is not revoked if it was just kept as the other kind of copy.
-        for (task @ (role, id), epoch) in &*member.assigned {
-            let is_copy = *role != Active;
-            if self.target.contains(task) || is_copy && self.target.contains(&with_role(Active, id)) {
-                kept.insert(task.clone(), *epoch);
-            } else if !is_copy
-                || !TaskRole::ALL
-                    .iter()
-                    .any(|role| kept.contains_key(&with_role(*role, id)))
-            {
-                revoked.insert(task.clone(), *epoch);
-            }
-        }
+        let mut moves = TaskMoves::default();
+        self.classify_lacking_tasks(member, &mut moves);
+        self.classify_assigned_tasks(member, &mut moves);
+        let TaskMoves {
+            mut kept,
+            revoked,
+            added,
+            has_blocked,
+        } = moves;
         let mut next = member.clone();
         next.previous_member_epoch = member.member_epoch;
         // The member gets nothing from `added` while it still runs a task that it loses.
@@ -100,10 +92,18 @@ impl TaskReconciliation<'_> {
             return next;
         }
         for task @ (role, id) in added {
+            // An added task replaces the same task in any other role.
             for other in TaskRole::ALL {
-                kept.remove(&with_role(other, id));
+                kept.remove(&(other, id.clone()));
             }
-            kept.insert(task.clone(), if *role == Active { self.target_epoch } else { 0 });
+            kept.insert(
+                task.clone(),
+                if *role == Active {
+                    self.target_epoch
+                } else {
+                    COPY_EPOCH
+                },
+            );
         }
         next.member_epoch = self.target_epoch;
         next.state = match has_blocked {
@@ -113,4 +113,45 @@ impl TaskReconciliation<'_> {
         (next.assigned, next.pending_revocation) = (Arc::new(kept), Arc::default());
         next
     }
+
+    /// Decides on the target's tasks that the member does not have in their role.
+    fn classify_lacking_tasks<'a>(&'a self, member: &StreamsMember, moves: &mut TaskMoves<'a>) {
+        for task @ (role, id) in self.target {
+            if member.assigned.contains_key(task) {
+                continue;
+            }
+            if (self.is_blocked)(task) {
+                moves.has_blocked = true;
+            } else if *role != Active && has_in_any_role(&member.assigned, id) {
+                // A task that the member has in another role becomes a copy at once.
+                moves.kept.insert(task.clone(), COPY_EPOCH);
+            } else {
+                moves.added.push(task);
+            }
+        }
+    }
+
+    /// Decides on the tasks that the member has. This must follow `classify_lacking_tasks`, because it looks
+    /// in `moves.kept` for the copies that have changed their kind there.
+    fn classify_assigned_tasks(&self, member: &StreamsMember, moves: &mut TaskMoves) {
+        for (task @ (role, id), epoch) in &*member.assigned {
+            let is_copy = *role != Active;
+            let becomes_active = || is_copy && self.target.contains(&(Active, id.clone()));
+            if self.target.contains(task) || becomes_active() {
+                moves.kept.insert(task.clone(), *epoch);
+                continue;
+            }
+            // A copy that goes on as the other kind of copy needs no revocation.
+            let changes_kind = is_copy && has_in_any_role(&moves.kept, id);
+            if !changes_kind {
+                moves.revoked.insert(task.clone(), *epoch);
+            }
+        }
+    }
+}
+
+fn has_in_any_role(tasks: &TaskEpochs, id: &TaskId) -> bool {
+    TaskRole::ALL
+        .iter()
+        .any(|role| tasks.contains_key(&(*role, id.clone())))
 }

@@ -16,6 +16,8 @@ use crate::protocol::messages::streams_group_describe_response::{
 use crate::protocol::messages::{GroupId, TopicName};
 use crate::stable_sort::StableSort;
 
+/// The values of `topology_description_status`. A topology's *description* lists its processors and stores,
+/// and a member pushes it to the coordinator (KIP-1331).
 const DESCRIPTION_NOT_STORED: i8 = 1;
 const DESCRIPTION_AVAILABLE: i8 = 3;
 
@@ -30,7 +32,7 @@ impl GroupShard {
                     .with_error_message(error.message.map(StrBytes::from_string));
             }
         };
-        // This is what the group knows from its members, and does not store in the log.
+        // The group's `memory` is what it knows from its members but does not store in the log.
         let memory = group.memory.borrow();
         if wants_description {
             described.topology_description = memory.description.stored.clone();
@@ -64,44 +66,49 @@ impl GroupShard {
 /// `configured` is given once the cluster's topics fit the topology. The internal topics then show the
 /// partition counts that the coordinator has decided, instead of those that the members sent.
 fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredTopology>) -> Topology {
-    let names = |names: &[StrBytes]| {
+    let sorted_names = |names: &[StrBytes]| {
         let mut names: Vec<TopicName> = names.iter().cloned().map(TopicName).collect();
         names.stable_sort();
         names
     };
-    let internal = |topic: &InternalTopic| {
-        let decided = configured.and_then(|configured| configured.partition_counts.get(&topic.name));
-        let mut configs: Vec<KeyValue> = topic
-            .configs
-            .iter()
-            .map(|(key, value)| key_value(key, value))
-            .collect();
-        // Kafka keeps the configs of such a topic in a hash map, and shows them in its order.
-        if decided.is_some() {
-            sort_as_java_hash_map(&mut configs, |config| config.key.as_str());
-        }
-        TopicInfo::default()
-            .with_name(TopicName(topic.name.clone()))
-            .with_partitions(decided.copied().unwrap_or(topic.partitions))
-            .with_replication_factor(topic.replication_factor)
-            .with_topic_configs(configs)
-    };
-    let topics = |topics: &[InternalTopic]| {
-        let mut topics: Vec<TopicInfo> = topics.iter().map(internal).collect();
+    let sorted_topics = |topics: &[InternalTopic]| {
+        let mut topics = Vec::from_iter(
+            topics
+                .iter()
+                .map(|topic| describe_internal_topic(topic, configured)),
+        );
         topics.stable_sort_by(|one, other| one.name.cmp(&other.name));
         topics
     };
     let subtopologies = topology.subtopologies.iter().map(|(id, subtopology)| {
         Subtopology::default()
             .with_subtopology_id(id.clone())
-            .with_source_topics(names(&subtopology.source_topics))
-            .with_repartition_sink_topics(names(&subtopology.repartition_sinks))
-            .with_repartition_source_topics(topics(&subtopology.repartition_sources))
-            .with_state_changelog_topics(topics(&subtopology.changelogs))
+            .with_source_topics(sorted_names(&subtopology.source_topics))
+            .with_repartition_sink_topics(sorted_names(&subtopology.repartition_sinks))
+            .with_repartition_source_topics(sorted_topics(&subtopology.repartition_sources))
+            .with_state_changelog_topics(sorted_topics(&subtopology.changelogs))
     });
     Topology::default()
         .with_epoch(topology.epoch)
         .with_subtopologies(Some(subtopologies.collect()))
+}
+
+fn describe_internal_topic(topic: &InternalTopic, configured: Option<&ConfiguredTopology>) -> TopicInfo {
+    let decided_count = configured.and_then(|configured| configured.partition_counts.get(&topic.name));
+    let mut configs: Vec<KeyValue> = topic
+        .configs
+        .iter()
+        .map(|(key, value)| key_value(key, value))
+        .collect();
+    // Kafka keeps the configs of a topic with a decided count in a hash map, and shows them in its order.
+    if decided_count.is_some() {
+        sort_as_java_hash_map(&mut configs, |config| config.key.as_str());
+    }
+    TopicInfo::default()
+        .with_name(TopicName(topic.name.clone()))
+        .with_partitions(decided_count.copied().unwrap_or(topic.partitions))
+        .with_replication_factor(topic.replication_factor)
+        .with_topic_configs(configs)
 }
 
 fn describe_member(group: &StreamsGroup, member: &StreamsMember, reported: ReportedOffsets) -> Member {

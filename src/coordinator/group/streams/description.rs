@@ -24,6 +24,7 @@ pub const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;
 const FIRST_BACKOFF_MS: i64 = 30_000;
 const BACKOFF_MAX_MS: i64 = 3_600_000;
 
+/// The types of the nodes of a description.
 const SOURCE: i8 = 1;
 const PROCESSOR: i8 = 2;
 const SINK: i8 = 3;
@@ -31,50 +32,53 @@ const SINK: i8 = 3;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DescriptionMemory {
     pub stored: Option<TopologyDescription>,
+    /// When a member was last asked. No other is asked for `backoff_ms` after that.
     asked_ms: i64,
     backoff_ms: i64,
 }
 
 impl DescriptionMemory {
-    /// True if the sender of this heartbeat is to push the description.
+    /// True if the sender of this heartbeat is to push the description. If so, this starts the next backoff.
     pub fn should_ask(&mut self, now_ms: i64) -> bool {
-        if self.stored.is_some() || (self.asked_ms..self.asked_ms + self.backoff_ms).contains(&now_ms) {
+        if self.stored.is_some() {
             return false;
         }
-        (self.asked_ms, self.backoff_ms) = (
-            now_ms,
-            (2 * self.backoff_ms).clamp(FIRST_BACKOFF_MS, BACKOFF_MAX_MS),
-        );
+        let backoff = self.asked_ms..self.asked_ms + self.backoff_ms;
+        if backoff.contains(&now_ms) {
+            return false;
+        }
+        self.asked_ms = now_ms;
+        self.backoff_ms = (2 * self.backoff_ms).clamp(FIRST_BACKOFF_MS, BACKOFF_MAX_MS);
         true
     }
 }
 
 impl GroupShard {
-    /// The outer error writes nothing. The inner one refuses a description that is too large: the group's
-    /// record then has its topology epoch, and no member is asked again in that epoch.
+    /// An outer error means that nothing is written. An inner error refuses a description that is too large.
+    /// That refusal is written with its topology epoch, so that no member is asked again in that epoch.
     pub fn update_topology_description(
         &self,
         request: &StreamsGroupTopologyDescriptionUpdateRequest,
     ) -> Result<GroupOutcome<Result<(), ApiError>>, ApiError> {
         let group: &StreamsGroup = self.known_group(&request.group_id)?;
         group.known_member(&request.member_id)?;
-        let (pushed, current) = (
-            request.topology_epoch,
-            group.topology().map_or(-1, |topology| topology.epoch),
-        );
+        let pushed = request.topology_epoch;
+        let current = group.topology().map_or(-1, |topology| topology.epoch);
         if pushed != current {
             let message = format!(
                 "Topology epoch {pushed} does not match the group's current topology epoch {current}."
             );
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
+        // `details` are the fields of the group's record beside its epoch and its metadata hash.
         let mut details = group.details().clone();
-        let result = if request
+        // The 0 is the version of the request.
+        let fits = request
             .compute_size(0)
-            .is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX)
-        {
-            group.memory.borrow_mut().description.stored =
-                Some(description_of(&request.topology_description)?);
+            .is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX);
+        let result = if fits {
+            let description = description_of(&request.topology_description)?;
+            group.memory.borrow_mut().description.stored = Some(description);
             details.stored_description_epoch = pushed;
             Ok(())
         } else {
@@ -85,15 +89,12 @@ impl GroupShard {
                 message,
             ))
         };
-        let record = (details != *group.details()).then(|| {
-            records::group_epoch(
-                group.group_id(),
-                group.group_epoch(),
-                group.metadata_hash(),
-                &details,
-            )
-        });
-        Ok(GroupOutcome::with_records(Vec::from_iter(record), result))
+        let mut written = Vec::new();
+        if details != *group.details() {
+            let (epoch, hash) = (group.group_epoch(), group.metadata_hash());
+            written.push(records::group_epoch(group.group_id(), epoch, hash, &details));
+        }
+        Ok(GroupOutcome::with_records(written, result))
     }
 }
 

@@ -35,6 +35,7 @@ pub struct EpochDetails {
 #[derive(Debug, Clone, PartialEq)]
 pub enum StreamsChange {
     Membership(MembershipChange<StreamsMember>),
+    /// The record of the group epoch: a `MembershipChange::Epoch`, and the record's further fields.
     Epoch(MembershipChange<StreamsMember>, EpochDetails),
     Topology(Option<Arc<StreamsTopology>>),
 }
@@ -71,12 +72,14 @@ struct TaskHolder {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct StreamsGroup {
+    /// The members, their targets and the group's epochs. `Deref` makes its methods those of the group.
     membership: Membership<StreamsMember>,
     details: EpochDetails,
     topology: Option<Arc<StreamsTopology>>,
     /// The members that hold each task. This follows from the members alone, whatever the order of their
     /// records. While a compacted log is replayed, a task can have two active holders for a while.
     holders: HashMap<TaskId, Vec<TaskHolder>>,
+    /// This is a `RefCell` so that operations, which only read the group, can change it.
     pub(super) memory: RefCell<GroupMemory>,
 }
 
@@ -116,14 +119,15 @@ impl StreamsGroup {
     /// A group with members is not ready until the topics fit its topology.
     pub fn state(&self) -> &'static str {
         let epoch = self.topology.as_ref().map(|topology| topology.epoch);
-        match self.is_empty() || epoch == Some(self.details.validated_topology_epoch) {
+        let do_topics_fit = epoch == Some(self.details.validated_topology_epoch);
+        match self.is_empty() || do_topics_fit {
             true => self.membership.state(),
             false => "NotReady",
         }
     }
 
-    /// True if another member's hold keeps this one from the task: a task is active once in the group, and
-    /// present once in a process.
+    /// True if this member cannot have the task yet, because another member holds it. A task may be active at
+    /// only one member of the group, and in any role at only one member of a process.
     pub(super) fn is_blocked(
         &self,
         (role, task): &Task,
@@ -161,8 +165,18 @@ impl StreamsGroup {
     /// Keeps `holders` and the memory in step with a member that is about to be replaced, or with `None`
     /// removed.
     fn on_member_change(&mut self, member_id: &StrBytes, member: Option<&StreamsMember>) {
-        let previous = self.membership.member(member_id);
-        for (_, task) in previous.iter().flat_map(|previous| previous.held_tasks()) {
+        self.remove_holder(member_id);
+        match member {
+            Some(member) => self.add_holder(member_id, member),
+            None => self.forget_member(member_id),
+        }
+    }
+
+    fn remove_holder(&mut self, member_id: &StrBytes) {
+        let Some(member) = self.membership.member(member_id) else {
+            return;
+        };
+        for (_, task) in member.held_tasks() {
             if let Some(holders) = self.holders.get_mut(task) {
                 holders.retain(|holder| holder.member_id != *member_id);
                 if holders.is_empty() {
@@ -170,18 +184,9 @@ impl StreamsGroup {
                 }
             }
         }
-        let Some(member) = member else {
-            let memory = self.memory.get_mut();
-            memory.reported.remove(member_id);
-            // The membership still has the member that leaves.
-            let becomes_empty = self.membership.len() == usize::from(previous.is_some());
-            if becomes_empty {
-                memory.shutdown_requester = None;
-                memory.reported.shrink_to_fit();
-                self.holders.shrink_to_fit();
-            }
-            return;
-        };
+    }
+
+    fn add_holder(&mut self, member_id: &StrBytes, member: &StreamsMember) {
         for (role, task) in member.held_tasks() {
             let holders = self.holders.entry(task.clone()).or_default();
             holders.push(TaskHolder {
@@ -191,6 +196,18 @@ impl StreamsGroup {
             });
             // The list must not depend on the order of the records.
             holders.stable_sort();
+        }
+    }
+
+    /// Clears the memory of a member that is about to be removed from `membership`.
+    fn forget_member(&mut self, member_id: &StrBytes) {
+        let memory = self.memory.get_mut();
+        memory.reported.remove(member_id);
+        let becomes_empty = self.membership.members().keys().all(|id| id == member_id);
+        if becomes_empty {
+            memory.shutdown_requester = None;
+            memory.reported.shrink_to_fit();
+            self.holders.shrink_to_fit();
         }
     }
 }

@@ -41,6 +41,11 @@ use crate::protocol::messages::StreamsGroupHeartbeatRequest;
 use crate::protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
+/// The rebalance timeout of a request that leaves the field out.
+const TIMEOUT_LEFT_OUT: i32 = -1;
+/// Stands for the validated topology epoch while the topics do not fit the topology.
+const NOT_VALIDATED: i32 = -1;
+
 /// The sender of a heartbeat.
 #[derive(Debug, Clone)]
 pub struct StreamsClient {
@@ -74,14 +79,16 @@ impl GroupShard {
         let group_id = &request.group_id.0;
         // A negative epoch means that the member leaves.
         if request.member_epoch < JOIN_GROUP_MEMBER_EPOCH {
-            return Ok(leave(self.known_group(group_id)?, request)?.map(HeartbeatResult::of));
+            let outcome = leave(self.known_group(group_id)?, request)?;
+            return Ok(outcome.map(HeartbeatResult::of));
         }
         let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
+        // A group that this heartbeat creates is kept in `created` until the heartbeat has succeeded.
         let (mut created, mut tombstones_of_classic) = (None, Vec::new());
         let group: &StreamsGroup = match self.groups.get(group_id) {
             Some(Group::Streams(group)) => group,
             None if is_joining => created.insert(StreamsGroup::new(owned(group_id))),
-            // The new group keeps the offsets of an empty classic group.
+            // The new group replaces an empty classic group. These tombstones leave its offsets in place.
             Some(classic @ Group::Classic(_)) if is_joining && classic.is_unused() => {
                 tombstones_of_classic = classic.tombstones();
                 created.insert(StreamsGroup::new(owned(group_id)))
@@ -122,40 +129,29 @@ fn invalid_request(message: impl Into<String>) -> ApiError {
 impl StreamsOperation<'_> {
     fn heartbeat(&mut self) -> Result<HeartbeatResult, ApiError> {
         let (group, request) = (self.group, self.request);
-        // The service has checked that a request has all three lists of tasks or none.
-        let owned_tasks = request.active_tasks.as_ref().map(|_| {
-            let tasks = self.owned_task_ids();
-            Tasks::from_iter(
-                tasks.flat_map(|(role, ids)| tasks_of(role, &ids.subtopology_id, &ids.partitions)),
-            )
-        });
+        let owned_tasks = self.owned_tasks();
         let member = self.find_member(owned_tasks.as_ref())?;
         let updated = self.updated_member(&member)?;
-        let mut is_member_changed = updated != member;
+        let is_member_changed = updated != member;
         if is_member_changed {
             self.records
                 .push(records::member_metadata(group.group_id(), &updated));
-            // A static member that only restarts causes no new group epoch. That takes a change of its
-            // `placement`: its topology epoch, rack, tags or process.
-            is_member_changed = request.instance_id.is_none() || updated.placement() != member.placement();
         }
+        // A static member that only restarts causes no new group epoch. That takes a change of its
+        // `placement`: its topology epoch, rack, tags or process.
+        let is_dynamic = request.instance_id.is_none();
+        let must_raise_epoch = is_member_changed && (is_dynamic || updated.placement() != member.placement());
         let topology = self.find_topology()?;
         let configured = self.configure(&topology)?;
         self.check_owned_tasks(&configured)?;
         let reported = self.reported_offsets(&topology)?;
-        let group_epoch = self.next_group_epoch(is_member_changed, &topology, &configured);
+        let group_epoch = self.next_group_epoch(must_raise_epoch, &topology, &configured);
         let target = self.target_for(group_epoch, (&updated, &reported), &topology, &configured)?;
         let updated = self.reconcile(updated, target.epoch, &target.tasks, owned_tasks.as_ref())?;
         self.effects
             .push(group.session_deadline(&updated.member_id, self.settings.common));
         if request.task_offsets.is_some() || request.task_end_offsets.is_some() {
-            let all_reported = &mut group.memory.borrow_mut().reported;
-            if group.member(&updated.member_id).is_none() {
-                // An earlier join whose records were refused may have left its entry behind. Each new member
-                // clears such entries away.
-                all_reported.retain(|member_id, _| group.member(member_id).is_some());
-            }
-            all_reported.insert(updated.member_id.clone(), reported);
+            self.remember_offsets(&updated.member_id, reported);
         }
         let step = MemberStep {
             before: &member,
@@ -168,6 +164,16 @@ impl StreamsOperation<'_> {
         Ok(result)
     }
 
+    /// Returns `None` if the request lists no tasks, which means that they are unchanged.
+    fn owned_tasks(&self) -> Option<Tasks> {
+        // The service has checked that a request has all three lists of tasks or none.
+        self.request.active_tasks.as_ref()?;
+        let entries = self.owned_task_ids();
+        let tasks = entries.flat_map(|(role, ids)| tasks_of(role, &ids.subtopology_id, &ids.partitions));
+        Some(Tasks::from_iter(tasks))
+    }
+
+    /// The entries of the request's three lists of tasks, each with the role that its list stands for.
     fn owned_task_ids(&self) -> impl Iterator<Item = (TaskRole, &TaskIds)> {
         let lists = [
             &self.request.active_tasks,
@@ -192,10 +198,10 @@ impl StreamsOperation<'_> {
             let message = format!("The streams group has reached its maximum capacity of {max} members.");
             return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, message));
         }
-        let Some((existing, instance_id)) = instance_id
-            .and_then(|id| group.static_member(id))
-            .zip(instance_id)
-        else {
+        let Some(instance_id) = instance_id else {
+            return Ok(group.member_or_new(member_id));
+        };
+        let Some(existing) = group.static_member(instance_id) else {
             return Ok(group.member_or_new(member_id));
         };
         if existing.member_epoch != LEAVE_GROUP_STATIC_MEMBER_EPOCH {
@@ -206,13 +212,16 @@ impl StreamsOperation<'_> {
             );
             return Err(ApiError::new(ErrorCode::UnreleasedInstanceId, message));
         }
-        // The static member had left for a restart. Its place and its target move to the new member id.
-        let mut member = (**existing).clone();
-        (
-            member.member_id,
-            member.member_epoch,
-            member.previous_member_epoch,
-        ) = (owned(member_id), 0, 0);
+        Ok(self.replace_static_member(existing, member_id))
+    }
+
+    /// Moves the place and the target of a static member that has restarted to its new id, in epoch 0.
+    fn replace_static_member(&mut self, existing: &StreamsMember, member_id: &StrBytes) -> StreamsMember {
+        let mut member = existing.clone();
+        member.member_id = owned(member_id);
+        member.member_epoch = JOIN_GROUP_MEMBER_EPOCH;
+        member.previous_member_epoch = JOIN_GROUP_MEMBER_EPOCH;
+        let group = self.group;
         let group_id = group.group_id();
         self.records
             .extend(records::member_tombstones(group_id, &existing.member_id));
@@ -221,16 +230,22 @@ impl StreamsOperation<'_> {
             records::target(group_id, member_id, &group.target(&existing.member_id)),
             records::current_assignment(group_id, &member),
         ]);
-        Ok(member)
+        member
     }
 
     /// Fields that the request leaves out keep their values, except the endpoint of a joining member.
     fn updated_member(&self, member: &StreamsMember) -> Result<StreamsMember, ApiError> {
         let (mut updated, request) = (member.clone(), self.request);
-        updated.instance_id = request.instance_id.as_ref().map(owned).or(updated.instance_id);
-        updated.rack_id = request.rack_id.as_ref().map(owned).or(updated.rack_id);
-        updated.process_id = request.process_id.as_ref().map_or(updated.process_id, owned);
-        if request.rebalance_timeout_ms != -1 {
+        if let Some(instance_id) = &request.instance_id {
+            updated.instance_id = Some(owned(instance_id));
+        }
+        if let Some(rack_id) = &request.rack_id {
+            updated.rack_id = Some(owned(rack_id));
+        }
+        if let Some(process_id) = &request.process_id {
+            updated.process_id = owned(process_id);
+        }
+        if request.rebalance_timeout_ms != TIMEOUT_LEFT_OUT {
             updated.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
         if let Some(topology) = &request.topology {
@@ -243,7 +258,7 @@ impl StreamsOperation<'_> {
         if let Some(tags) = &request.client_tags {
             let by_key = BTreeMap::from_iter(tags.iter().map(|tag| (owned(&tag.key), owned(&tag.value))));
             if by_key.len() < tags.len() {
-                // Kafka throws an exception here.
+                // A key is given twice, at which Kafka throws an exception.
                 return Err(ErrorCode::UnknownServerError.into());
             }
             updated.client_tags = Arc::new(by_key);
@@ -253,17 +268,19 @@ impl StreamsOperation<'_> {
         Ok(updated)
     }
 
+    /// Returns the group's topology. If it has none yet, the one in the request is written.
     fn find_topology(&mut self) -> Result<Arc<StreamsTopology>, ApiError> {
         let stored = self.group.topology().cloned();
         let Some(value) = self.request.topology.as_ref().map(record_value_of) else {
+            // The service has checked that every join has a topology, so a group with members has one stored.
             return Ok(stored.ok_or(ErrorCode::UnknownServerError)?);
         };
         let sent = StreamsTopology::from_record(&value);
+        if sent.subtopologies.len() < value.subtopologies.len() {
+            // The id of a subtopology is given twice, at which Kafka throws an exception.
+            return Err(ErrorCode::UnknownServerError.into());
+        }
         match stored {
-            // Kafka throws an exception at an id that is given twice.
-            _ if sent.subtopologies.len() < value.subtopologies.len() => {
-                Err(ErrorCode::UnknownServerError.into())
-            }
             // A member with an older topology may join. Its response has the status STALE_TOPOLOGY.
             Some(stored) if stored.epoch > sent.epoch || *stored == sent => Ok(stored),
             Some(_) => Err(invalid_request("Topology updates are not supported yet.")),
@@ -281,13 +298,15 @@ impl StreamsOperation<'_> {
     fn configure(&mut self, topology: &StreamsTopology) -> Result<Arc<ConfiguredTopology>, ApiError> {
         let group = self.group;
         let known = group.memory.borrow().configured.clone();
-        if let Some(known) = known.clone().filter(|_| !group.has_metadata_expired(self.now_ms)) {
-            return Ok(known);
+        if let Some(known) = &known
+            && !group.has_metadata_expired(self.now_ms)
+        {
+            return Ok(known.clone());
         }
         let hash = self.hashes.group_hash(&topology.topics, self.image);
-        let configured = match known.filter(|known| known.metadata_hash == hash) {
-            Some(known) => known,
-            None => Arc::new(ConfiguredTopology::new(topology, self.image, hash)?),
+        let configured = match known {
+            Some(known) if known.metadata_hash == hash => known,
+            _ => Arc::new(ConfiguredTopology::new(topology, self.image, hash)?),
         };
         group.memory.borrow_mut().configured = Some(configured.clone());
         group.set_refreshed(self.now_ms, group.group_epoch());
@@ -296,7 +315,10 @@ impl StreamsOperation<'_> {
 
     /// Checks nothing while the topics do not fit the topology, because no task can be assigned then.
     fn check_owned_tasks(&self, configured: &ConfiguredTopology) -> Result<(), ApiError> {
-        for (_, ids) in self.owned_task_ids().filter(|_| configured.is_ready()) {
+        if !configured.is_ready() {
+            return Ok(());
+        }
+        for (_, ids) in self.owned_task_ids() {
             let id = &ids.subtopology_id;
             let Some(&count) = configured.task_counts.get(id) else {
                 return Err(invalid_request(format!(
@@ -312,7 +334,8 @@ impl StreamsOperation<'_> {
         Ok(())
     }
 
-    /// A list that the request leaves out stays as the member last sent it.
+    /// How far the sender has restored each task's state, and where the changelogs end. A list that the
+    /// request leaves out stays as the member last sent it.
     fn reported_offsets(&self, topology: &StreamsTopology) -> Result<ReportedOffsets, ApiError> {
         let memory = self.group.memory.borrow();
         let mut reported = memory
@@ -329,19 +352,36 @@ impl StreamsOperation<'_> {
         Ok(reported)
     }
 
+    fn remember_offsets(&self, member_id: &StrBytes, reported: ReportedOffsets) {
+        let group = self.group;
+        let mut memory = group.memory.borrow_mut();
+        if group.member(member_id).is_none() {
+            // An earlier join whose records were refused may have left its entry behind. Each new member
+            // clears such entries away.
+            memory.reported.retain(|id, _| group.member(id).is_some());
+        }
+        memory.reported.insert(member_id.clone(), reported);
+    }
+
+    /// Returns the group epoch after this heartbeat, and writes it if it is a new one.
     fn next_group_epoch(
         &mut self,
-        is_member_changed: bool,
+        must_raise_epoch: bool,
         topology: &StreamsTopology,
         configured: &ConfiguredTopology,
     ) -> i32 {
         let (group, hash) = (self.group, configured.metadata_hash);
         let details = EpochDetails {
-            validated_topology_epoch: if configured.is_ready() { topology.epoch } else { -1 },
+            validated_topology_epoch: if configured.is_ready() {
+                topology.epoch
+            } else {
+                NOT_VALIDATED
+            },
             assignment_configs: self.settings.assignment_configs(),
             ..*group.details()
         };
-        if !is_member_changed && hash == group.metadata_hash() && details == *group.details() {
+        let is_unchanged = hash == group.metadata_hash() && details == *group.details();
+        if is_unchanged && !must_raise_epoch {
             return group.group_epoch();
         }
         let epoch = group.group_epoch() + 1;
@@ -390,9 +430,12 @@ fn check_member_epoch(
     owned_tasks: Option<&Tasks>,
 ) -> Result<(), ApiError> {
     let current = member.member_epoch;
-    let owns_no_more =
-        || owned_tasks.is_some_and(|tasks| tasks.iter().all(|task| member.assigned.contains_key(task)));
-    if epoch == current || epoch < current && epoch == member.previous_member_epoch && owns_no_more() {
+    if epoch == current {
+        return Ok(());
+    }
+    let is_previous_epoch = epoch < current && epoch == member.previous_member_epoch;
+    let are_all_assigned = |tasks: &Tasks| tasks.iter().all(|task| member.assigned.contains_key(task));
+    if is_previous_epoch && owned_tasks.is_some_and(are_all_assigned) {
         return Ok(());
     }
     let comparison = if epoch > current { "greater" } else { "smaller" };
@@ -403,18 +446,21 @@ fn check_member_epoch(
     Err(ApiError::new(ErrorCode::FencedMemberEpoch, message))
 }
 
-/// These stay in memory, so only those of the topology's subtopologies are kept, up to a bound.
+/// Reported offsets stay in memory. So only the first `TASKS_MAX` are read, and only those of the topology's
+/// subtopologies are kept.
 fn task_offsets(reported: &[TaskOffset], topology: &StreamsTopology) -> Result<TaskOffsets, ApiError> {
     let (mut seen, mut offsets) = (BTreeSet::new(), TaskOffsets::new());
     for entry in reported.iter().take(TASKS_MAX) {
         let (id, partition) = (&entry.subtopology_id, entry.partition);
-        if !seen.insert((id, partition)) {
+        let is_new = seen.insert((id, partition));
+        if !is_new {
             return Err(invalid_request(format!(
                 "Task offsets contain a duplicate entry for subtopology {id} and partition {partition}."
             )));
         }
-        if let Some((id, _)) = topology.subtopologies.get_key_value(id) {
-            let subtopology = id.clone();
+        // The topology's copy of the id is stored, because the request's would keep the request alive.
+        if let Some((stored_id, _)) = topology.subtopologies.get_key_value(id) {
+            let subtopology = stored_id.clone();
             offsets.insert(
                 TaskId {
                     subtopology,

@@ -43,32 +43,35 @@ impl GroupKind for StreamsGroup {
         records::group_tombstones(self.group_id())
     }
 
-    /// An older epoch is good for the tasks that the member has held since then. A stricter rule would abort
-    /// transactions at each rebalance, and a laxer one would let a former owner commit.
+    /// A member may commit with an older epoch, but only for the tasks that it has held since that epoch. A
+    /// stricter rule would abort transactions at each rebalance, and a laxer one would let a former owner
+    /// commit. `Ok(None)` means that the sender may commit every partition.
     fn validate_commit(&self, committer: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
         let Some(member) = self.committing_member(committer)? else {
             return Ok(None);
         };
         if !committer.is_transactional && !committer.knows_member_epochs {
+            // A member must send its epoch, and OffsetCommit knows member epochs only from version 9.
             return Err(ErrorCode::UnsupportedVersion);
         }
         let epoch = committer.sender.epoch;
         if epoch == member.member_epoch {
             return Ok(None);
         }
-        // An epoch above the member's is refused here. For an older one, each partition is checked.
-        let topology = self.topology().filter(|_| epoch < member.member_epoch);
-        let (member, topology) = (
-            member.clone(),
-            topology.ok_or(ErrorCode::StaleMemberEpoch)?.clone(),
-        );
+        if epoch > member.member_epoch {
+            return Err(ErrorCode::StaleMemberEpoch);
+        }
+        // The epoch is an older one, so each partition is checked.
+        let topology = self.topology().ok_or(ErrorCode::StaleMemberEpoch)?.clone();
+        let member = member.clone();
         Ok(Some(Box::new(move |topic, _, partition| {
-            let subtopology = topology.reader_of(topic).cloned();
-            match subtopology.and_then(|subtopology| {
-                member.active_since(TaskId {
-                    subtopology,
-                    partition,
-                })
+            // The partition belongs to the task of the same number in the subtopology that reads the topic.
+            let Some(subtopology) = topology.reader_of(topic).cloned() else {
+                return Err(ErrorCode::StaleMemberEpoch);
+            };
+            match member.active_since(TaskId {
+                subtopology,
+                partition,
             }) {
                 Some(held_since) if held_since <= epoch => Ok(()),
                 _ => Err(ErrorCode::StaleMemberEpoch),

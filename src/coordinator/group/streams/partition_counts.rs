@@ -21,7 +21,10 @@ use crate::stable_sort::CollectByInsert;
 
 /// The target assignment of more tasks would not fit into a batch of the default size.
 pub const TASKS_MAX: usize = 250_000;
+/// A status names at most this many topics.
 const TOPICS_SHOWN: usize = 3;
+/// An internal topic with these `partitions` leaves its count to be decided. Any other has a *fixed* count.
+const UNDECIDED: i32 = 0;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ConfiguredTopology {
@@ -69,9 +72,11 @@ impl ConfiguredTopology {
     }
 }
 
+/// Why the topics do not fit the topology.
 enum Unfit {
     /// Other topics would help, so the members get a status and wait.
     Topics(StreamsStatus, String),
+    /// The topology itself is at fault, so the request fails.
     Topology(ApiError),
 }
 
@@ -94,8 +99,7 @@ type Counted<'a> = BTreeMap<&'a StrBytes, i32>;
 struct PartitionCounts<'a> {
     subtopologies: Vec<(&'a StrBytes, &'a Subtopology)>,
     image: &'a MetadataImage,
-    /// The counts of the internal topics so far. A topic with `partitions` 0 leaves its count to be decided,
-    /// and any other has a fixed count.
+    /// The counts of the internal topics so far, whether they are fixed or were decided here.
     decided: HashMap<&'a StrBytes, i32>,
 }
 
@@ -104,6 +108,7 @@ impl<'a> PartitionCounts<'a> {
         self.subtopologies.iter().map(|(_, subtopology)| *subtopology)
     }
 
+    /// The partition count of the topic in the cluster, if it exists.
     fn existing(&self, topic: &StrBytes) -> Option<i32> {
         Some(self.image.topics.by_name(topic)?.partitions.len() as i32)
     }
@@ -117,6 +122,36 @@ impl<'a> PartitionCounts<'a> {
     /// Takes the three steps of this file's header, and then compares the result with the topics that exist.
     fn configure(&mut self, topology: &StreamsTopology) -> Result<ConfiguredTopology, Unfit> {
         let groups = self.copartition_groups().ok_or_else(malformed)?;
+        self.check_source_topics_exist()?;
+        self.decide_repartition_topics();
+        self.check_repartition_topics_decided()?;
+        self.copartition(groups)?;
+        let task_counts = self.decide_tasks_and_changelogs()?;
+        let internal = self.checked_internal_topics(topology)?;
+        let partition_counts = internal
+            .iter()
+            .map(|topic| (topic.name.clone(), topic.partitions))
+            .collect();
+        let mut missing_topics = internal;
+        missing_topics.retain(|topic| self.existing(&topic.name).is_none());
+        let obstacle = if missing_topics.is_empty() {
+            None
+        } else {
+            let names = summary(missing_topics.iter().map(|topic| &topic.name));
+            let detail = format!("Internal topics are missing: {names}");
+            Some((StreamsStatus::MissingInternalTopics, detail))
+        };
+        Ok(ConfiguredTopology {
+            // The caller sets the hash.
+            metadata_hash: 0,
+            task_counts,
+            partition_counts,
+            missing_topics,
+            obstacle,
+        })
+    }
+
+    fn check_source_topics_exist(&self) -> Result<(), Unfit> {
         let sources = self.all().flat_map(|subtopology| &subtopology.source_topics);
         let missing: BTreeSet<_> = sources
             .filter(|topic| self.existing(topic).is_none())
@@ -125,47 +160,35 @@ impl<'a> PartitionCounts<'a> {
             let detail = format!("Source topics {} are missing.", summary(missing.into_iter()));
             return Err(Unfit::Topics(StreamsStatus::MissingSourceTopics, detail));
         }
-        self.decide_repartition_topics()?;
-        self.copartition(groups)?;
+        Ok(())
+    }
+
+    /// Step 3. Returns the number of tasks of each subtopology.
+    fn decide_tasks_and_changelogs(&mut self) -> Result<BTreeMap<StrBytes, i32>, Unfit> {
         let mut task_counts = BTreeMap::new();
         let mut changelogs = Vec::new();
         for &(id, subtopology) in &self.subtopologies {
-            let tasks = subtopology.inputs().map(|topic| self.count(topic)).max();
-            let tasks =
-                tasks.ok_or_else(|| invalid(format!("No source topics found for subtopology {id}")))?;
+            let Some(tasks) = subtopology.inputs().map(|topic| self.count(topic)).max() else {
+                return Err(invalid(format!("No source topics found for subtopology {id}")));
+            };
             changelogs.extend(subtopology.changelogs.iter().map(|topic| (&topic.name, tasks)));
             task_counts.insert(id.clone(), tasks);
         }
         self.decided.extend(changelogs);
-        let tasks: usize = task_counts.values().map(|tasks| (*tasks).max(0) as usize).sum();
+        let tasks: usize = task_counts
+            .values()
+            .map(|tasks: &i32| (*tasks).max(0) as usize)
+            .sum();
         if tasks > TASKS_MAX {
             return Err(invalid(format!(
                 "The topology has {tasks} tasks, but at most {TASKS_MAX} are allowed."
             )));
         }
-        let mut internal = self.internal_topics(topology)?;
-        let partition_counts = internal
-            .iter()
-            .map(|topic| (topic.name.clone(), topic.partitions))
-            .collect();
-        internal.retain(|topic| self.existing(&topic.name).is_none());
-        let obstacle = (!internal.is_empty()).then(|| {
-            let names = summary(internal.iter().map(|topic| &topic.name));
-            (
-                StreamsStatus::MissingInternalTopics,
-                format!("Internal topics are missing: {names}"),
-            )
-        });
-        Ok(ConfiguredTopology {
-            metadata_hash: 0,
-            task_counts,
-            partition_counts,
-            missing_topics: internal,
-            obstacle,
-        })
+        Ok(task_counts)
     }
 
-    /// Returns the topics of each group by name, or `None` if an index is out of range.
+    /// A subtopology gives each copartition group as indexes into its source topics and into its repartition
+    /// sources. This returns the names of each group's topics, or `None` if an index is out of range.
     fn copartition_groups(&self) -> Option<Vec<BTreeSet<&'a StrBytes>>> {
         let mut groups = Vec::new();
         for subtopology in self.all() {
@@ -185,14 +208,16 @@ impl<'a> PartitionCounts<'a> {
         Some(groups)
     }
 
-    /// Kafka goes over all subtopologies in rounds, and one decides its sinks as soon as any of its inputs is
-    /// known. The queue gives the same order without the visits that decide nothing.
-    fn decide_repartition_topics(&mut self) -> Result<(), Unfit> {
+    /// Step 1. Kafka goes over all subtopologies in rounds, and a subtopology decides its sinks as soon as
+    /// the count of any of its inputs is known. The queue gives the same order without the visits that decide
+    /// nothing.
+    fn decide_repartition_topics(&mut self) {
+        // For each repartition topic, the indexes of the subtopologies that read it.
         let mut readers: HashMap<&StrBytes, Vec<usize>> = HashMap::new();
         for (index, &(_, subtopology)) in self.subtopologies.iter().enumerate() {
             for topic in &subtopology.repartition_sources {
                 readers.entry(&topic.name).or_default().push(index);
-                if topic.partitions != 0 {
+                if topic.partitions != UNDECIDED {
                     self.decided.insert(&topic.name, topic.partitions);
                 }
             }
@@ -207,27 +232,30 @@ impl<'a> PartitionCounts<'a> {
             if is_done[index] {
                 continue;
             }
-            let subtopology = self.subtopologies[index].1;
-            let sources = subtopology
-                .source_topics
-                .iter()
-                .filter_map(|topic| self.existing(topic));
-            let internal = subtopology.repartition_sources.iter();
-            let internal = internal.filter_map(|topic| self.decided.get(&topic.name).copied());
-            let Some(count) = sources.chain(internal).max() else {
+            let (_, subtopology) = self.subtopologies[index];
+            let Some(count) = self.largest_known_input(subtopology) else {
                 continue;
             };
             is_done[index] = true;
             for sink in &subtopology.repartition_sinks {
                 self.decided.entry(sink).or_insert(count);
-                let readers = readers.remove(sink).unwrap_or_default();
-                queue.extend(
-                    readers
-                        .into_iter()
-                        .map(|reader| (round + usize::from(reader < index), reader)),
-                );
+                for reader in readers.remove(sink).unwrap_or_default() {
+                    let reader_round = if reader < index { round + 1 } else { round };
+                    queue.insert((reader_round, reader));
+                }
             }
         }
+    }
+
+    fn largest_known_input(&self, subtopology: &Subtopology) -> Option<i32> {
+        let sources = subtopology.source_topics.iter();
+        let sources = sources.filter_map(|topic| self.existing(topic));
+        let repartitioned = subtopology.repartition_sources.iter();
+        let repartitioned = repartitioned.filter_map(|topic| self.decided.get(&topic.name).copied());
+        sources.chain(repartitioned).max()
+    }
+
+    fn check_repartition_topics_decided(&self) -> Result<(), Unfit> {
         let failed = "Failed to compute number of partitions for all repartition topics";
         let mut sinks = self.all().flat_map(|subtopology| &subtopology.repartition_sinks);
         if sinks.any(|topic| !self.decided.contains_key(topic)) {
@@ -235,7 +263,10 @@ impl<'a> PartitionCounts<'a> {
                 "{failed}. There may be loops in the topology that cannot be resolved."
             )));
         }
-        if readers.keys().any(|topic| !self.decided.contains_key(*topic)) {
+        let mut sources = self
+            .all()
+            .flat_map(|subtopology| &subtopology.repartition_sources);
+        if sources.any(|topic| !self.decided.contains_key(&topic.name)) {
             return Err(invalid(format!(
                 "{failed}, because a repartition source topic is never used as a sink topic."
             )));
@@ -243,15 +274,15 @@ impl<'a> PartitionCounts<'a> {
         Ok(())
     }
 
-    /// Gives the repartition topics of each group one count: that of the group's source topics, or else that
-    /// of the fixed topics, or else the largest among them.
+    /// Step 2. Gives the repartition (`internal`) topics of each group one count: that of the group's source
+    /// (`external`) topics, or else that of the fixed topics, or else the largest count that one of them has.
     fn copartition(&mut self, groups: Vec<BTreeSet<&'a StrBytes>>) -> Result<(), Unfit> {
         let topics = || {
             self.all()
                 .flat_map(|subtopology| &subtopology.repartition_sources)
         };
         let repartitioned: HashSet<&StrBytes> = topics().map(|topic| &topic.name).collect();
-        let fixed = topics().filter(|topic| topic.partitions != 0);
+        let fixed = topics().filter(|topic| topic.partitions != UNDECIDED);
         let fixed: Counted = fixed
             .map(|topic| (&topic.name, self.count(&topic.name)))
             .collect();
@@ -264,6 +295,7 @@ impl<'a> PartitionCounts<'a> {
                 common_count(&external).ok_or_else(|| unequal(&external))?
             } else if !fixed.is_empty() {
                 // As in Kafka these are the fixed topics of the whole topology, not only those of this group.
+                // If their counts differ, the status lists the topics of this group all the same.
                 count_of_fixed.ok_or_else(|| unequal(&internal))?
             } else {
                 internal.values().copied().max().unwrap_or(0)
@@ -283,37 +315,28 @@ impl<'a> PartitionCounts<'a> {
         Ok(())
     }
 
-    /// Returns them with their decided counts. Those that exist must have these counts.
-    fn internal_topics(&self, topology: &StreamsTopology) -> Result<Vec<InternalTopic>, Unfit> {
-        let mut by_name = IndexMap::new();
+    /// Returns the internal topics with their decided counts. Fails if a topic is malformed, or exists with
+    /// another count.
+    fn checked_internal_topics(&self, topology: &StreamsTopology) -> Result<Vec<InternalTopic>, Unfit> {
+        let mut by_name: IndexMap<StrBytes, InternalTopic> = IndexMap::new();
         for subtopology in topology.subtopologies.values() {
-            let lists = [&subtopology.repartition_sources, &subtopology.changelogs];
-            let has_repeated_key =
-                |topic: &InternalTopic| has_repeats(topic.configs.iter().map(|(key, _)| key));
-            if lists
-                .iter()
-                .any(|list| has_repeats(list.iter().map(|topic| &topic.name)))
-                || subtopology.internal_topics().any(has_repeated_key)
-            {
+            if has_malformed_internal_topics(subtopology) {
                 return Err(malformed());
             }
             for topic in subtopology.internal_topics() {
-                if topic.partitions < 0 {
-                    return Err(malformed());
-                }
                 let mut topic = topic.clone();
-                if topic.partitions == 0 {
-                    topic.partitions = self.decided.get(&topic.name).copied().unwrap_or(0);
+                if topic.partitions == UNDECIDED {
+                    topic.partitions = self.decided.get(&topic.name).copied().unwrap_or(UNDECIDED);
                 }
                 by_name.insert(topic.name.clone(), topic);
             }
         }
+        // If several topics have the wrong count, this order decides which one the status names.
         let mut names: Vec<&StrBytes> = topology.topics.keys().collect();
         sort_as_java_hash_map(&mut names, |name| name.as_str());
         for topic in names.into_iter().filter_map(|name| by_name.get(name)) {
-            if let Some(found) = self
-                .existing(&topic.name)
-                .filter(|found| *found != topic.partitions)
+            if let Some(found) = self.existing(&topic.name)
+                && found != topic.partitions
             {
                 return Err(mispartitioned(format!(
                     "Existing topic {} has different number of partitions: expected {}, found {found}",
@@ -327,11 +350,22 @@ impl<'a> PartitionCounts<'a> {
     }
 }
 
+/// True if a list has a topic twice, or a topic has a config twice or a negative partition count.
+fn has_malformed_internal_topics(subtopology: &Subtopology) -> bool {
+    let repeats_topic = |list: &[InternalTopic]| has_repeats(list.iter().map(|topic| &topic.name));
+    let is_malformed =
+        |topic: &InternalTopic| topic.partitions < 0 || has_repeats(topic.configs.iter().map(|(key, _)| key));
+    repeats_topic(&subtopology.repartition_sources)
+        || repeats_topic(&subtopology.changelogs)
+        || subtopology.internal_topics().any(is_malformed)
+}
+
 fn has_repeats<'a>(mut names: impl Iterator<Item = &'a StrBytes>) -> bool {
     let mut seen = HashSet::new();
     names.any(|name| !seen.insert(name))
 }
 
+/// The count that all the topics have, or `None` if they differ or there are none.
 fn common_count(topics: &Counted) -> Option<i32> {
     let first = topics.values().next().copied();
     first.filter(|first| topics.values().all(|count| count == first))

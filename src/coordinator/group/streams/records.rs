@@ -1,4 +1,8 @@
 //! Writes and reads the records of streams groups, as Kafka 4.4 does. Pure.
+//!
+//! A member's *target* is the tasks that the assignor has chosen for it. It *holds* those that it is assigned
+//! now or has yet to revoke. Records have a list of tasks for each role, in the order of `TaskRole::ALL`:
+//! active, standby and warm-up. `by_subtopology` makes such a list, with one entry for each subtopology.
 
 use std::sync::Arc;
 
@@ -143,9 +147,11 @@ fn held_task_ids(tasks: &TaskEpochs) -> [Vec<HeldTaskIds>; 3] {
             ..Default::default()
         })
     });
-    // The map is sorted by role first, so its values begin with the active tasks, in the order of `lists[0]`.
+    // The map is sorted by role first, so its values begin with the epochs of the active tasks, in the order
+    // of their list. Each entry of that list takes as many epochs as it has tasks.
+    let [active_list, _, _] = &mut lists;
     let mut epochs = tasks.values().copied();
-    for active in &mut lists[0] {
+    for active in active_list {
         active.assignment_epochs = Some(epochs.by_ref().take(active.partitions.len()).collect());
     }
     lists
@@ -153,13 +159,23 @@ fn held_task_ids(tasks: &TaskEpochs) -> [Vec<HeldTaskIds>; 3] {
 
 /// Kafka requires this order when it replays the tombstones.
 pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
-    let ids = || (group_id.clone(), member_id.clone());
-    let keys: [fn((StrBytes, StrBytes)) -> GroupRecordKey; 3] = [
-        |(group_id, member_id)| StreamsGroupCurrentMemberAssignmentKey { group_id, member_id }.into(),
-        |(group_id, member_id)| StreamsGroupTargetAssignmentMemberKey { group_id, member_id }.into(),
-        |(group_id, member_id)| StreamsGroupMemberMetadataKey { group_id, member_id }.into(),
-    ];
-    keys.map(|key| GroupRecord::tombstone(key(ids())))
+    let assignment_key = StreamsGroupCurrentMemberAssignmentKey {
+        group_id: group_id.clone(),
+        member_id: member_id.clone(),
+    };
+    let target_key = StreamsGroupTargetAssignmentMemberKey {
+        group_id: group_id.clone(),
+        member_id: member_id.clone(),
+    };
+    let metadata_key = StreamsGroupMemberMetadataKey {
+        group_id: group_id.clone(),
+        member_id: member_id.clone(),
+    };
+    [
+        GroupRecord::tombstone(assignment_key),
+        GroupRecord::tombstone(target_key),
+        GroupRecord::tombstone(metadata_key),
+    ]
 }
 
 /// Deletes a group without members.
@@ -172,42 +188,47 @@ pub fn group_tombstones(group_id: &StrBytes) -> Vec<GroupRecord> {
     ]
 }
 
-/// Translates a record into the change that it makes to `group`, if it makes one.
+/// Translates a record into the change that it makes to `group`, if it makes one. A tombstone has no `value`.
 pub fn change_of(
     group: &StreamsGroup,
     key: &GroupRecordKey,
     value: Option<&GroupRecordValue>,
 ) -> Option<StreamsChange> {
-    type Key = GroupRecordKey;
-    type Value = GroupRecordValue;
-    let edit_member = |member_id, edit: &dyn Fn(&mut StreamsMember)| {
-        let mut member = group.member_or_new(member_id);
-        edit(&mut member);
-        MembershipChange::Member(member.member_id.clone(), Some(Arc::new(member)))
-    };
-    Some(StreamsChange::Membership(match (key, value) {
-        (_, Some(Value::StreamsGroupMetadata(value))) => return Some(epoch_change(value)),
+    use {GroupRecordKey as Key, GroupRecordValue as Value};
+    match (key, value) {
+        (_, Some(Value::StreamsGroupMetadata(value))) => Some(epoch_change(value)),
         (_, Some(Value::StreamsGroupTopology(value))) => {
-            return Some(StreamsChange::Topology(Some(Arc::new(
-                StreamsTopology::from_record(value),
-            ))));
+            let topology = Arc::new(StreamsTopology::from_record(value));
+            Some(StreamsChange::Topology(Some(topology)))
         }
-        (Key::StreamsGroupTopology(_), None) => return Some(StreamsChange::Topology(None)),
+        (Key::StreamsGroupTopology(_), None) => Some(StreamsChange::Topology(None)),
+        _ => membership_change(group, key, value).map(StreamsChange::Membership),
+    }
+}
+
+/// The change that a record of a member or of a target makes.
+fn membership_change(
+    group: &StreamsGroup,
+    key: &GroupRecordKey,
+    value: Option<&GroupRecordValue>,
+) -> Option<MembershipChange<StreamsMember>> {
+    use {GroupRecordKey as Key, GroupRecordValue as Value};
+    let change = match (key, value) {
         (_, Some(Value::StreamsGroupTargetAssignmentMetadata(value))) => {
             MembershipChange::TargetMetadata(value.assignment_epoch, value.assignment_timestamp)
         }
         // A group without a target has the assignment epoch -1 and no timestamp.
         (Key::StreamsGroupTargetAssignmentMetadata(_), None) => MembershipChange::TargetMetadata(-1, 0),
         (Key::StreamsGroupMemberMetadata(key), Some(Value::StreamsGroupMemberMetadata(value))) => {
-            edit_member(&key.member_id, &|member| read_metadata(member, value))
+            edited_member(group, &key.member_id, |member| read_metadata(member, value))
         }
         (Key::StreamsGroupMemberMetadata(key), None) => MembershipChange::Member(owned(&key.member_id), None),
         (
             Key::StreamsGroupCurrentMemberAssignment(key),
             Some(Value::StreamsGroupCurrentMemberAssignment(value)),
-        ) => edit_member(&key.member_id, &|member| read_assignment(member, value)),
+        ) => edited_member(group, &key.member_id, |member| read_assignment(member, value)),
         (Key::StreamsGroupCurrentMemberAssignment(key), None) if group.member(&key.member_id).is_some() => {
-            edit_member(&key.member_id, &forget_assignment)
+            edited_member(group, &key.member_id, forget_assignment)
         }
         (
             Key::StreamsGroupTargetAssignmentMember(key),
@@ -217,7 +238,19 @@ pub fn change_of(
             MembershipChange::Target(owned(&key.member_id), None)
         }
         _ => return None,
-    }))
+    };
+    Some(change)
+}
+
+/// The change that replaces a member, which may be new, by an edited copy.
+fn edited_member(
+    group: &StreamsGroup,
+    member_id: &StrBytes,
+    edit: impl FnOnce(&mut StreamsMember),
+) -> MembershipChange<StreamsMember> {
+    let mut member = group.member_or_new(member_id);
+    edit(&mut member);
+    MembershipChange::Member(member.member_id.clone(), Some(Arc::new(member)))
 }
 
 fn epoch_change(value: &StreamsGroupMetadataValue) -> StreamsChange {
@@ -275,7 +308,8 @@ fn read_assignment(member: &mut StreamsMember, value: &StreamsGroupCurrentMember
     member.pending_revocation = Arc::new(read_held_tasks(pending, value.member_epoch));
 }
 
-/// Records of early releases have no epoch for each task, so the member epoch stands in.
+/// An active task has the epoch in which its member got it, and any other task has 0. Records of early
+/// releases have no epoch for each task, so the member epoch stands in.
 fn read_held_tasks(lists: [&Vec<HeldTaskIds>; 3], member_epoch: i32) -> TaskEpochs {
     let mut held = TaskEpochs::new();
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {

@@ -1,5 +1,9 @@
 //! The response to the heartbeat of a member that joins or stays: its tasks, the group's statuses and the
 //! endpoints for interactive queries. Pure.
+//!
+//! The group's `memory` is the part of it that is not in the log, and is changed here at once. `configured`
+//! is the topology fitted to the cluster's topics. Its `obstacle` is a problem with those topics that keeps
+//! all tasks unassigned.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +54,8 @@ impl HeartbeatResult {
         }
     }
 
-    /// Tells the member why the missing topics are not coming. It then has no reason to hurry.
+    /// Tells the member why the missing topics are not coming. It then has no reason to hurry, and gets the
+    /// usual heartbeat interval.
     pub fn explain_missing_topics(&mut self, reason: &str) {
         let mut statuses = self.response.status.iter_mut().flatten();
         if let Some(status) =
@@ -69,10 +74,19 @@ pub struct MemberStep<'a> {
     pub after: &'a StreamsMember,
     /// The tasks that the sender says it runs. A client reports them again after each failure.
     pub owned: Option<&'a Tasks>,
+    /// Set while the group's next target assignment is held back.
     pub delay: Option<AssignmentDelay>,
 }
 
+impl MemberStep<'_> {
+    fn changes_tasks(self) -> bool {
+        self.after.assigned != self.before.assigned
+    }
+}
+
 impl StreamsOperation<'_> {
+    /// Builds the response, and notes three things in the group's `memory`: a request for a shutdown, a new
+    /// endpoint epoch, and that the member was asked for the description of its topology.
     pub fn respond(
         &self,
         step: MemberStep,
@@ -80,6 +94,10 @@ impl StreamsOperation<'_> {
         configured: &ConfiguredTopology,
     ) -> HeartbeatResult {
         let (member, settings) = (step.after, &self.settings);
+        if self.request.shutdown_application {
+            let mut memory = self.group.memory.borrow_mut();
+            memory.shutdown_requester.get_or_insert(member.member_id.clone());
+        }
         let mut response = StreamsGroupHeartbeatResponse::default()
             .with_member_id(member.member_id.clone())
             .with_member_epoch(member.member_epoch)
@@ -87,46 +105,23 @@ impl StreamsOperation<'_> {
             .with_task_offset_interval_ms(settings.task_offset_interval_ms as i32)
             .with_acceptable_recovery_lag(settings.acceptable_recovery_lag)
             .with_status(Some(self.statuses(step, topology, configured)));
-        let has_other_tasks = member.assigned != step.before.assigned;
-        // A member that has missed a response gets its tasks again. Kafka sends none, so nobody runs them.
-        let lacks_a_task = |owned: &Tasks| member.assigned.keys().any(|task| !owned.contains(task));
-        let has_missed_a_response = step.owned.is_some_and(lacks_a_task);
-        if has_other_tasks || has_missed_a_response || self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
+        if self.must_send_tasks(step) {
             let entry = |id, partitions| {
                 TaskIds::default()
                     .with_subtopology_id(id)
                     .with_partitions(partitions)
             };
-            [
-                response.active_tasks,
-                response.standby_tasks,
-                response.warmup_tasks,
-            ] = TaskRole::ALL.map(|role| Some(by_subtopology(member.assigned.keys(), role, entry)));
+            let tasks_in = |role| Some(by_subtopology(member.assigned.keys(), role, entry));
+            response.active_tasks = tasks_in(TaskRole::Active);
+            response.standby_tasks = tasks_in(TaskRole::Standby);
+            response.warmup_tasks = tasks_in(TaskRole::Warmup);
         }
-        // `memory` is the part of the group that is not in the log.
-        let mut memory = self.group.memory.borrow_mut();
-        // The endpoint epoch rises when queries must go elsewhere. A member with another epoch gets all
-        // endpoints.
-        let has_moved = member.user_endpoint != step.before.user_endpoint
-            || has_other_tasks && member.user_endpoint.is_some();
-        let endpoint_epoch = memory.endpoint_epoch.wrapping_add(i32::from(has_moved));
-        if endpoint_epoch != self.request.endpoint_information_epoch {
-            let members = self.group.members_with(member);
-            let endpoints = members.filter_map(|(member, _)| self.endpoint_of(member, topology));
-            response.partitions_by_user_endpoint = Some(endpoints.collect());
+        self.update_endpoints(&mut response, step, topology);
+        if self.may_push_description(member, topology) {
+            // If this asks the member, it also starts a backoff in which no other is asked.
+            let mut memory = self.group.memory.borrow_mut();
+            response.topology_description_required = memory.description.should_ask(self.now_ms);
         }
-        // As in Kafka, the heartbeat that creates a group leaves it in endpoint epoch 0.
-        if self.group.topology().is_some() {
-            memory.endpoint_epoch = endpoint_epoch;
-        }
-        response.endpoint_information_epoch = memory.endpoint_epoch;
-        // Only a member that runs the group's topology is asked, and not for a description that was refused
-        // for good. `should_ask` comes last, because it starts a backoff.
-        response.topology_description_required = self.config.stores_descriptions
-            && self.client.api_version >= 1
-            && member.topology_epoch == topology.epoch
-            && topology.epoch > self.group.details().failed_description_epoch
-            && memory.description.should_ask(self.now_ms);
         HeartbeatResult {
             response,
             missing_topics: configured.missing_topics.iter().map(creatable).collect(),
@@ -135,25 +130,77 @@ impl StreamsOperation<'_> {
         }
     }
 
-    /// The result is kept between `PENDING_INTERVAL_MS` and the group's interval, so a `wait_ms` of 0 means
-    /// the first and `i64::MAX` the second. An `obstacle` is a problem with the topics that keeps tasks
-    /// unassigned.
-    fn next_interval_ms(&self, step: MemberStep, configured: &ConfiguredTopology) -> i64 {
-        let wait_ms = match (&configured.obstacle, step.delay) {
-            // Only an operator can help. Kafka Streams gives up on a source topic after two intervals.
-            (Some((status, _)), _) if *status != StreamsStatus::MissingInternalTopics => i64::MAX,
-            _ if step.after.state == StreamsMemberState::UnreleasedTasks => 0,
-            (_, Some(delay)) => delay.until_ms.saturating_sub(self.now_ms),
-            // Internal topics are being created.
-            (Some(_), None) => 0,
-            (None, None) => i64::MAX,
-        };
-        wait_ms
-            .max(PENDING_INTERVAL_MS)
-            .min(self.settings.common.heartbeat_interval_ms)
+    fn must_send_tasks(&self, step: MemberStep) -> bool {
+        let assigned = &step.after.assigned;
+        let is_joining = self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
+        // A member that has missed a response gets its tasks again. Kafka sends none, so nobody runs them.
+        let lacks_a_task = |owned: &Tasks| assigned.keys().any(|task| !owned.contains(task));
+        let has_missed_a_response = step.owned.is_some_and(lacks_a_task);
+        is_joining || step.changes_tasks() || has_missed_a_response
     }
 
-    /// This also notes the sender's request to shut the application down.
+    /// Raises the group's endpoint epoch if queries must now go elsewhere. A member that has sent another
+    /// endpoint epoch gets all endpoints in its response.
+    fn update_endpoints(
+        &self,
+        response: &mut StreamsGroupHeartbeatResponse,
+        step: MemberStep,
+        topology: &StreamsTopology,
+    ) {
+        let mut memory = self.group.memory.borrow_mut();
+        let has_other_endpoint = step.after.user_endpoint != step.before.user_endpoint;
+        let serves_other_tasks = step.after.user_endpoint.is_some() && step.changes_tasks();
+        let mut endpoint_epoch = memory.endpoint_epoch;
+        if has_other_endpoint || serves_other_tasks {
+            endpoint_epoch = endpoint_epoch.wrapping_add(1);
+        }
+        if endpoint_epoch != self.request.endpoint_information_epoch {
+            let members = self.group.members_with(step.after);
+            let endpoints = members.filter_map(|(member, _)| self.endpoint_of(member, topology));
+            response.partitions_by_user_endpoint = Some(endpoints.collect());
+        }
+        // As in Kafka, the heartbeat that creates a group leaves it in endpoint epoch 0. Such a group has no
+        // topology yet.
+        if self.group.topology().is_some() {
+            memory.endpoint_epoch = endpoint_epoch;
+        }
+        response.endpoint_information_epoch = memory.endpoint_epoch;
+    }
+
+    /// True if the member could be asked for the description of its topology (KIP-1331).
+    fn may_push_description(&self, member: &StreamsMember, topology: &StreamsTopology) -> bool {
+        // Version 0 of the response has no field with which to ask.
+        let is_supported = self.config.stores_descriptions && self.client.api_version >= 1;
+        let runs_group_topology = member.topology_epoch == topology.epoch;
+        let was_refused = topology.epoch <= self.group.details().failed_description_epoch;
+        is_supported && runs_group_topology && !was_refused
+    }
+
+    /// The group's heartbeat interval, or less if the member can expect tasks sooner.
+    fn next_interval_ms(&self, step: MemberStep, configured: &ConfiguredTopology) -> i64 {
+        let usual_ms = self.settings.common.heartbeat_interval_ms;
+        let obstacle = configured.obstacle.as_ref().map(|(status, _)| *status);
+        let are_topics_being_created = obstacle == Some(StreamsStatus::MissingInternalTopics);
+        if obstacle.is_some() && !are_topics_being_created {
+            // Only an operator can help. A shorter interval would do harm, because Kafka Streams gives up on
+            // a missing source topic after two intervals.
+            return usual_ms;
+        }
+        let wanted_ms = if step.after.state == StreamsMemberState::UnreleasedTasks {
+            PENDING_INTERVAL_MS
+        } else if let Some(delay) = step.delay {
+            delay
+                .until_ms
+                .saturating_sub(self.now_ms)
+                .max(PENDING_INTERVAL_MS)
+        } else if are_topics_being_created {
+            PENDING_INTERVAL_MS
+        } else {
+            usual_ms
+        };
+        wanted_ms.min(usual_ms)
+    }
+
     fn statuses(
         &self,
         step: MemberStep,
@@ -173,11 +220,7 @@ impl StreamsOperation<'_> {
             statuses.push((StreamsStatus::AssignmentDelayed, detail));
         }
         statuses.extend(configured.obstacle.clone());
-        let requester = &mut self.group.memory.borrow_mut().shutdown_requester;
-        if self.request.shutdown_application {
-            requester.get_or_insert(member.member_id.clone());
-        }
-        if let Some(requester) = requester {
+        if let Some(requester) = &self.group.memory.borrow().shutdown_requester {
             let detail = format!(
                 "Streams group member {requester} encountered a fatal error and requested a shutdown for the \
                  entire application."
@@ -188,6 +231,7 @@ impl StreamsOperation<'_> {
         let missing: Vec<&str> = tags
             .filter(|tag| !member.client_tags.contains_key(tag.as_bytes()))
             .collect();
+        // As in Kafka, only a heartbeat of version 1 or later is told this status.
         if self.client.api_version >= 1 && !missing.is_empty() {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
@@ -204,45 +248,48 @@ impl StreamsOperation<'_> {
         statuses.into_iter().map(status).collect()
     }
 
-    /// The partitions that a member's tasks read. Its warm-up tasks count as standbys.
+    /// A member's endpoint, if it has one, with the partitions that its tasks read. Its warm-up tasks count
+    /// as standbys.
     fn endpoint_of(
         &self,
         member: &StreamsMember,
         topology: &StreamsTopology,
     ) -> Option<EndpointToPartitions> {
         let (host, port) = member.user_endpoint.clone()?;
-        let partitions_of = |role| {
-            let mut found = Vec::new();
-            for (id, tasks) in by_subtopology(member.assigned.keys(), role, |id, tasks| (id, tasks)) {
-                let inputs = topology
-                    .subtopologies
-                    .get(&id)
-                    .into_iter()
-                    .flat_map(|found| found.inputs());
-                for name in BTreeSet::from_iter(inputs) {
-                    let count = self
-                        .image
-                        .topics
-                        .by_name(name)
-                        .map_or(0, |topic| topic.partitions.len() as i32);
-                    let partitions: Vec<i32> = tasks.iter().copied().filter(|task| *task < count).collect();
-                    if !partitions.is_empty() {
-                        found.push(
-                            TopicPartition::default()
-                                .with_topic(TopicName(name.clone()))
-                                .with_partitions(partitions),
-                        );
-                    }
-                }
-            }
-            found
-        };
-        let [active, standby, warmup] = TaskRole::ALL.map(partitions_of);
+        let [active, standby, warmup] =
+            TaskRole::ALL.map(|role| self.partitions_read(member, role, topology));
         let endpoint = EndpointToPartitions::default()
             .with_user_endpoint(Endpoint::default().with_host(host).with_port(port))
             .with_active_partitions(active)
             .with_standby_partitions([standby, warmup].concat());
         Some(endpoint)
+    }
+
+    /// The partitions that the member's tasks in this role read. Task n reads partition n of each input of
+    /// its subtopology that has so many partitions.
+    fn partitions_read(
+        &self,
+        member: &StreamsMember,
+        role: TaskRole,
+        topology: &StreamsTopology,
+    ) -> Vec<TopicPartition> {
+        let mut read = Vec::new();
+        let tasks_by_subtopology = by_subtopology(member.assigned.keys(), role, |id, tasks| (id, tasks));
+        for (id, tasks) in tasks_by_subtopology {
+            let Some(subtopology) = topology.subtopologies.get(&id) else {
+                continue;
+            };
+            for name in BTreeSet::from_iter(subtopology.inputs()) {
+                let topic = self.image.topics.by_name(name);
+                let count = topic.map_or(0, |topic| topic.partitions.len() as i32);
+                let partitions: Vec<i32> = tasks.iter().copied().filter(|task| *task < count).collect();
+                if !partitions.is_empty() {
+                    let entry = TopicPartition::default().with_topic(TopicName(name.clone()));
+                    read.push(entry.with_partitions(partitions));
+                }
+            }
+        }
+        read
     }
 }
 
@@ -253,14 +300,14 @@ fn creatable(topic: &InternalTopic) -> CreatableTopic {
             .with_name(key)
             .with_value(Some(value))
     });
+    // The cluster's default is 0 in a topology, and -1 in CreateTopics.
+    let replication_factor = match topic.replication_factor {
+        0 => -1,
+        factor => factor,
+    };
     CreatableTopic::default()
         .with_name(TopicName(topic.name.clone()))
         .with_num_partitions(topic.partitions)
-        .with_replication_factor(
-            // The cluster's default is 0 in a topology, and -1 in CreateTopics.
-            Some(topic.replication_factor)
-                .filter(|factor| *factor != 0)
-                .unwrap_or(-1),
-        )
+        .with_replication_factor(replication_factor)
         .with_configs(configs.collect())
 }

@@ -11,7 +11,7 @@ use crate::coordinator::group::service::GroupCoordinatorService;
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::runtime::coordinator_error;
 use crate::protocol::messages::streams_group_describe_response::DescribedGroup;
-use crate::protocol::messages::streams_group_heartbeat_request::Topology;
+use crate::protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, Topology};
 use crate::protocol::messages::{
     GroupId, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
@@ -19,10 +19,12 @@ use crate::protocol::messages::{
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The bound on a topology's subtopologies, topics, topic configs and copartitioned topics together. It keeps
-/// the work in the shard's turn short.
+/// a heartbeat's work short, during which the other groups of its shard wait.
 const TOPOLOGY_ENTRIES_MAX: usize = 20_000;
-/// Sorting tasks compares these ids. Those of Kafka Streams are numbers.
+/// Sorting tasks compares these ids, so long ones would make it slow. Those of Kafka Streams are numbers.
 const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
+/// The rebalance timeout of a request that leaves the field out.
+const TIMEOUT_LEFT_OUT: i32 = -1;
 
 /// What has happened since this node started, for its metrics.
 #[derive(Debug, Default)]
@@ -57,51 +59,61 @@ pub fn validate_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), 
     check_not_blank("GroupId", Some(&request.group_id.0))?;
     check_not_blank("InstanceId", request.instance_id.as_ref())?;
     check_not_blank("RackId", request.rack_id.as_ref())?;
-    let epoch = request.member_epoch;
+    check_subtopology_ids(owned_task_ids(request).map(|ids| &ids.subtopology_id))?;
+    match request.member_epoch {
+        JOIN_GROUP_MEMBER_EPOCH => validate_join(request),
+        _ => validate_later_heartbeat(request),
+    }
+}
+
+/// The entries of all three lists of tasks that the sender owns.
+fn owned_task_ids(request: &StreamsGroupHeartbeatRequest) -> impl Iterator<Item = &TaskIds> {
     let lists = [
         &request.active_tasks,
         &request.standby_tasks,
         &request.warmup_tasks,
     ];
-    check_subtopology_ids(
-        lists
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|ids| &ids.subtopology_id),
-    )?;
-    if epoch == JOIN_GROUP_MEMBER_EPOCH {
-        if request.rebalance_timeout_ms == -1 {
-            return invalid("RebalanceTimeoutMs must be provided in first request.");
-        }
-        for (name, list) in ["ActiveTasks", "StandbyTasks", "WarmupTasks"]
-            .into_iter()
-            .zip(lists)
-        {
-            if list.as_ref().is_none_or(|list| !list.is_empty()) {
-                return invalid(&format!("{name} must be empty when (re-)joining."));
-            }
-        }
-        return match &request.topology {
-            Some(topology) => validate_topology(topology),
-            None => invalid("Topology must be non-null when (re-)joining."),
-        };
+    lists.into_iter().filter_map(Option::as_ref).flatten()
+}
+
+fn validate_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+    if request.rebalance_timeout_ms == TIMEOUT_LEFT_OUT {
+        return invalid("RebalanceTimeoutMs must be provided in first request.");
     }
-    let owned = lists.into_iter().flatten().flatten();
+    for (name, list) in [
+        ("ActiveTasks", &request.active_tasks),
+        ("StandbyTasks", &request.standby_tasks),
+        ("WarmupTasks", &request.warmup_tasks),
+    ] {
+        let is_empty_list = list.as_ref().is_some_and(Vec::is_empty);
+        if !is_empty_list {
+            return invalid(&format!("{name} must be empty when (re-)joining."));
+        }
+    }
+    match &request.topology {
+        Some(topology) => validate_topology(topology),
+        None => invalid("Topology must be non-null when (re-)joining."),
+    }
+}
+
+/// The checks for a member that stays or leaves.
+fn validate_later_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+    let epoch = request.member_epoch;
+    let has_active = request.active_tasks.is_some();
+    let has_all_lists_or_none =
+        request.standby_tasks.is_some() == has_active && request.warmup_tasks.is_some() == has_active;
+    let task_count: usize = owned_task_ids(request).map(|ids| ids.partitions.len()).sum();
     if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && request.instance_id.is_none() {
         invalid("InstanceId can't be null.")
     } else if epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH {
         invalid(&format!(
             "MemberEpoch is {epoch}, but must be greater than or equal to -2."
         ))
-    } else if lists
-        .iter()
-        .any(|list| list.is_some() != request.active_tasks.is_some())
-    {
+    } else if !has_all_lists_or_none {
         invalid("If one task-type is non-null, all must be non-null.")
     } else if request.topology.is_some() {
         invalid("Topology can only be provided when (re-)joining.")
-    } else if owned.map(|ids| ids.partitions.len()).sum::<usize>() > TASKS_MAX {
+    } else if task_count > TASKS_MAX {
         invalid(&format!("A member cannot own more than {TASKS_MAX} tasks."))
     } else {
         Ok(())
@@ -118,8 +130,9 @@ fn check_subtopology_ids<'a>(mut ids: impl Iterator<Item = &'a StrBytes>) -> Res
 }
 
 fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
-    // For a negative epoch Kafka throws an exception. If it passed, a member could join with an empty
-    // topology that counts as an older one, and so bypass the ACLs of the group's topics.
+    // For a negative epoch Kafka throws an exception. It must be refused: a member whose topology is older
+    // than the group's may join, and ACLs are checked on the topics of the topology that it sends. So with a
+    // negative epoch and an empty topology, it could bypass the ACLs of the group's topics.
     if topology.epoch < 0 {
         return Err(ErrorCode::UnknownServerError.into());
     }
@@ -129,7 +142,6 @@ fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
             .iter()
             .map(|subtopology| &subtopology.subtopology_id),
     )?;
-    let mut entries = topology.subtopologies.len();
     for subtopology in &topology.subtopologies {
         let changelogs = &subtopology.state_changelog_topics;
         if let Some(topic) = changelogs.iter().find(|topic| topic.partitions != 0) {
@@ -139,14 +151,8 @@ fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
             );
             return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, message));
         }
-        let internal = changelogs.iter().chain(&subtopology.repartition_source_topics);
-        let groups = subtopology.copartition_groups.iter();
-        entries += subtopology.source_topics.len() + subtopology.repartition_sink_topics.len();
-        entries += internal.map(|topic| 1 + topic.topic_configs.len()).sum::<usize>();
-        entries += groups
-            .map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len())
-            .sum::<usize>();
     }
+    let entries: usize = topology.subtopologies.iter().map(entry_count).sum();
     if entries > TOPOLOGY_ENTRIES_MAX {
         let message = format!(
             "The topology names {entries} subtopologies, topics and configs, but at most {TOPOLOGY_ENTRIES_MAX} are allowed."
@@ -156,10 +162,29 @@ fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// As in Kafka, clients get no details of a failed append.
+/// What a subtopology counts towards `TOPOLOGY_ENTRIES_MAX`. It counts as one itself, and so does each
+/// internal topic and each copartition group, beside what they contain.
+fn entry_count(subtopology: &Subtopology) -> usize {
+    let mut entries = 1 + subtopology.source_topics.len() + subtopology.repartition_sink_topics.len();
+    let changelogs = subtopology.state_changelog_topics.iter();
+    for topic in changelogs.chain(&subtopology.repartition_source_topics) {
+        entries += 1 + topic.topic_configs.len();
+    }
+    for group in &subtopology.copartition_groups {
+        entries += 1 + group.source_topics.len() + group.repartition_source_topics.len();
+    }
+    entries
+}
+
+/// The error of a failed append is translated into one of a coordinator. As in Kafka, the client then gets
+/// no message.
 fn code_and_message(error: &ApiError) -> (i16, Option<StrBytes>) {
     let code = coordinator_error(error.code);
-    let message = error.telling_message().filter(|_| code == error.code);
+    let message = if code == error.code {
+        error.telling_message()
+    } else {
+        None
+    };
     (code.code(), message.map(|text| text.to_owned().into()))
 }
 
@@ -191,9 +216,9 @@ impl GroupCoordinatorService {
             (response.error_code, response.error_message) = code_and_message(&error);
             HeartbeatResult::of(response)
         });
-        self.streams_counters
-            .rebalances
-            .fetch_add(u64::from(result.is_new_epoch), Relaxed);
+        if result.is_new_epoch {
+            self.streams_counters.rebalances.fetch_add(1, Relaxed);
+        }
         result
     }
 
@@ -236,6 +261,7 @@ impl GroupCoordinatorService {
             let written = self.runtime.write(partition, move |shard, _| {
                 shard.update_topology_description(&request)
             });
+            // The inner result tells whether the description was stored or refused.
             let result = written.await?;
             let counter = match result {
                 Ok(()) => &self.streams_counters.descriptions_stored,

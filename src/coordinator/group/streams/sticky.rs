@@ -1,7 +1,7 @@
 //! The assignor `sticky`. Pure.
 //!
 //! Every task is active at one member, and the members' numbers of active tasks differ by at most one. Within
-//! that share a task goes to the first of these that has room:
+//! that limit, a task goes to the first of these that has room:
 //!
 //! 1. the member at which it is active now;
 //! 2. a member with its standby, or with its state on disk, the most advanced first;
@@ -50,13 +50,12 @@ impl AssignorInput for TaskSpec {
     type Output = Vec<Tasks>;
 
     fn size(&self) -> usize {
-        let tasks = self
-            .subtopologies
-            .iter()
-            .map(|subtopology| subtopology.task_count.max(0) as usize);
-        tasks
-            .chain(self.members.iter().map(|member| 1 + member.offsets.len()))
-            .sum()
+        let subtopologies = self.subtopologies.iter();
+        let tasks: usize = subtopologies
+            .map(|subtopology| subtopology.task_count.max(0) as usize)
+            .sum();
+        let offsets: usize = self.members.iter().map(|member| member.offsets.len()).sum();
+        self.members.len() + tasks + offsets
     }
 
     fn assign(&self) -> Vec<Tasks> {
@@ -93,17 +92,36 @@ struct TaskPlacement {
     members: Vec<usize>,
 }
 
-/// Returns the tasks by partition, so that a member that must give some up keeps some of each subtopology.
-fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
-    let mut known: HashMap<&TaskId, Vec<_>> = HashMap::new();
-    for (index, member) in spec.members.iter().enumerate() {
-        let offset_of = |id: &TaskId| Reverse(member.offsets.get(id).copied().unwrap_or(0));
-        let assigned = member.assigned.keys().map(|(role, id)| (*role, id));
+/// A member that has a task's state. The best one sorts first: by role (active first), then by restored
+/// offset (highest first), then by member.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct StateRank {
+    role: TaskRole,
+    offset: Reverse<i64>,
+    member: usize,
+}
+
+fn state_ranks(members: &[AssigneeSpec]) -> HashMap<&TaskId, Vec<StateRank>> {
+    let mut ranks: HashMap<&TaskId, Vec<StateRank>> = HashMap::new();
+    for (member, spec) in members.iter().enumerate() {
+        let assigned = spec.assigned.keys().map(|(role, id)| (*role, id));
         // State that only lies on a disk ranks like a warm-up task: after the standbys.
-        for (role, id) in assigned.chain(member.offsets.keys().map(|id| (TaskRole::Warmup, id))) {
-            known.entry(id).or_default().push((role, offset_of(id), index));
+        let on_disk = spec.offsets.keys().map(|id| (TaskRole::Warmup, id));
+        for (role, id) in assigned.chain(on_disk) {
+            let offset = Reverse(spec.offsets.get(id).copied().unwrap_or(0));
+            ranks
+                .entry(id)
+                .or_default()
+                .push(StateRank { role, offset, member });
         }
     }
+    ranks
+}
+
+/// Returns the tasks, none of them placed yet. They are sorted by partition, which mixes the subtopologies.
+/// So a member that has room for only some of its tasks keeps some of each subtopology.
+fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
+    let ranks = state_ranks(&spec.members);
     let mut tasks = Vec::new();
     for subtopology in &spec.subtopologies {
         for partition in 0..subtopology.task_count {
@@ -111,15 +129,14 @@ fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
                 subtopology: subtopology.id.clone(),
                 partition,
             };
-            let mut ranked = known.get(&id).cloned().unwrap_or_default();
-            // The order is by role (active first), then by restored offset (highest first), then by member.
+            let mut ranked = ranks.get(&id).cloned().unwrap_or_default();
             ranked.sort_unstable();
-            let owner = ranked.first().filter(|(role, ..)| *role == TaskRole::Active);
+            let owner = ranked.first().filter(|best| best.role == TaskRole::Active);
             tasks.push(TaskPlacement {
                 id,
                 is_stateful: subtopology.is_stateful,
-                owner: owner.map(|(.., member)| *member),
-                candidates: ranked.iter().map(|(.., member)| *member).collect(),
+                owner: owner.map(|rank| rank.member),
+                candidates: ranked.iter().map(|rank| rank.member).collect(),
                 members: Vec::new(),
             });
         }
@@ -128,12 +145,18 @@ fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
     tasks
 }
 
-/// How many tasks each member and each process has been given.
+struct ProcessLoad {
+    tasks: usize,
+    /// The load and the index of each member of the process, least loaded first.
+    members: BTreeSet<(usize, usize)>,
+}
+
+/// How many tasks each member and each process has been given. Processes too are named by an index.
 struct Loads {
     of_member: Vec<usize>,
+    /// The process of each member.
     process_of: Vec<usize>,
-    /// For each process: its load, and the load and the index of each of its members, least loaded first.
-    processes: Vec<(usize, BTreeSet<(usize, usize)>)>,
+    processes: Vec<ProcessLoad>,
     /// The load per member and the index of each process, least loaded first.
     order: BTreeSet<(usize, usize)>,
 }
@@ -146,27 +169,31 @@ impl Loads {
         }
         let mut process_of = vec![0; members.len()];
         for (process, members) in by_id.values().enumerate() {
-            members
-                .iter()
-                .for_each(|(_, member)| process_of[*member] = process);
+            for (_, member) in members {
+                process_of[*member] = process;
+            }
         }
         Self {
             of_member: vec![0; members.len()],
             process_of,
             order: (0..by_id.len()).map(|process| (0, process)).collect(),
-            processes: by_id.into_values().map(|members| (0, members)).collect(),
+            processes: by_id
+                .into_values()
+                .map(|members| ProcessLoad { tasks: 0, members })
+                .collect(),
         }
     }
 
+    /// The entry of a process in `order`.
     fn place_in_order(&self, process: usize) -> (usize, usize) {
         // The quotient is scaled up, so that whole numbers keep its fraction.
         const PRECISION: usize = 1 << 20;
-        let (load, members) = &self.processes[process];
-        (load * PRECISION / members.len(), process)
+        let ProcessLoad { tasks, members } = &self.processes[process];
+        (tasks * PRECISION / members.len(), process)
     }
 
     fn least_loaded_in(&self, process: usize) -> Option<usize> {
-        self.processes[process].1.first().map(|(_, member)| *member)
+        self.processes[process].members.first().map(|(_, member)| *member)
     }
 
     /// The least loaded member of each process, beginning with the least loaded process.
@@ -185,12 +212,13 @@ impl Loads {
 
     fn give(&mut self, task: &mut TaskPlacement, member: usize) {
         let process = self.process_of[member];
+        // The sets are sorted by load, so the entries are taken out and put back with the new loads.
         self.order.remove(&self.place_in_order(process));
-        let (load, members) = &mut self.processes[process];
+        let ProcessLoad { tasks, members } = &mut self.processes[process];
         members.remove(&(self.of_member[member], member));
         self.of_member[member] += 1;
         members.insert((self.of_member[member], member));
-        *load += 1;
+        *tasks += 1;
         self.order.insert(self.place_in_order(process));
         task.members.push(member);
     }
@@ -218,8 +246,8 @@ impl Preference {
 }
 
 fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
+    // Each member gets `share` tasks, and `larger_shares` of the members get one more.
     let share = tasks.len() / loads.of_member.len();
-    // So many members get one task more than the share.
     let mut larger_shares = tasks.len() % loads.of_member.len();
     for preference in [
         Preference::Owner,
@@ -228,14 +256,16 @@ fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
         Preference::LeastLoaded,
     ] {
         if let Preference::LeastLoaded = preference {
-            // Handing them out in this order spreads each subtopology over the members.
+            // The remaining tasks go out one subtopology after another, which spreads each over the members.
             tasks.stable_sort_by(|one, other| one.id.cmp(&other.id));
         }
         for task in tasks.iter_mut().filter(|task| task.members.is_empty()) {
-            let limit = share + usize::from(larger_shares > 0);
+            let limit = if larger_shares > 0 { share + 1 } else { share };
             if let Some(member) = preference.choose(task, loads, |member| loads.of_member[*member] < limit) {
                 // A member that has its share already now uses up one of the larger shares.
-                larger_shares -= usize::from(loads.of_member[member] == share);
+                if loads.of_member[member] == share {
+                    larger_shares -= 1;
+                }
                 loads.give(task, member);
             }
         }
@@ -243,8 +273,10 @@ fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
 }
 
 fn assign_standbys(tasks: &mut [TaskPlacement], loads: &mut Loads, wanted: usize) {
+    // No standby may be in the process of the active task, or in that of another standby.
     let standbys = wanted.min(loads.processes.len() - 1);
     let stateful = tasks.iter().filter(|task| task.is_stateful).count();
+    // This share counts a member's active tasks and its standbys together.
     let share = (tasks.len() + stateful * standbys).div_ceil(loads.of_member.len());
     // The last preference has no limit, because the processes that may take a standby can all be full.
     let limits = [
@@ -254,7 +286,8 @@ fn assign_standbys(tasks: &mut [TaskPlacement], loads: &mut Loads, wanted: usize
     ];
     for (preference, limit) in limits {
         for task in tasks.iter_mut().filter(|task| task.is_stateful) {
-            while task.members.len() <= standbys {
+            // The 1 is the member with the active task.
+            while task.members.len() < 1 + standbys {
                 let accepts = |member: &usize| {
                     let is_apart = |holder: &usize| loads.process_of[*holder] != loads.process_of[*member];
                     loads.of_member[*member] < limit && task.members.iter().all(is_apart)

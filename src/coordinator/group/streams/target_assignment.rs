@@ -39,41 +39,51 @@ impl StreamsOperation<'_> {
         topology: &StreamsTopology,
         configured: &ConfiguredTopology,
     ) -> Result<MemberTarget, ApiError> {
-        let (group, group_id, updated) = (self.group, self.group.group_id(), sender.0);
+        let (group, group_id) = (self.group, self.group.group_id());
+        let (updated, _) = sender;
+        self.start_initial_delay_if_empty();
         let delay = self.delay(group_epoch);
         if delay.is_some() || group.assignment_epoch() >= group_epoch {
             let (epoch, tasks) = (group.assignment_epoch(), group.target_of(updated));
             return Ok(MemberTarget { epoch, tasks, delay });
         }
         let spec = self.task_spec(sender, topology, configured);
-        let mut own = Arc::default();
+        // For a large group this can fail, to have the assignor run on another thread. The heartbeat is then
+        // repeated with the result.
+        let new_targets = self.assignor_slot.assign(spec)?;
+        let mut sender_tasks = Arc::default();
         // The assignor returns the tasks in the order of the members. `previous` is a member's old target.
-        for ((member, previous), tasks) in group.members_with(updated).zip(self.assignor_slot.assign(spec)?) {
+        for ((member, previous), tasks) in group.members_with(updated).zip(new_targets) {
             if previous.is_none_or(|previous| **previous != tasks) {
                 self.records
                     .push(records::target(group_id, &member.member_id, &tasks));
             }
             if member.member_id == updated.member_id {
-                own = Arc::new(tasks);
+                sender_tasks = Arc::new(tasks);
             }
         }
         self.records
             .push(records::target_metadata(group_id, group_epoch, self.now_ms));
         Ok(MemberTarget {
             epoch: group_epoch,
-            tasks: own,
+            tasks: sender_tasks,
             delay: None,
         })
     }
 
     /// The first member of an empty group starts the initial delay. No timer ends it, because the members are
     /// told to send their next heartbeat then.
+    fn start_initial_delay_if_empty(&self) {
+        let now_ms = self.now_ms;
+        let mut memory = self.group.memory.borrow_mut();
+        if self.group.is_empty() && !memory.initial_delay_ms.contains(&now_ms) {
+            memory.initial_delay_ms = now_ms..now_ms.saturating_add(self.settings.initial_rebalance_delay_ms);
+        }
+    }
+
     fn delay(&self, group_epoch: i32) -> Option<AssignmentDelay> {
         let (group, now_ms) = (self.group, self.now_ms);
-        let initial_ms = &mut group.memory.borrow_mut().initial_delay_ms;
-        if group.is_empty() && !initial_ms.contains(&now_ms) {
-            *initial_ms = now_ms..now_ms.saturating_add(self.settings.initial_rebalance_delay_ms);
-        }
+        let initial_ms = group.memory.borrow().initial_delay_ms.clone();
         if initial_ms.contains(&now_ms) {
             let (cause, until_ms) = ("initial rebalance delay", initial_ms.end);
             return Some(AssignmentDelay { cause, until_ms });
@@ -87,7 +97,6 @@ impl StreamsOperation<'_> {
         })
     }
 
-    /// While the topics do not fit the topology there are no tasks, so the members revoke all of theirs.
     fn task_spec(
         &self,
         (updated, reported): (&StreamsMember, &ReportedOffsets),
@@ -108,15 +117,20 @@ impl StreamsOperation<'_> {
                     .unwrap_or_default(),
             }
         });
-        let subtopologies = topology.subtopologies.iter().filter(|_| configured.is_ready());
-        let subtopologies = subtopologies.map(|(id, subtopology)| AssignedSubtopology {
-            id: id.clone(),
-            task_count: configured.task_counts.get(id).copied().unwrap_or(0),
-            is_stateful: !subtopology.changelogs.is_empty(),
-        });
+        // While the topics do not fit the topology there are no tasks, so the members revoke all of theirs.
+        let mut subtopologies = Vec::new();
+        if configured.is_ready() {
+            for (id, subtopology) in &topology.subtopologies {
+                subtopologies.push(AssignedSubtopology {
+                    id: id.clone(),
+                    task_count: configured.task_counts.get(id).copied().unwrap_or(0),
+                    is_stateful: !subtopology.changelogs.is_empty(),
+                });
+            }
+        }
         TaskSpec {
             members: members.collect(),
-            subtopologies: subtopologies.collect(),
+            subtopologies,
             standby_replicas: usize::try_from(self.settings.standby_replicas).unwrap_or(0),
         }
     }

@@ -1,4 +1,4 @@
-//! Tasks, and the roles in which a member runs them. Pure.
+//! The tasks of a streams group, and the roles in which a member runs them. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,8 @@ pub enum TaskRole {
     Active,
     /// The member keeps a copy of the task's state.
     Standby,
-    /// The member restores the state before the task moves to it. As in Kafka 4.4, no target has this role,
-    /// but records and requests have a place for it.
+    /// The member restores the state before the task moves to it. As in Kafka 4.4, no target assignment
+    /// uses this role, but records and requests have a place for it.
     Warmup,
 }
 
@@ -39,6 +39,7 @@ pub fn tasks_of<'a>(
     subtopology: &StrBytes,
     partitions: &'a [i32],
 ) -> impl Iterator<Item = Task> + use<'a> {
+    // The id is copied, so that a stored task does not keep the request's buffer alive.
     let subtopology = owned(subtopology);
     partitions.iter().map(move |&partition| {
         let subtopology = subtopology.clone();
@@ -52,7 +53,7 @@ pub fn tasks_of<'a>(
     })
 }
 
-/// Makes an entry for each subtopology that has tasks in this role. `tasks` must be in order.
+/// Makes an entry for each subtopology that has tasks in this role. `tasks` must be sorted.
 pub fn by_subtopology<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
     role: TaskRole,
@@ -65,8 +66,8 @@ pub fn by_subtopology<'a, T>(
             _ => grouped.push((&task.subtopology, vec![task.partition])),
         }
     }
-    let grouped = grouped.into_iter();
     grouped
+        .into_iter()
         .map(|(id, partitions)| entry(id.clone(), partitions))
         .collect()
 }

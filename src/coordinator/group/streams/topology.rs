@@ -27,8 +27,8 @@ pub struct Subtopology {
     pub repartition_sources: Vec<InternalTopic>,
     pub repartition_sinks: Vec<StrBytes>,
     pub changelogs: Vec<InternalTopic>,
-    /// Topics that are joined and need equal partition counts, as indexes of `source_topics` and of
-    /// `repartition_sources`.
+    /// Each group lists topics that are joined, and so need equal partition counts. Its first list has
+    /// indexes into `source_topics`, and its second indexes into `repartition_sources`.
     pub copartition_groups: Vec<(Vec<i16>, Vec<i16>)>,
 }
 
@@ -65,7 +65,7 @@ impl StreamsTopology {
                     .map(|topic| (topic.clone(), Some(id.clone()))),
             );
             for changelog in &subtopology.changelogs {
-                // A source topic can serve as a changelog.
+                // A source topic can also serve as a changelog. It then keeps its reader.
                 topics.entry(changelog.name.clone()).or_insert(None);
             }
         }
@@ -81,6 +81,7 @@ impl StreamsTopology {
     }
 }
 
+/// `owned` copies each string, so that the topology does not keep the record's buffer alive.
 fn subtopology_of(stored: &stored::Subtopology) -> Subtopology {
     let internal = |topic: &stored::TopicInfo| InternalTopic {
         name: owned(&topic.name),
@@ -109,6 +110,7 @@ fn subtopology_of(stored: &stored::Subtopology) -> Subtopology {
     }
 }
 
+/// Converts the topology of a heartbeat, field by field, into the record that stores it.
 pub fn record_value_of(topology: &request::Topology) -> StreamsGroupTopologyValue {
     let config = |config: &request::KeyValue| stored::TopicConfig {
         key: config.key.clone(),
