@@ -1,6 +1,7 @@
 //! Makes the only two answers of this layer that a client gets before its SASL login is complete.
 //!
 //! They bypass the handlers, so nothing is authorized or charged to a quota under a provisional principal.
+//! `route` finds the request's *row* in the table of all APIs, and the version in which to answer it.
 
 use std::sync::Arc;
 
@@ -48,11 +49,8 @@ impl Router {
     ) -> Result<ResponseFrame, RequestError> {
         let head = RequestHead::decode(&mut frame)?;
         let (row, version) = route(&head, connection.scope)?;
-        // The request's row in the router table knows how to build its response.
-        (row.refuse)(
-            &RequestContext::new(&self.broker, connection, head, version),
-            frame,
-            error,
-        )
+        let context = RequestContext::new(&self.broker, connection, head, version);
+        // This function of the row decodes the request and builds the error response of its API.
+        (row.refuse)(&context, frame, error)
     }
 }

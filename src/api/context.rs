@@ -73,13 +73,14 @@ const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Broker {
     /// Waits until this node has acted on all metadata that is committed now. Kafka does not wait, so a
-    /// client that uses a new topic at once must retry. On a single node kavka spares it that.
+    /// client that uses a new topic at once must retry. On a single node, this wait spares the retry.
     pub async fn wait_until_published(&self) {
         let Some(high_watermark) = self.raft.high_watermark() else {
             return;
         };
         let mut published = self.published_offset.clone();
-        let seen = published.wait_for(|offset| *offset >= high_watermark - 1);
+        let last_committed_offset = high_watermark - 1;
+        let seen = published.wait_for(|offset| *offset >= last_committed_offset);
         // The change is committed, so the response is right even if the wait times out.
         let _ = tokio::time::timeout(PUBLISHED_WAIT_MAX, seen).await;
     }
@@ -107,10 +108,11 @@ pub struct ClientInformation {
     pub software_version: StrBytes,
 }
 
-/// Requests on this connection need no permission, unless they come from a client in an Envelope.
+/// The id of the connection without a socket, by which a node's broker reaches its own controller. Requests
+/// on it need no permission, unless they come from a client in an Envelope.
 pub(super) const IN_PROCESS_CONNECTION_ID: u64 = u64::MAX;
 
-/// The facts that stay the same for all requests of a connection.
+/// What all requests of a connection share.
 #[derive(Debug)]
 pub struct ConnectionContext {
     /// The id is unique in this process.
@@ -122,39 +124,42 @@ pub struct ConnectionContext {
     pub peer: SocketAddr,
     pub local: SocketAddr,
     pub principal: Principal,
-    /// The first ApiVersions request that names the software sets it.
+    /// Set by the first ApiVersions request that names the client's software.
     pub client_information: OnceLock<ClientInformation>,
     /// A pause in reading, set by a request that is above a quota. The network takes it before it reads the
     /// next request.
     pub mute: Mutex<Option<Mute>>,
-    /// Set by the first BrokerHeartbeat request. Its drop tells the controller that the connection has
-    /// closed.
+    /// Set by the first BrokerHeartbeat request. Dropping the value tells the controller that the connection
+    /// has closed.
     pub heartbeats: OnceLock<HeartbeatConnection>,
     /// True if the last Fetch came from a replica. The request metrics and the quotas use it.
     pub is_follower: std::sync::atomic::AtomicBool,
 }
 
-/// What a request has been charged while its handler ran.
+/// What a handler leaves for the code that applies the quotas once the handler has returned.
 #[derive(Default)]
 pub(super) struct Charges {
+    /// The throttle that a fetch has got for its bytes.
     pub fetch: OnceLock<Throttle>,
+    /// Counts the partitions that the request has created or deleted.
     pub mutations: OnceLock<Arc<MutationQuota>>,
-    /// The error of the whole request. Requests between nodes are exempt from quotas, but not if this shows
-    /// that their sender may not act as a node.
+    /// The error of the whole request. A request between nodes is exempt from quotas, unless it has failed
+    /// with CLUSTER_AUTHORIZATION_FAILED.
     pub error: OnceLock<ErrorCode>,
 }
 
-/// The metadata as the clients of one listener see it. A response that waits keeps this.
+/// The metadata as the clients of one listener see it. A response that is built after its handler has
+/// returned keeps this instead of the whole `RequestContext`.
 pub(super) struct ListenerView {
     pub metadata: MetadataCache,
     pub listener_name: Arc<str>,
 }
 
-/// The context of a connection's last request, from which the next one is made. So a request need not count
-/// references to what all connections share, nor copy its client id.
+/// Keeps the context of a connection's last request, so that the next request can reuse it. That saves a
+/// copy of the client id, and a clone of the `Arc<Broker>`, whose counter all connections contend for.
 ///
-/// It holds a copy of the connection's principal, and a reference to its context that keeps a login from
-/// changing that. So it must be emptied before a client authenticates again.
+/// This must be emptied before a client authenticates again. The kept context has a copy of the old
+/// principal, and its `Arc<ConnectionContext>` would keep the login from storing the new one there.
 #[derive(Default)]
 pub(crate) struct LastContext(Option<Box<RequestContext>>);
 
@@ -166,7 +171,7 @@ impl LastContext {
         self.0.as_ref()?.client_id.as_ref()
     }
 
-    /// Returns what `RequestContext::new` would.
+    /// Returns what `RequestContext::new` would, but reuses the kept context if it is of this connection.
     pub(super) fn take_for(
         &mut self,
         broker: &Arc<Broker>,
@@ -174,25 +179,26 @@ impl LastContext {
         head: RequestHead,
         api_version: i16,
     ) -> Box<RequestContext> {
-        let Some(mut context) = self
-            .0
-            .take()
-            .filter(|last| Arc::ptr_eq(&last.connection, connection))
-        else {
-            return Box::new(RequestContext::new(broker, connection, head, api_version));
+        let mut context = match self.0.take() {
+            Some(last) if Arc::ptr_eq(&last.connection, connection) => last,
+            _ => return Box::new(RequestContext::new(broker, connection, head, api_version)),
         };
-        (context.api_key, context.api_version) = (head.api_key, api_version);
-        (context.requested_version, context.correlation_id) = (head.api_version, head.correlation_id);
-        (context.client_id, context.now_ms) = (head.client_id, broker.clock.now_ms());
+        context.api_key = head.api_key;
+        context.api_version = api_version;
+        context.requested_version = head.api_version;
+        context.correlation_id = head.correlation_id;
+        context.client_id = head.client_id;
+        context.now_ms = broker.clock.now_ms();
         context
     }
 
     /// Drops what belongs to the request that has ended, and keeps the rest.
     pub(super) fn keep(&mut self, mut context: Box<RequestContext>) {
-        (context.charges, context.unsent) = (Charges::default(), None);
-        context
-            .client_id
-            .take_if(|id| id.len() > Self::CLIENT_ID_BYTES_MAX);
+        context.charges = Charges::default();
+        context.unsent = None;
+        if context.client_id_or_empty().len() > Self::CLIENT_ID_BYTES_MAX {
+            context.client_id = None;
+        }
         self.0 = Some(context);
     }
 }
@@ -288,8 +294,9 @@ impl RequestContext {
         }
     }
 
-    /// Returns `None` unless the request changes partitions and such a quota is set. From the strict version
-    /// on, a client above the quota is refused. Older ones are only throttled (KIP-599).
+    /// Returns `None` unless the request creates or deletes partitions and a quota for mutations is set. From
+    /// `first_strict_version` on, a request above the quota is refused. Requests of older versions are only
+    /// throttled (KIP-599).
     pub(super) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
         let first_strict_version = match self.api_key {
             ApiKey::CreateTopics => 6,
@@ -297,11 +304,14 @@ impl RequestContext {
             ApiKey::CreatePartitions => 3,
             _ => return None,
         };
-        let (quotas, is_strict) = (&self.broker.quotas, self.api_version >= first_strict_version);
+        let quotas = &self.broker.quotas;
+        if !quotas.has(QuotaType::ControllerMutation) {
+            return None;
+        }
+        let is_strict = self.api_version >= first_strict_version;
         let create = || Arc::new(MutationQuota::new(quotas.clone(), self.quota_client(), is_strict));
-        quotas
-            .has(QuotaType::ControllerMutation)
-            .then(|| self.charges.mutations.get_or_init(create).clone())
+        // The quota stays in `charges`, where the throttle time is looked up after the handler.
+        Some(self.charges.mutations.get_or_init(create).clone())
     }
 
     pub fn client_id_or_empty(&self) -> &str {

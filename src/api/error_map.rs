@@ -1,4 +1,4 @@
-//! Maps the errors of the lower layers to error codes. `ReplicaError` has its own mapping.
+//! Maps the errors of the lower layers to error codes.
 //!
 //! The matches have no wildcard, so a new variant does not compile until someone picks its code. A temporary
 //! fault must get a code that clients retry.
@@ -10,6 +10,7 @@ use crate::protocol::ErrorCode;
 use crate::replica::ReplicaError;
 use crate::replica::sessions::fetch_session::SessionError;
 
+/// A `ReplicaError` knows its own code, unless it wraps a `LogError`, which `code` then returns as `Err`.
 pub fn replica_error(error: &ReplicaError) -> ErrorCode {
     error.code().unwrap_or_else(log_error)
 }

@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `records/` | produce, fetch, offsets of logs, deletion of records |
 //! | `groups/` | members of groups, committed offsets, the search for a coordinator |
+//! | `share/` | share groups: their members, their administration and their stored state |
 //! | `transactions/` | producer ids, transactions and their markers |
 //! | `topics/` | metadata, creation and deletion, leaders, reassignments, log directories |
 //! | `configs/` | configs and quotas |
@@ -17,7 +18,8 @@
 //! | `quorum/` | KRaft |
 //! | `clients/` | the metrics that clients push |
 //!
-//! The rest is the machinery. A line imports only those below it, and only `table` imports handlers.
+//! The other modules are the machinery. Each imports only those listed below it, and only `table` imports
+//! handlers.
 //!
 //! ```text
 //! in_process, before_login      entries for this node's own broker, and for a client that is not logged in
@@ -57,7 +59,7 @@ mod topics_in_creation;
 pub(crate) mod transactions;
 mod unsent;
 
-// Programs know these modules by their paths without the folder.
+// Programs that use this crate know these modules without their folders, as in `kavka::api::produce`.
 pub use cluster::{
     alter_partition, api_versions, assign_replicas_to_dirs, broker_heartbeat, broker_registration,
     controller_registration, describe_cluster, envelope, unregister_broker, unregister_controller,

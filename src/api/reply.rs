@@ -153,7 +153,8 @@ impl ResponseHead {
         response
             .encode(&mut buffer, self.api_version)
             .map_err(|error| self.failed(error))?;
-        self.set_size(&mut buffer, 0)?;
+        let file_bytes = 0;
+        self.set_size(&mut buffer, file_bytes)?;
         Ok(ResponseFrame::from_bytes(buffer.freeze()))
     }
 
@@ -163,7 +164,8 @@ impl ResponseHead {
         self.put_header(&mut writer.bytes);
     }
 
-    /// Fills in the size prefix that `bytes` begin with. `file_bytes` are sent from files in between.
+    /// Fills in the size prefix that `bytes` begin with. The size includes `file_bytes`, the part of the
+    /// response that is not in `bytes` because it is sent straight from files.
     pub(super) fn set_size(&self, bytes: &mut [u8], file_bytes: usize) -> Result<(), EncodeError> {
         let size = bytes.len() - Self::SIZE_PREFIX + file_bytes;
         let size = i32::try_from(size).map_err(|error| self.failed(error))?;
@@ -174,7 +176,8 @@ impl ResponseHead {
     /// Puts size prefix and header in front of an encoded body.
     pub fn frame(&self, mut body: Vec<ResponsePart>) -> Result<ResponseFrame, EncodeError> {
         let body_size: usize = body.iter().map(ResponsePart::len).sum();
-        let header_size = 4 + usize::from(self.header_version >= 1);
+        // The header is the correlation id, and from version 1 on one byte for the empty tagged fields.
+        let header_size = size_of::<i32>() + usize::from(self.header_version >= 1);
         let size = i32::try_from(header_size + body_size).map_err(|error| self.failed(error))?;
         // A buffer without spare room is frozen without a second allocation.
         let mut buffer = BytesMut::with_capacity(Self::SIZE_PREFIX + header_size);

@@ -38,7 +38,7 @@ impl RequestHead {
         let api_version = frame.get_i16();
         let correlation_id = frame.get_i32();
         let api_key = ApiKey::from_code(key).ok_or(RequestError::UnknownApiKey(key))?;
-        let client_id = Self::client_id(frame, last_client_id)?;
+        let client_id = Self::decode_client_id(frame, last_client_id)?;
         if api_key.request_header_version(api_version) >= 2 {
             Self::skip_tagged_fields(frame)?;
         }
@@ -50,7 +50,10 @@ impl RequestHead {
         })
     }
 
-    fn client_id(frame: &mut Bytes, last: Option<&StrBytes>) -> Result<Option<StrBytes>, RequestError> {
+    fn decode_client_id(
+        frame: &mut Bytes,
+        last: Option<&StrBytes>,
+    ) -> Result<Option<StrBytes>, RequestError> {
         if frame.len() < 2 {
             return Err(RequestError::Header("no client id"));
         }
@@ -73,8 +76,9 @@ impl RequestHead {
 
     fn skip_tagged_fields(frame: &mut Bytes) -> Result<(), RequestError> {
         const CUT: RequestError = RequestError::Header("the tagged fields are cut short");
-        for _ in 0..unsigned_varint(frame).ok_or(CUT)? {
-            unsigned_varint(frame).ok_or(CUT)?;
+        let field_count = unsigned_varint(frame).ok_or(CUT)?;
+        for _ in 0..field_count {
+            let _tag = unsigned_varint(frame).ok_or(CUT)?;
             let size = unsigned_varint(frame).ok_or(CUT)? as usize;
             if size > frame.len() {
                 return Err(CUT);
@@ -98,7 +102,8 @@ fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
     None
 }
 
-/// Checks the body against its layout before it decodes it, so that no claimed length is reserved on trust.
+/// Checks the body against the schema of its API first. The decoder would otherwise reserve memory for any
+/// length that a client claims.
 pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, body: Bytes) -> Result<T, RequestError> {
     let mut body = checked_body(api_key, version, body)?;
     T::decode(&mut body, version).map_err(|error| unreadable(api_key, version, &error))

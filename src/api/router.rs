@@ -39,10 +39,11 @@ pub fn route(
 pub fn check_frame(scope: ListenerScope, mut frame: Bytes) -> Result<(), RequestError> {
     let head = RequestHead::decode(&mut frame)?;
     let (row, version) = route(&head, scope)?;
-    match version == head.api_version {
-        true => (row.check)(row.key, version, frame),
-        false => Ok(()),
+    // The versions differ only for a too new ApiVersions, whose body is never read.
+    if version != head.api_version {
+        return Ok(());
     }
+    (row.check)(row.key, version, frame)
 }
 
 /// Serves the requests of all connections.
@@ -75,7 +76,8 @@ impl Router {
     }
 
     /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`, so that its connection
-    /// can count the records as delivered once the response is written.
+    /// can count the records as delivered once the response is written. `last` holds the context of the
+    /// connection's previous request, which is reused for this one.
     pub(crate) async fn handle_with(
         &self,
         connection: &Arc<ConnectionContext>,

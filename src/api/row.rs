@@ -1,4 +1,5 @@
-//! Defines a row of the router table. The pipeline runs a row without knowing the table.
+//! Defines a row of the router table: one API with its versions, its listeners and the functions that serve
+//! it.
 
 use std::pin::Pin;
 

@@ -9,38 +9,48 @@ use super::pipeline::dispatch::{answer, decode_for, refuse_for};
 pub use super::row::{ApiRow, Check, Handler, Handling, Refuse};
 use crate::protocol::ApiKey;
 
-/// A row reads `Name min to max [advertised from n] on listeners => folder::file`. With `on forwarded`, the
-/// handler runs only on controllers, and a broker passes the request to the active controller unchanged.
+/// Says which listeners serve an API.
+struct RowScope {
+    on_broker: bool,
+    on_controller: bool,
+    /// The handler runs only on controllers. A broker passes the request to the active controller unchanged.
+    is_forwarded: bool,
+}
+
+/// A row reads `Name min to max [advertised from n] on scope => folder::file`. Its `handler` runs that file's
+/// function `handle`. From the types of `handle`, a row also gets `check`, which only decodes a request, and
+/// `refuse`, which answers it with an error.
 ///
-/// From the types of that file's `handle`, a row also gets `check`, which only decodes a request, and
-/// `refuse`, which answers it with an error. A row may end with `or first checking read`.
-/// Then the file's function `first` gets each body, and gives back those that it leaves to `handle`. `read`
-/// only runs the reader of `first`, so that `check` covers that too.
+/// A row may end with `or fast_path checking fast_reader`, which names two more functions of the file.
+/// `fast_path` gets each body first. It either answers it, or gives it back as an `Err` for `handle`.
+/// `fast_reader` only decodes a body as `fast_path` does, so that `check` covers that decoder too.
 macro_rules! table {
-    // A scope gives three flags: on brokers, on controllers, and forwarded by brokers.
-    (@scope broker) => { (true, false, false) };
-    (@scope controller) => { (false, true, false) };
-    (@scope both) => { (true, true, false) };
-    (@scope forwarded) => { (true, true, true) };
+    (@scope broker) => { RowScope { on_broker: true, on_controller: false, is_forwarded: false } };
+    (@scope controller) => { RowScope { on_broker: false, on_controller: true, is_forwarded: false } };
+    (@scope both) => { RowScope { on_broker: true, on_controller: true, is_forwarded: false } };
+    (@scope forwarded) => { RowScope { on_broker: true, on_controller: true, is_forwarded: true } };
     (@advertised $min:literal) => { $min };
     (@advertised $min:literal $advertised:literal) => { $advertised };
-    ($($key:ident $min:literal to $max:literal $(advertised from $advertised:literal)? on $scope:ident => $folder:ident::$module:ident $(or $first:ident checking $read:ident)?,)*) => {
+    ($(
+        $key:ident $min:literal to $max:literal $(advertised from $advertised:literal)? on $scope:ident
+            => $folder:ident::$module:ident $(or $fast_path:ident checking $fast_reader:ident)?,
+    )*) => {
         &[$(ApiRow {
             key: ApiKey::$key,
             min_version: $min,
             max_version: $max,
             advertised_min_version: table!(@advertised $min $($advertised)?),
-            on_broker: table!(@scope $scope).0,
-            on_controller: table!(@scope $scope).1,
+            on_broker: table!(@scope $scope).on_broker,
+            on_controller: table!(@scope $scope).on_controller,
             handler: |context, body| {
-                $(let body = match super::$folder::$module::$first(context, body) {
+                $(let body = match super::$folder::$module::$fast_path(context, body) {
                     Ok(handling) => return handling,
                     Err(body) => body,
                 };)?
-                answer(context, body, table!(@scope $scope).2, super::$folder::$module::handle)
+                answer(context, body, table!(@scope $scope).is_forwarded, super::$folder::$module::handle)
             },
             check: |key, version, body| {
-                $(super::$folder::$module::$read(version, &body);)?
+                $(super::$folder::$module::$fast_reader(version, &body);)?
                 decode_for(key, version, body, super::$folder::$module::handle)
             },
             refuse: |context, body, error| refuse_for(context, body, error, super::$folder::$module::handle),

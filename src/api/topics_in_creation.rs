@@ -7,16 +7,19 @@ use parking_lot::Mutex;
 use crate::common::failed_creation::FailedCreation;
 use crate::protocol::ApiError;
 
-/// Beyond this number a failure is forgotten at once, so that its topic is only tried again sooner.
+/// Failures beyond this number are not remembered. The only effect is that their topics are tried again
+/// sooner.
 const FAILURES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub struct AutoTopicCreation {
+    /// The topics whose creation the controller has not answered yet.
     pub(super) in_flight: Mutex<HashSet<String>>,
     /// For each topic of a streams group that could not be created: why, and when that is forgotten.
     pub(super) failures: Mutex<HashMap<String, (String, i64)>>,
     /// The topics of the coordinators whose latest creation has failed.
     pub(super) internal_failures: Mutex<BTreeMap<String, FailedCreation>>,
+    /// No failure is logged before this time.
     pub(super) next_warning_ms: Mutex<i64>,
 }
 

@@ -1,8 +1,8 @@
 //! Limits what an accept loop takes in: the rates of new connections, and the connections of one listener.
 //!
-//! As in Kafka, a listener without a limit of its own has that of the node, even if it is *protected*: the
-//! inter-broker listener of a broker that has others. But the connections of a protected listener do not
-//! count towards the total rate of the node.
+//! The inter-broker listener is *protected* if its broker has other listeners too. The connections of a
+//! protected listener do not count towards the total rate of the node. As in Kafka, any listener without a
+//! limit of its own takes the node's value as its limit, even a protected one.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,13 +19,15 @@ use crate::config::{KafkaConfig, ListenerSettings};
 use crate::io::clock::Clock;
 use crate::quota::{ConnectionRates, QuotaWindow};
 
-/// Further refused connections are closed at once, because each that waits holds a descriptor.
+/// A refused connection is closed after a delay. Only this many wait for that at a time, because each holds a
+/// descriptor. Further ones are closed at once.
 const DELAYED_CLOSES_MAX: usize = 32;
 
 /// The listeners of one role share these.
 #[derive(Debug)]
 pub(super) struct AcceptLimits {
     pub rates: Mutex<ConnectionRates>,
+    /// `max.connections`, by the name of the listener.
     connections_max: watch::Sender<HashMap<String, usize>>,
     delayed_closes: Arc<Semaphore>,
 }
@@ -39,7 +41,7 @@ impl AcceptLimits {
         }
     }
 
-    /// The values were checked when the configuration was built.
+    /// Takes the limits from `config`. Errors are ignored, because its values were checked when it was built.
     pub(super) fn update(&self, config: &KafkaConfig) {
         let by_listener = |key: &'static str| {
             config.listeners.iter().filter_map(move |endpoint| {
@@ -62,6 +64,7 @@ impl AcceptLimits {
     }
 
     /// While the `open` connections of a listener are at its limit, new ones wait in its socket's backlog.
+    /// When a connection ends, the caller must drop this future and call again with the new count.
     pub(super) async fn accept(
         &self,
         socket: &TcpListener,
@@ -92,25 +95,27 @@ impl AcceptLimits {
         address: IpAddr,
     ) -> Option<TcpStream> {
         let sleep = |time_ms: i32| tokio::time::sleep(Duration::from_millis(time_ms.unsigned_abs().into()));
-        let time_ms = self
+        // The rates of the listener and of the node only delay the connection.
+        let delay_ms = self
             .rates
             .lock()
             .record(clock.monotonic_ms(), listener, is_protected);
-        if time_ms > 0 {
-            sleep(time_ms).await;
+        if delay_ms > 0 {
+            sleep(delay_ms).await;
         }
-        let Err(time_ms) = self
+        // The rate of its address may refuse it.
+        let admitted = self
             .rates
             .lock()
-            .admit(clock.monotonic_ms(), listener, is_protected, address)
-        else {
+            .admit(clock.monotonic_ms(), listener, is_protected, address);
+        let Err(close_delay_ms) = admitted else {
             return Some(stream);
         };
         tracing::debug!("a connection from {address} is above its connection_creation_rate and is closed");
         // The delay keeps the client from connecting again at once.
         if let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() {
             tokio::spawn(async move {
-                sleep(time_ms).await;
+                sleep(close_delay_ms).await;
                 drop((stream, permit));
             });
         }

@@ -47,21 +47,26 @@ impl BufferPool {
             return BytesMut::with_capacity(capacity);
         }
         // A much larger buffer would waste memory for as long as any slice of it lives.
-        let fitting = |buffer: &Vec<u8>| (capacity..=capacity / 2 * 3 + SLACK).contains(&buffer.capacity());
+        let capacity_max = capacity / 2 * 3 + SLACK;
+        let fitting = |buffer: &Vec<u8>| (capacity..=capacity_max).contains(&buffer.capacity());
         let mut free = self.free.lock();
         // The newest buffer is the most likely to be in a processor's cache.
-        let pooled = free.buffers.iter().rposition(fitting);
-        let pooled = pooled.map(|index| free.remove(index));
+        let Some(index) = free.buffers.iter().rposition(fitting) else {
+            drop(free);
+            return BytesMut::with_capacity(capacity + SLACK);
+        };
+        let buffer = free.remove(index);
         drop(free);
         // This conversion does not copy. It cannot fail, because the buffer is not shared.
-        pooled
-            .and_then(|buffer| Bytes::from(buffer).try_into_mut().ok())
-            .unwrap_or_else(|| BytesMut::with_capacity(capacity + SLACK))
+        Bytes::from(buffer)
+            .try_into_mut()
+            .unwrap_or_else(|_| BytesMut::with_capacity(capacity + SLACK))
     }
 
     /// Freezes a request. If it is large, its buffer returns to the pool when the last slice is dropped.
     ///
-    /// Each connection has an `Arc` of its own, so that this does not count a reference that all share.
+    /// Each connection wraps its clone of the pool in an `Arc` of its own. A request clones only that `Arc`,
+    /// so connections do not contend for one reference count.
     pub fn lend(self: &Arc<Self>, request: BytesMut) -> Bytes {
         if request.capacity() < POOLED_FROM {
             return request.freeze();

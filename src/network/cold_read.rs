@@ -20,6 +20,7 @@ use crate::io::disk::FileSlice;
 const READERS_MAX: usize = 16;
 /// This much is probed, loaded and sent at a time.
 const PIECE_BYTES: usize = 1024 * 1024;
+/// A piece is loaded by reads of this size, whose bytes are thrown away.
 const READ_BYTES: usize = 64 * 1024;
 /// A connection holds this much of a copied answer at a time.
 pub(super) const COPY_BYTES: usize = 128 * 1024;
@@ -96,32 +97,29 @@ impl Copier {
     }
 
     pub(super) async fn next_piece(&mut self) -> io::Result<Vec<u8>> {
-        match self.take_parts() {
-            (parts, Some(device)) => read_on_pool(device, move || copy(&parts)).await,
-            (parts, None) => copy(&parts),
+        let (parts, device) = self.take_parts();
+        match device {
+            Some(device) => read_on_pool(device, move || copy(&parts)).await,
+            None => copy(&parts),
         }
     }
 
-    /// Takes up to `COPY_BYTES` from the front, whose files are all on the device that it returns.
+    /// Takes up to `COPY_BYTES` from the front, but stops before a file on a second device. Returns the parts
+    /// with the device of their files, or with `None` if all are in memory.
     fn take_parts(&mut self) -> (Vec<ResponsePart>, Option<u64>) {
         let (mut taken, mut device, mut room) = (Vec::new(), None, COPY_BYTES);
-        while let Some(part) = self.0.front_mut().filter(|_| room > 0) {
-            let length = part.len().min(room);
-            taken.push(match part {
-                ResponsePart::Bytes(bytes) => ResponsePart::Bytes(bytes.split_to(length)),
-                ResponsePart::File(slice) => {
-                    if *device.get_or_insert(slice.file.device()) != slice.file.device() {
-                        break;
-                    }
-                    let front = FileSlice {
-                        length,
-                        ..slice.clone()
-                    };
-                    slice.position += length as u64;
-                    slice.length -= length;
-                    ResponsePart::File(front)
+        while room > 0
+            && let Some(part) = self.0.front_mut()
+        {
+            if let ResponsePart::File(slice) = part {
+                let its_device = slice.file.device();
+                if device.is_some_and(|first: u64| first != its_device) {
+                    break;
                 }
-            });
+                device = Some(its_device);
+            }
+            let length = part.len().min(room);
+            taken.push(split_front(part, length));
             room -= length;
             if part.is_empty() {
                 self.0.pop_front();
@@ -131,10 +129,27 @@ impl Copier {
     }
 }
 
+/// Cuts the first `length` bytes off `part`, and returns them.
+fn split_front(part: &mut ResponsePart, length: usize) -> ResponsePart {
+    match part {
+        ResponsePart::Bytes(bytes) => ResponsePart::Bytes(bytes.split_to(length)),
+        ResponsePart::File(slice) => {
+            let front = FileSlice {
+                length,
+                ..slice.clone()
+            };
+            slice.position += length as u64;
+            slice.length -= length;
+            ResponsePart::File(front)
+        }
+    }
+}
+
 fn copy(parts: &[ResponsePart]) -> io::Result<Vec<u8>> {
     let mut all = vec![0; parts.iter().map(ResponsePart::len).sum()];
     join_parts(parts, &mut all, |slice, place| {
         let count = slice.file.read_at(place, slice.position)?;
+        // The guard fails if the log was truncated meanwhile, so that the bytes may be of other records.
         slice.guard.check()?;
         match count == place.len() {
             true => Ok(()),

@@ -1,9 +1,9 @@
 //! Serves one connection: it reads requests and writes their answers in the same order.
 //!
 //! Requests are handled one after the other, as in Kafka. But a produce has two stages, append and
-//! replication, and the next request starts after the first stage, as far as `pending` allows. Small answers
-//! are held back while requests that have already arrived are handled, and then leave by one write.
-//! (`pending` is the queue of answers that are not written yet.)
+//! replication, and the next request may start after the first stage. The answers that are not written yet
+//! wait in a queue, `pending`, which also limits how far the connection works ahead. Small answers are held
+//! back while requests that have already arrived are handled, and then leave by one write.
 //!
 //! A client that does not read its answers is not read from either. An idle connection holds no buffer.
 
@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -119,20 +120,23 @@ pub struct ServedConnection {
     pub sasl: Option<Arc<ListenerLogin>>,
     /// Set if the SASL login expires, so that the client has to authenticate again.
     pub(super) session: Option<Box<ExpiringSession>>,
-    /// With `None`, the connection is never evicted.
+    /// Tells the quota of connections when this one was last used, and signals its eviction. With `None`, the
+    /// connection is never evicted.
     pub usage: Option<Arc<Usage>>,
     /// Turns true when the node shuts down.
     pub shutdown: watch::Receiver<bool>,
     pub(super) in_flight: InFlightLimits,
-    /// A request got no answer, because the peer had closed. Those that it had sent behind that one are
-    /// handled, but get no answers either.
+    /// True once a request has got no answer, because the peer had closed. The peer's later requests are
+    /// still handled, but their answers are not written, because no answer may follow a lost one.
     pub(super) has_lost_answer: bool,
 }
 
-/// What a running request borrows. It is no part of the connection, which writes answers meanwhile.
+/// What a running request borrows. It is kept apart from `ServedConnection`, which must stay free to write
+/// earlier answers while the request runs.
 struct Dispatcher<'a> {
     handler: &'a dyn RequestHandler,
-    last: LastContext,
+    /// The context of the last request, which the next one reuses.
+    last_context: LastContext,
 }
 
 impl ServedConnection {
@@ -160,6 +164,7 @@ impl ServedConnection {
         let end = tokio::select! {
             biased;
             end = self.serve_and_finish(&activity, &mut pending) => end,
+            // `Seldom` polls its future only when that one was woken, and not at each wake-up of this task.
             end = Seldom::new(interrupted) => end,
         };
         if let Some(router) = self.handler.router() {
@@ -195,22 +200,24 @@ impl ServedConnection {
         if let Some(usage) = &self.usage {
             usage.finish_login();
         }
-        // One future serves all requests, so that a request does not touch the shared channel.
+        // All connections share the channel of this signal. So the wait begins once, not for each request.
         let mut shutdown = self.shutdown.clone();
         let stopped = pin!(super::wait_for_signal(&mut shutdown));
         let mut stopped = Seldom::new(stopped);
         let handler = self.handler.clone();
         let mut dispatcher = Dispatcher {
             handler: &*handler,
-            last: LastContext::default(),
+            last_context: LastContext::default(),
         };
         loop {
             self.handle_arrived_requests(&mut dispatcher, pending, activity.last())
                 .await?;
             self.write_ready(pending).await?;
-            // No further request begins while the queue is full, or once its oldest has waited unusually
-            // long.
-            let (may_read, is_timely) = (pending.has_room(), pending.timeliness());
+            // No further request begins while the queue is full, or once its oldest answer has waited
+            // unusually long. An answer can become late during the wait below, so `is_timely` is a function,
+            // which the reader calls when the next request arrives.
+            let may_read = pending.has_room();
+            let is_timely = pending.timeliness();
             tokio::select! {
                 biased;
                 _ = &mut stopped => return Err(ConnectionEnd::Shutdown),
@@ -231,10 +238,10 @@ impl ServedConnection {
         }
     }
 
-    /// Runs the first stage of a request. Earlier answers are written meanwhile as they become ready.
+    /// Handles a request up to the end of its first stage, and queues its answer.
     async fn handle(
         &mut self,
-        Dispatcher { handler, last }: &mut Dispatcher<'_>,
+        dispatcher: &mut Dispatcher<'_>,
         frame: Frame,
         pending: &mut PendingAnswers,
         arrived: Instant,
@@ -246,46 +253,36 @@ impl ServedConnection {
         {
             drop(memory);
             self.finish(pending).await?;
-            *last = LastContext::default();
+            // The kept context has the old principal, and would keep the login from storing the new one.
+            dispatcher.last_context = LastContext::default();
             return self.log_in(Some(bytes)).await;
         }
         self.request_bytes.set_complete(bytes.len());
-        let mut timed = self.metrics.as_ref().map(|_| TimedRequest::new(&bytes, arrived));
-        let context = self.context.clone();
+        let mut timed = self.metrics.is_some().then(|| TimedRequest::new(&bytes, arrived));
         // The watch ends a waiting fetch, join or sync without an answer if the peer closes the connection.
-        let watch = PeerWatch::of(&context, &bytes);
-        let mut answer = {
-            let handling = pin!(watch.handle(*handler, (&context, last), bytes));
-            let mut handling = pin!(run_handler(handling, timed.as_mut()));
-            loop {
-                tokio::select! {
-                    biased;
-                    answer = watch.unless_closed(handling.as_mut(), self.stream.closed()) => {
-                        break answer.transpose()?;
-                    }
-                    ready = pending.front_ready() => {
-                        ready?;
-                        self.write_ready(pending).await?;
-                    }
-                }
-            }
-        };
+        let watch = PeerWatch::of(&self.context, &bytes);
+        let answer = self
+            .run_first_stage(dispatcher, &watch, bytes, timed.as_mut(), pending)
+            .await?;
         drop(memory);
         self.request_bytes.release();
         // If the client is above a quota, the handler has left a mute: the time for which nothing is read.
-        let mute = context.mute.lock().take();
-        // Two cases need the earlier answers written first. Without an answer, the peer has closed while the
-        // request waited. With deliveries, the answer holds the records of a share fetch, which count as
-        // delivered only once they are written to an open connection.
-        let has_deliveries = watch.has_deliveries();
-        if has_deliveries || answer.is_none() {
-            self.finish(pending).await?;
-            answer = answer.filter(|_| !self.stream.is_closed());
-        }
+        let mute = self.context.mute.lock().take();
         let Some(answer) = answer else {
+            self.finish(pending).await?;
             self.has_lost_answer = true;
             return Ok(());
         };
+        // The records of a share fetch count as delivered only once they are written to an open connection.
+        // So its answer does not wait in the queue: the earlier ones are written first, and then it is.
+        let has_deliveries = watch.has_deliveries();
+        if has_deliveries {
+            self.finish(pending).await?;
+            if self.stream.is_closed() {
+                self.has_lost_answer = true;
+                return Ok(());
+            }
+        }
         if let Some(mut timed) = timed {
             timed.throttle = mute.as_ref().map(|mute| mute.duration).unwrap_or_default();
             self.note_handled(timed, &answer);
@@ -302,6 +299,34 @@ impl ServedConnection {
         }
     }
 
+    /// Runs the handler, and meanwhile writes earlier answers as they become ready. Returns `None` if `watch`
+    /// has ended the request, because the peer has closed the connection.
+    async fn run_first_stage(
+        &mut self,
+        dispatcher: &mut Dispatcher<'_>,
+        watch: &PeerWatch,
+        request: Bytes,
+        timed: Option<&mut TimedRequest>,
+        pending: &mut PendingAnswers,
+    ) -> Result<Option<Answer>, ConnectionEnd> {
+        let context = self.context.clone();
+        let contexts = (&context, &mut dispatcher.last_context);
+        let handling = pin!(watch.handle(dispatcher.handler, contexts, request));
+        let mut handling = pin!(run_handler(handling, timed));
+        loop {
+            tokio::select! {
+                biased;
+                answer = watch.unless_closed(handling.as_mut(), self.stream.closed()) => {
+                    return answer.transpose();
+                }
+                ready = pending.front_ready() => {
+                    ready?;
+                    self.write_ready(pending).await?;
+                }
+            }
+        }
+    }
+
     /// Keeps the times of a request until its answer is written. One without an answer is counted at once.
     fn note_handled(&mut self, mut timed: TimedRequest, answer: &Answer) {
         let (Some(metrics), Some(counted)) = (&self.metrics, &mut self.counted) else {
@@ -310,10 +335,11 @@ impl ServedConnection {
         counted.note_software(&self.context);
         match answer {
             Answer::Ready(_) => {}
+            // The answer still waits for the replicas, so the end of the handler is not when it was ready.
             Answer::Later(_) => timed.ready = None,
             Answer::Nothing => {
-                let now = Instant::now();
-                return metrics.record(&timed, false, now, now);
+                let (is_follower, now) = (false, Instant::now());
+                return metrics.record(&timed, is_follower, now, now);
             }
         }
         self.unanswered.push_back(timed);
@@ -350,6 +376,24 @@ impl ServedConnection {
 
     /// Writes the ready answers at the front of the queue together.
     async fn write_ready(&mut self, pending: &mut PendingAnswers) -> Result<(), ConnectionEnd> {
+        let (together, count) = self.take_ready(pending);
+        if count == 0 {
+            return Ok(());
+        }
+        let writing_since = self.note_writing(count);
+        let written = match self.has_lost_answer {
+            true => Ok(()),
+            false => write_frame(&self.stream, together, &self.bytes_moved).await,
+        };
+        if let Some(writing_since) = writing_since {
+            self.note_written(count, writing_since);
+        }
+        written.map_err(ConnectionEnd::Write)
+    }
+
+    /// Takes the ready answers at the front of the queue, and adds their error codes to the metrics. Returns
+    /// them joined, with their number.
+    fn take_ready(&self, pending: &mut PendingAnswers) -> (ResponseFrame, usize) {
         let mut together = ResponseFrame::default();
         let mut count = 0;
         while let Some(mut frame) = pending.pop_ready() {
@@ -362,25 +406,25 @@ impl ServedConnection {
             }
             count += 1;
         }
-        if count == 0 {
-            return Ok(());
-        }
-        let writing = self.counted.as_mut().map(|counted| {
-            counted.set_responses_in_writing(count);
-            Instant::now()
-        });
-        let written = match self.has_lost_answer {
-            true => Ok(()),
-            false => write_frame(&self.stream, together, &self.bytes_moved).await,
+        (together, count)
+    }
+
+    /// Tells the metrics that `count` answers are being written. Returns the time, or `None` without metrics.
+    fn note_writing(&mut self, count: usize) -> Option<Instant> {
+        self.counted.as_mut()?.set_responses_in_writing(count);
+        Some(Instant::now())
+    }
+
+    /// Records the times of the `count` oldest requests, whose answers have been written.
+    fn note_written(&mut self, count: usize, writing_since: Instant) {
+        let (Some(metrics), Some(counted)) = (&self.metrics, &mut self.counted) else {
+            return;
         };
-        if let (Some(metrics), Some(counted), Some(writing)) = (&self.metrics, &mut self.counted, writing) {
-            counted.set_responses_in_writing(0);
-            let (is_follower, now) = (self.context.is_follower.load(Ordering::Relaxed), Instant::now());
-            for request in self.unanswered.drain(..count) {
-                metrics.record(&request, is_follower, writing, now);
-            }
+        counted.set_responses_in_writing(0);
+        let (is_follower, now) = (self.context.is_follower.load(Ordering::Relaxed), Instant::now());
+        for request in self.unanswered.drain(..count) {
+            metrics.record(&request, is_follower, writing_since, now);
         }
-        written.map_err(ConnectionEnd::Write)
     }
 
     /// Waits for all that is pending and writes it.
@@ -403,9 +447,8 @@ struct Activity {
 
 impl Activity {
     /// A longer sleep could overflow the timer.
-    const FAR: Duration = Duration::from_secs(30 * 24 * 3600);
-    /// The shortest sleep between two looks at the traffic.
-    const SOON: Duration = Duration::from_millis(10);
+    const SLEEP_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+    const SLEEP_MIN: Duration = Duration::from_millis(10);
 
     fn new(bytes_moved: Arc<AtomicU64>, usage: Option<Arc<Usage>>) -> Self {
         Self {
@@ -431,22 +474,24 @@ impl Activity {
         self.last().elapsed()
     }
 
-    /// Returns after `max` without traffic. Partial frames only raise a counter, which saves reading the
-    /// clock. They count as traffic from the moment at which this loop notices them.
+    /// Returns after `max` without traffic. The bytes of a partial frame do not call `touch`, which saves
+    /// reading the clock, and only raise `bytes_moved`. So if `max` is over but that counter has risen during
+    /// the last sleep, the time starts again.
     async fn idle_for(&self, max: Option<Duration>) {
         let Some(max) = max else {
             return std::future::pending().await;
         };
         let mut seen = self.bytes_moved.load(Ordering::Relaxed);
         loop {
-            let left = max.saturating_sub(self.elapsed()).clamp(Self::SOON, Self::FAR);
+            let left = max
+                .saturating_sub(self.elapsed())
+                .clamp(Self::SLEEP_MIN, Self::SLEEP_MAX);
             sleep(left).await;
             let moved = self.bytes_moved.load(Ordering::Relaxed);
-            let is_over = self.elapsed() >= max;
-            if is_over && moved == seen {
-                return;
-            }
-            if is_over {
+            if self.elapsed() >= max {
+                if moved == seen {
+                    return;
+                }
                 self.touch();
             }
             seen = moved;
@@ -454,16 +499,16 @@ impl Activity {
     }
 }
 
-/// Turns a handler's panic into an error, so that earlier answers are still sent.
+/// Measures each poll of a handler, and turns its panic into an error so that earlier answers are still sent.
 fn run_handler(
     mut handling: Pin<&mut impl Future<Output = Result<Answer, RequestError>>>,
     mut timed: Option<&mut TimedRequest>,
 ) -> impl Future<Output = Result<Answer, ConnectionEnd>> {
     poll_fn(move |context| {
-        let mut turn = || catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));
+        let mut poll_once = || catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));
         let polled = match &mut timed {
-            Some(timed) => timed.run(turn),
-            None => turn(),
+            Some(timed) => timed.run(poll_once),
+            None => poll_once(),
         };
         match polled {
             Ok(polled) => polled.map_err(ConnectionEnd::Request),

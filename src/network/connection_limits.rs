@@ -29,7 +29,8 @@ impl ConnectionLimits {
         )
     }
 
-    /// True if the broker takes no connection at all from `address`. `None` stands for one that is not known.
+    /// True if the broker takes no connection at all from `address`. With `None`, true if there is any such
+    /// address.
     pub(crate) fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
         self.broker_quota.may_shut_out(address)
     }
@@ -44,15 +45,16 @@ impl ConnectionLimits {
 
     /// The rates that both roles of a node have are added up.
     pub fn collect_metrics(&self, page: &mut Page, now_ms: i64) {
+        // A metric has one sample for each label, such as `("listener", "PLAINTEXT")`, or one without.
         let mut by_name: BTreeMap<&str, BTreeMap<_, f64>> = BTreeMap::new();
-        for (name, label, value) in self
-            .roles
-            .iter()
-            .flat_map(|role| role.rates.lock().readings(now_ms))
-        {
-            *by_name.entry(name).or_default().entry(label).or_default() += value;
+        for role in &self.roles {
+            let readings = role.rates.lock().readings(now_ms);
+            for (name, label, value) in readings {
+                *by_name.entry(name).or_default().entry(label).or_default() += value;
+            }
         }
         for (name, samples) in by_name {
+            // The page takes the labels of a sample as a slice of borrowed texts.
             let labels: Vec<Option<(&str, &str)>> = samples
                 .keys()
                 .map(|label| label.as_ref().map(|(key, value)| (*key, value.as_str())))

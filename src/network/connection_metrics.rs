@@ -14,10 +14,12 @@ use crate::api::ConnectionContext;
 use crate::io::striped::Striped;
 use crate::metrics::{Page, RecentRate};
 
-/// Clients choose the name and version of their software. So a listener tells only this many apart, up to
-/// the length below, and counts the other connections as "unknown".
+/// Clients choose the name and version of their software freely. So a listener tells only this many pairs of
+/// name and version apart, and counts the other connections as "unknown".
 const SOFTWARE_MAX: usize = 256;
+/// A connection also counts as "unknown" if its name and version together are longer than this.
 const SOFTWARE_BYTES_MAX: usize = 128;
+const UNKNOWN: &str = "unknown";
 const TYPE: &str = "socket-server-metrics";
 
 /// The name and the version.
@@ -35,8 +37,8 @@ pub(super) struct ListenerMetrics {
     creation_rate: RecentRate,
     close_rate: RecentRate,
     blocked_nanoseconds: AtomicU64,
-    /// The responses that are not yet sent in full, summed over the connections. One thread may count a
-    /// response and another its end, so only the sum of all stripes has a meaning.
+    /// The responses that are not yet sent in full, summed over the connections. Each thread has its own
+    /// counter, a *stripe*. One may count a response and another its end, so only their sum has a meaning.
     responses_in_writing: Striped<AtomicI64>,
     open_by_software: Mutex<BTreeMap<Software, u64>>,
 }
@@ -58,13 +60,40 @@ impl ListenerMetrics {
         }
     }
 
-    /// The open connections, the rate and the total of creations, and the rate and the total of closes.
-    fn readings(&self) -> [f64; 5] {
+    fn reading<'a>(&self, name: &'a str) -> ListenerReading<'a> {
         let closed = self.closed.load(Relaxed) as f64;
         let created = self.created.load(Relaxed) as f64;
-        let rates = [self.creation_rate.of(created), self.close_rate.of(closed)];
-        [(created - closed).max(0.0), rates[0], created, rates[1], closed]
+        let stripes = self.responses_in_writing.iter();
+        let mut reading = ListenerReading {
+            keys: [("listener", name), ("networkProcessor", "0")],
+            open: (created - closed).max(0.0),
+            created,
+            closed,
+            creation_rate: self.creation_rate.of(created),
+            close_rate: self.close_rate.of(closed),
+            blocked_nanoseconds: self.blocked_nanoseconds.load(Relaxed) as f64,
+            responses_in_writing: stripes.map(|count| count.load(Relaxed)).sum::<i64>().max(0),
+            open_by_software: self.open_by_software.lock().clone(),
+        };
+        let known: u64 = reading.open_by_software.values().sum();
+        let unknown = (reading.open as u64).saturating_sub(known);
+        let software = (UNKNOWN.to_owned(), UNKNOWN.to_owned());
+        reading.open_by_software.insert(software, unknown);
+        reading
     }
+}
+
+/// The metrics of one listener at one moment.
+struct ListenerReading<'a> {
+    keys: [(&'a str, &'a str); 2],
+    open: f64,
+    created: f64,
+    closed: f64,
+    creation_rate: f64,
+    close_rate: f64,
+    blocked_nanoseconds: f64,
+    responses_in_writing: i64,
+    open_by_software: BTreeMap<Software, u64>,
 }
 
 /// The connection counts as open until this is dropped.
@@ -76,14 +105,13 @@ pub(super) struct CountedConnection {
 }
 
 impl CountedConnection {
-    /// Counts the connection for its client's software. Only the first call after the client has named that
-    /// does anything, so that the others take no lock.
+    /// Counts the connection for its client's software. Only the first call after the client has named its
+    /// software does anything, so that all other calls take no lock.
     pub(super) fn note_software(&mut self, context: &ConnectionContext) {
-        let Some(client) = context
-            .client_information
-            .get()
-            .filter(|_| !self.is_software_noted)
-        else {
+        if self.is_software_noted {
+            return;
+        }
+        let Some(client) = context.client_information.get() else {
             return;
         };
         self.is_software_noted = true;
@@ -91,9 +119,11 @@ impl CountedConnection {
             client.software_name.to_string(),
             client.software_version.to_string(),
         );
+        let (name, version) = &software;
+        let is_countable = name.len() + version.len() <= SOFTWARE_BYTES_MAX && name != UNKNOWN;
         let mut open = self.listener.open_by_software.lock();
         let has_room = open.len() < SOFTWARE_MAX || open.contains_key(&software);
-        if has_room && software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX && software.0 != "unknown" {
+        if has_room && is_countable {
             *open.entry(software.clone()).or_default() += 1;
             self.software = Some(software);
         }
@@ -101,8 +131,8 @@ impl CountedConnection {
 
     pub(super) fn set_responses_in_writing(&mut self, count: usize) {
         let before = std::mem::replace(&mut self.responses_in_writing, count as i64);
-        let all = self.listener.responses_in_writing.own();
-        all.fetch_add(self.responses_in_writing - before, Relaxed);
+        let stripe = self.listener.responses_in_writing.own();
+        stripe.fetch_add(self.responses_in_writing - before, Relaxed);
     }
 }
 
@@ -128,55 +158,50 @@ impl ConnectionMetrics {
     pub(super) fn collect_metrics(&self, page: &mut Page) {
         let listeners = {
             let mut listeners = self.listeners.lock();
-            // Nothing else refers to a listener that was removed.
+            // A listener that only this map refers to has been closed, so its metrics are forgotten.
             listeners.retain(|_, listener| Arc::strong_count(listener) > 1);
             listeners.clone()
         };
-        let (mut rows, mut by_software, mut unsent) = (Vec::new(), Vec::new(), 0);
-        for (name, listener) in &listeners {
-            let (keys, readings) = (
-                [("listener", &**name), ("networkProcessor", "0")],
-                listener.readings(),
-            );
-            rows.push((keys, readings, listener.blocked_nanoseconds.load(Relaxed) as f64));
-            let stripes = listener.responses_in_writing.iter();
-            unsent += stripes.map(|count| count.load(Relaxed)).sum::<i64>().max(0);
-            let mut open = listener.open_by_software.lock().clone();
-            let [open_connections, ..] = readings;
-            let unknown = (open_connections as u64).saturating_sub(open.values().sum());
-            open.insert(("unknown".to_owned(), "unknown".to_owned()), unknown);
-            by_software.extend(open.into_iter().map(|(software, count)| (software, keys, count)));
-        }
-        // These are in the order of `readings`.
-        let names = [
-            "count",
-            "creation-rate",
-            "creation-total",
-            "close-rate",
-            "close-total",
-        ];
-        for (column, name) in names.into_iter().enumerate() {
-            let samples = rows
-                .iter()
-                .map(|(keys, readings, _)| (&keys[..], readings[column]));
-            page.gauge(("kafka.server", TYPE, &format!("connection-{name}")), samples);
-        }
-        let by_software = Vec::from_iter(by_software.iter().map(|((name, version), keys, count)| {
-            let software = [
-                ("clientSoftwareName", &**name),
-                ("clientSoftwareVersion", &**version),
-            ];
-            ([software, *keys].concat(), *count as f64)
-        }));
-        let samples = by_software.iter().map(|(keys, count)| (&keys[..], *count));
-        page.gauge(("kafka.server", TYPE, "connections"), samples);
-        // This metric has only the first label, the listener.
-        let blocked = rows
+        let readings = Vec::from_iter(listeners.iter().map(|(name, listener)| listener.reading(name)));
+        write_connection_counts(page, &readings);
+        write_software_counts(page, &readings);
+        // This metric has only the first key, the listener.
+        let blocked = readings
             .iter()
-            .map(|(keys, _, nanoseconds)| (&keys[..1], *nanoseconds));
+            .map(|reading| (&reading.keys[..1], reading.blocked_nanoseconds));
         page.counter(("kafka.network", "Acceptor", "AcceptorBlockedPercent"), blocked);
         // Kafka shows this gauge twice: as a total, and for each processor.
+        let unsent: i64 = readings.iter().map(|reading| reading.responses_in_writing).sum();
         let queues = [&[][..], &[("processor", "0")][..]].map(|keys| (keys, unsent as f64));
         page.gauge(("kafka.network", "RequestChannel", "ResponseQueueSize"), queues);
     }
+}
+
+fn write_connection_counts(page: &mut Page, readings: &[ListenerReading<'_>]) {
+    let mut gauge = |name: &str, value_of: fn(&ListenerReading<'_>) -> f64| {
+        let samples = readings
+            .iter()
+            .map(|reading| (&reading.keys[..], value_of(reading)));
+        page.gauge(("kafka.server", TYPE, name), samples);
+    };
+    gauge("connection-count", |reading| reading.open);
+    gauge("connection-creation-rate", |reading| reading.creation_rate);
+    gauge("connection-creation-total", |reading| reading.created);
+    gauge("connection-close-rate", |reading| reading.close_rate);
+    gauge("connection-close-total", |reading| reading.closed);
+}
+
+fn write_software_counts(page: &mut Page, readings: &[ListenerReading<'_>]) {
+    let mut counts = Vec::new();
+    for reading in readings {
+        for ((name, version), count) in &reading.open_by_software {
+            let software = [
+                ("clientSoftwareName", name.as_str()),
+                ("clientSoftwareVersion", version.as_str()),
+            ];
+            counts.push(([software, reading.keys].concat(), *count as f64));
+        }
+    }
+    let samples = counts.iter().map(|(keys, count)| (&keys[..], *count));
+    page.gauge(("kafka.server", TYPE, "connections"), samples);
 }

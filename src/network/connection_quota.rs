@@ -8,14 +8,17 @@
 //! | request memory | The oldest partial request is evicted, or else the largest complete one. |
 //!
 //! The connections of the inter-broker listener are *protected* if there are other listeners. To *evict* a
-//! connection is to tell it to close. Kafka lacks the last two limits. If many connections have not logged
-//! in, they give up their descriptors first, even protected ones.
+//! connection is to tell it to close. A *partial* request is still being read, and a *complete* one is being
+//! handled. Kafka lacks the last two limits. If descriptors run out while many connections are still logging
+//! in, the oldest unfinished login is evicted first, even if its connection is protected.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -75,6 +78,14 @@ struct OpenConnections {
     leaving: HashMap<u64, Arc<Usage>>,
 }
 
+/// Orders the large requests for eviction, the lowest first: partial ones from oldest to newest, then
+/// complete ones from largest to smallest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RequestRank {
+    Partial { began: Instant },
+    Complete { bytes: Reverse<usize>, began: Instant },
+}
+
 /// What the quota knows about a connection when it chooses one to evict.
 #[derive(Debug)]
 pub struct Usage {
@@ -84,7 +95,7 @@ pub struct Usage {
     /// The bytes of the current large request. It began `request_began` nanoseconds after `opened`.
     request_bytes: AtomicUsize,
     request_began: AtomicU64,
-    request_is_whole: AtomicBool,
+    request_is_complete: AtomicBool,
     is_protected: bool,
     /// The TLS handshake or the first SASL login is not complete.
     is_logging_in: AtomicBool,
@@ -98,7 +109,7 @@ impl Usage {
             last_used: AtomicU64::new(0),
             request_bytes: AtomicUsize::new(0),
             request_began: AtomicU64::new(0),
-            request_is_whole: AtomicBool::new(false),
+            request_is_complete: AtomicBool::new(false),
             is_protected,
             is_logging_in: AtomicBool::new(false),
             evicted: Notify::new(),
@@ -123,20 +134,37 @@ impl Usage {
     }
 
     fn last_used(&self) -> Instant {
-        self.opened + std::time::Duration::from_nanos(self.last_used.load(Ordering::Relaxed))
+        self.opened + Duration::from_nanos(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// The lowest rank is evicted first: partial requests from oldest to newest, then complete ones from
-    /// largest to smallest. A connection without a large request has no rank.
-    fn rank(&self) -> Option<(usize, Instant)> {
+    /// Returns `None` if the connection is not evicted for memory: it is protected or has no large request.
+    fn rank(&self) -> Option<RequestRank> {
         let bytes = self.request_bytes.load(Ordering::Relaxed);
-        let began = std::time::Duration::from_nanos(self.request_began.load(Ordering::Relaxed));
-        let size = if self.request_is_whole.load(Ordering::Relaxed) {
-            usize::MAX - bytes
+        if bytes == 0 || self.is_protected {
+            return None;
+        }
+        let began = self.opened + Duration::from_nanos(self.request_began.load(Ordering::Relaxed));
+        if self.request_is_complete.load(Ordering::Relaxed) {
+            let bytes = Reverse(bytes);
+            Some(RequestRank::Complete { bytes, began })
         } else {
-            0
-        };
-        (bytes > 0 && !self.is_protected).then(|| (size, self.opened + began))
+            Some(RequestRank::Partial { began })
+        }
+    }
+
+    /// Notes that the counted bytes of the current request go from `before` to `bytes`. 0 means no request.
+    fn note_request(&self, before: usize, bytes: usize, is_complete: bool) {
+        if bytes > 0 {
+            self.request_is_complete.store(is_complete, Ordering::Relaxed);
+        }
+        if bytes == before {
+            return;
+        }
+        if before == 0 {
+            self.request_began
+                .store(self.age_at(Instant::now()), Ordering::Relaxed);
+        }
+        self.request_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 
@@ -154,14 +182,18 @@ impl RequestBytes {
     pub const LARGE: usize = 64 * 1024;
     /// The threshold for complete requests. It is higher so that a waiting JoinGroup or a follower's fetch is
     /// not evicted for other clients' megabytes.
-    const LARGE_AND_WHOLE: usize = 256 * 1024;
+    const LARGE_AND_COMPLETE: usize = 256 * 1024;
 
     pub fn set_partial(&mut self, bytes: usize) {
         self.set(bytes, false);
     }
 
     pub fn set_complete(&mut self, bytes: usize) {
-        let counted = if bytes >= Self::LARGE_AND_WHOLE { bytes } else { 0 };
+        let counted = if bytes >= Self::LARGE_AND_COMPLETE {
+            bytes
+        } else {
+            0
+        };
         self.set(counted, true);
     }
 
@@ -169,38 +201,18 @@ impl RequestBytes {
         self.set(0, false);
     }
 
-    /// Above the limit this evicts connections by [`Usage::rank`], possibly the caller's own.
-    fn set(&mut self, bytes: usize, is_whole: bool) {
-        if let Some(usage) = &self.usage
-            && bytes > 0
-        {
-            usage.request_is_whole.store(is_whole, Ordering::Relaxed);
-        }
-        if bytes == self.bytes {
-            return;
-        }
+    fn set(&mut self, bytes: usize, is_complete: bool) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
         if let Some(usage) = &self.usage {
-            if self.bytes == 0 {
-                usage
-                    .request_began
-                    .store(usage.age_at(Instant::now()), Ordering::Relaxed);
-            }
-            usage.request_bytes.store(bytes, Ordering::Relaxed);
+            usage.note_request(before, bytes, is_complete);
         }
-        let total = &self.quota.request_bytes;
-        if bytes < self.bytes {
-            total.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
-            self.bytes = bytes;
-            return;
-        }
-        let before = total.fetch_add(bytes - self.bytes, Ordering::Relaxed);
-        let after = before + (bytes - self.bytes);
-        self.bytes = bytes;
-        if after > self.quota.request_bytes_max {
+        if bytes < before {
             self.quota
-                .state
-                .lock()
-                .make_room_for_requests(after, self.quota.request_bytes_max);
+                .request_bytes
+                .fetch_sub(before - bytes, Ordering::Relaxed);
+        }
+        if bytes > before {
+            self.quota.add_request_bytes(bytes - before);
         }
     }
 }
@@ -216,15 +228,18 @@ impl Drop for RequestBytes {
 pub struct ConnectionSlot {
     quota: Arc<ConnectionQuota>,
     address: IpAddr,
+    /// The id and the entry of this connection in `OpenConnections::evictable`, if it has one.
     evictable: Option<(u64, Arc<Usage>)>,
 }
 
 impl ConnectionSlot {
     /// Until [`Usage::finish_login`], the connection may lose its descriptor even if it is protected.
     pub fn begin_login(&mut self) {
+        // Only a protected connection has no entry yet.
+        let is_protected = true;
         let (_, usage) = self
             .evictable
-            .get_or_insert_with(|| self.quota.state.lock().track(true));
+            .get_or_insert_with(|| self.quota.state.lock().track(is_protected));
         usage.is_logging_in.store(true, Ordering::Relaxed);
     }
 
@@ -267,6 +282,16 @@ impl ConnectionQuota {
         self.request_bytes.load(Ordering::Relaxed)
     }
 
+    /// Above the limit this evicts connections by their [`RequestRank`], possibly the caller's own.
+    fn add_request_bytes(&self, bytes: usize) {
+        let total = self.request_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if total > self.request_bytes_max {
+            self.state
+                .lock()
+                .make_room_for_requests(total, self.request_bytes_max);
+        }
+    }
+
     /// Changes the limits. Connections above them stay open until another needs their place.
     pub fn update(&self, max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<(), NetworkError> {
         let limits = QuotaLimits::new(max_connections, per_ip_max, overrides)?;
@@ -278,9 +303,10 @@ impl ConnectionQuota {
     /// True if the limit of `address` is 0. For an unknown address (`None`), true if any limit is.
     pub(super) fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
         let limits = &self.state.lock().limits;
-        let is_any_shut_out =
-            || limits.per_ip_max == 0 || limits.per_ip_overrides.values().any(|max| *max == 0);
-        address.map_or_else(is_any_shut_out, |address| limits.of(address) == 0)
+        match address {
+            Some(address) => limits.of(address) == 0,
+            None => limits.per_ip_max == 0 || limits.per_ip_overrides.values().any(|max| *max == 0),
+        }
     }
 
     /// Waits for a free slot. If `address` has too many connections, the error is its limit.
@@ -321,7 +347,12 @@ impl ConnectionQuota {
         }
         *state.per_ip.entry(address).or_default() += 1;
         state.total += 1;
-        let evictable = (!is_protected).then(|| state.track(false));
+        let evictable = if is_protected {
+            None
+        } else {
+            Some(state.track(is_protected))
+        };
+        // A protected connection is admitted even at `max.connections`, and others then have to go.
         if let Some(max) = state.limits.total_max {
             state.make_room(max);
         }
@@ -343,10 +374,15 @@ impl OpenConnections {
         (id, usage)
     }
 
+    /// The number of connections that are open and not evicted.
+    fn staying(&self) -> usize {
+        self.total - self.leaving.len()
+    }
+
     /// Evicts a connection, unless enough are leaving already. If many have not logged in, the oldest of
     /// those goes, because clients without credentials must not be able to push out the others.
     fn free_descriptor(&mut self, open_max: usize) {
-        if self.total - self.leaving.len() < open_max {
+        if self.staying() < open_max {
             return;
         }
         let logins = self
@@ -357,13 +393,14 @@ impl OpenConnections {
         let oldest = logins.map(|(id, _)| *id).min();
         match oldest {
             Some(id) if are_many => self.evict(id),
+            // One place below the limit is for the new connection.
             _ => self.make_room(open_max - 1),
         }
     }
 
     /// Evicts the least recently used connections until at most `max` remain.
     fn make_room(&mut self, max: usize) {
-        while self.total - self.leaving.len() > max {
+        while self.staying() > max {
             let unprotected = self.evictable.iter().filter(|(_, usage)| !usage.is_protected);
             let oldest = unprotected.min_by_key(|(_, usage)| usage.last_used());
             let Some(id) = oldest.map(|(id, _)| *id) else {
@@ -373,7 +410,8 @@ impl OpenConnections {
         }
     }
 
-    /// Evicts connections until the requests of the others, out of `total` bytes, take at most `max`.
+    /// All large requests take `total` bytes. This evicts connections until those that stay hold at most
+    /// `max`.
     fn make_room_for_requests(&mut self, total: usize, max: usize) {
         let bytes_of = |usage: &Arc<Usage>| usage.request_bytes.load(Ordering::Relaxed);
         let mut left = total.saturating_sub(self.leaving.values().map(bytes_of).sum());
@@ -399,9 +437,9 @@ impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut state = self.quota.state.lock();
         state.total -= 1;
-        if let Some((id, _)) = &self.evictable
-            && state.evictable.remove(id).is_none()
-        {
+        if let Some((id, _)) = &self.evictable {
+            // The connection is in one of the two, depending on whether it was evicted.
+            state.evictable.remove(id);
             state.leaving.remove(id);
         }
         if let Some(count) = state.per_ip.get_mut(&self.address) {

@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The hard limit of macOS is unlimited, but it may refuse a soft one above this.
+/// The soft limit to ask for if there is no hard limit. That is so on macOS, which may refuse a higher one.
 const OPEN_MAX: u64 = 10_240;
 
 /// Tries to raise the soft limit to the hard one. Returns the limit in force, or `None` if there is none.
@@ -33,7 +33,8 @@ impl DescriptorBudget {
     const RESERVE: usize = 128;
     const LOG_FILES_MAX: usize = 100_000;
 
-    /// Connections get at least two thirds of what the reserve leaves.
+    /// Connections get at least two thirds of what the reserve leaves. Even under a tiny `limit`, as many
+    /// descriptors are shared out as are reserved.
     pub fn of(limit: Option<u64>) -> Self {
         let limit = limit
             .and_then(|limit| usize::try_from(limit).ok())

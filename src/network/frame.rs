@@ -18,8 +18,9 @@ use crate::security::Socket;
 
 /// The size of a read through the stack.
 const SMALL_READ: usize = 4096;
-/// A size prefix alone reserves at most this much. The rest is reserved once this much has arrived.
-const FIRST_RESERVE: usize = 1024 * 1024;
+/// The first buffer of a frame has at most this size, so that a size prefix alone cannot take much memory.
+/// The buffer grows to the whole frame once it is full.
+const FIRST_BUFFER_MAX: usize = 1024 * 1024;
 const SIZE_PREFIX: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +70,10 @@ impl RequestMemory {
         self.free.as_ref().map(|free| free.available_permits())
     }
 
+    fn is_limited(&self) -> bool {
+        self.free.is_some()
+    }
+
     /// A request that is larger than the limit reserves the whole limit.
     async fn reserve(&self, size: usize) -> Option<OwnedSemaphorePermit> {
         let free = self.free.as_ref()?;
@@ -98,6 +103,7 @@ pub struct FrameBuffer {
     /// Bytes that were read but belong to no frame yet.
     ahead: BytesMut,
     partial: Option<PartialFrame>,
+    /// The size of the last frame that has begun.
     last_size: usize,
     buffers: Arc<BufferPool>,
     /// True once this connection has sent a large frame. The pool keeps buffers only while such a connection
@@ -145,28 +151,37 @@ impl FrameBuffer {
             self.has_joined_pool = true;
             self.buffers.join();
         }
-        let arrived = self.ahead.len().min(size);
-        let is_only_frame = arrived == self.ahead.len();
-        let room = self.ahead.capacity();
-        // The bytes stay in the buffer that they were read into, unless it is much larger than needed: either
-        // they fill half of it already, or the whole frame will. Otherwise they are copied to a new buffer.
-        let fills_buffer = arrived > SMALL_READ && arrived >= room / 2;
-        let suits_buffer = is_only_frame && room >= size.min(FIRST_RESERVE) && size >= room / 2;
-        let buffer = if is_only_frame && (fills_buffer || suits_buffer) {
-            std::mem::take(&mut self.ahead)
-        } else if fills_buffer {
-            self.ahead.split_to(arrived)
-        } else {
-            // The pool adds `SLACK` bytes to the size that it is asked for.
-            let mut buffer = self.buffers.take(size.min(FIRST_RESERVE - SLACK));
-            buffer.extend_from_slice(&self.ahead[..arrived]);
-            self.ahead.advance(arrived);
-            buffer
-        };
+        let buffer = self.take_start_of_frame(size);
         if self.ahead.is_empty() {
             self.release_read_ahead();
         }
         self.partial = Some(PartialFrame { size, buffer, memory });
+    }
+
+    /// Takes what has arrived of a frame of `size` bytes out of `ahead`, in the buffer for the whole frame.
+    ///
+    /// The bytes stay in the buffer that they were read into, if the frame uses at least half of it. A much
+    /// larger buffer would waste memory for as long as the request lives, so then they are copied.
+    fn take_start_of_frame(&mut self, size: usize) -> BytesMut {
+        let arrived = self.ahead.len().min(size);
+        let capacity = self.ahead.capacity();
+        let is_only_frame = arrived == self.ahead.len();
+        let uses_half_now = arrived > SMALL_READ && arrived >= capacity / 2;
+        let will_use_half = size >= capacity / 2;
+        let is_large_enough = capacity >= size.min(FIRST_BUFFER_MAX);
+        let suits_frame = uses_half_now || (will_use_half && is_large_enough);
+        if is_only_frame && suits_frame {
+            return std::mem::take(&mut self.ahead);
+        }
+        if uses_half_now {
+            // The bytes of the next frame stay in `ahead`.
+            return self.ahead.split_to(arrived);
+        }
+        // The pool adds `SLACK` bytes to the size that it is asked for.
+        let mut buffer = self.buffers.take(size.min(FIRST_BUFFER_MAX - SLACK));
+        buffer.extend_from_slice(&self.ahead[..arrived]);
+        self.ahead.advance(arrived);
+        buffer
     }
 
     fn release_read_ahead(&mut self) {
@@ -197,24 +212,15 @@ impl FrameBuffer {
         self.ahead.extend_from_slice(bytes);
     }
 
-    /// Reads once without waiting. With `may_expect`, a buffer of the last frame's size is used before the
-    /// size of the next is known.
-    fn read(&mut self, stream: &Socket, may_expect: bool) -> io::Result<usize> {
+    /// Reads once without waiting. With `may_guess_size`, a buffer of the last frame's size is used before
+    /// the size of the next is known.
+    fn read(&mut self, stream: &Socket, may_guess_size: bool) -> io::Result<usize> {
         let Some(partial) = &mut self.partial else {
-            let expected = SIZE_PREFIX + self.last_size.min(FIRST_RESERVE);
-            if may_expect && expected > SMALL_READ && self.ahead.is_empty() {
-                self.ahead = self.buffers.take(expected);
-                let result = stream.try_read_buf(&mut self.ahead, expected);
-                if self.ahead.is_empty() {
-                    self.release_read_ahead();
-                }
-                return result;
+            let guess = SIZE_PREFIX + self.last_size.min(FIRST_BUFFER_MAX);
+            if may_guess_size && guess > SMALL_READ && self.ahead.is_empty() {
+                return self.read_into_new_buffer(stream, guess);
             }
-            let mut room = [MaybeUninit::uninit(); SMALL_READ];
-            let mut small = ReadBuf::uninit(&mut room);
-            let count = stream.try_read_uncleared(&mut small)?;
-            self.ahead.extend_from_slice(small.filled());
-            return Ok(count);
+            return self.read_through_stack(stream);
         };
         let missing = partial.size - partial.buffer.len();
         if partial.buffer.len() == partial.buffer.capacity() {
@@ -222,6 +228,23 @@ impl FrameBuffer {
         }
         // The buffer may have spare room, but the bytes after this frame must stay in the socket.
         stream.try_read_buf(&mut partial.buffer, missing)
+    }
+
+    fn read_into_new_buffer(&mut self, stream: &Socket, size: usize) -> io::Result<usize> {
+        self.ahead = self.buffers.take(size);
+        let result = stream.try_read_buf(&mut self.ahead, size);
+        if self.ahead.is_empty() {
+            self.release_read_ahead();
+        }
+        result
+    }
+
+    fn read_through_stack(&mut self, stream: &Socket) -> io::Result<usize> {
+        let mut room = [MaybeUninit::uninit(); SMALL_READ];
+        let mut small = ReadBuf::uninit(&mut room);
+        let count = stream.try_read_uncleared(&mut small)?;
+        self.ahead.extend_from_slice(small.filled());
+        Ok(count)
     }
 }
 
@@ -256,8 +279,9 @@ impl FrameReader {
         self.next_if(|| true, stream, held).await
     }
 
-    /// Like [`Self::next`], but never returns if `may_begin` is false when the frame's size has arrived. Such
-    /// a frame reserves no memory, which the followers' fetches may need.
+    /// Like [`Self::next`], but asks `may_begin` when the frame's size has arrived. If that says no, this
+    /// never returns, and the caller tries again later. The frame does not reserve its memory meanwhile,
+    /// because the fetches of followers may need that memory.
     pub(super) async fn next_if(
         &mut self,
         may_begin: impl Fn() -> bool,
@@ -297,7 +321,8 @@ impl FrameReader {
         }
     }
 
-    /// Begins that frame outside `queued.max.request.bytes`, which clients without a login must not use up.
+    /// Begins the frame whose size `next_size` has returned, but does not count it against
+    /// `queued.max.request.bytes`. Clients that have not logged in must not use up that memory.
     pub(super) fn begin_unreserved(&mut self, size: usize) {
         self.buffer.begin(size, None);
     }
@@ -320,7 +345,7 @@ impl FrameReader {
 
     fn take_if_arrived(&mut self, stream: &Socket) -> Option<Frame> {
         // Under a limit, a frame may have to wait for its memory.
-        if self.memory.free.is_some() {
+        if self.memory.is_limited() {
             return None;
         }
         loop {
@@ -341,10 +366,11 @@ impl FrameReader {
         }
     }
 
-    /// Returns `None` if nothing has arrived.
+    /// Returns the number of bytes read. That is 0 if the peer has closed, and `None` if nothing has arrived.
     fn read(&mut self, stream: &Socket) -> Result<Option<usize>, FrameError> {
         // Under a limit, no large buffer is taken before its memory is reserved.
-        match self.buffer.read(stream, self.memory.free.is_none()) {
+        let may_guess_size = !self.memory.is_limited();
+        match self.buffer.read(stream, may_guess_size) {
             Ok(count) => {
                 self.bytes_moved.fetch_add(count as u64, Ordering::Relaxed);
                 Ok(Some(count))

@@ -77,7 +77,7 @@ fn promised_size_reserves_no_more_than_the_first_share() {
     buffer.fill(&100_000_000i32.to_be_bytes());
     let size = buffer.next_size().unwrap().unwrap();
     buffer.begin(size, None);
-    assert!(buffer.partial.as_ref().unwrap().buffer.capacity() <= FIRST_RESERVE);
+    assert!(buffer.partial.as_ref().unwrap().buffer.capacity() <= FIRST_BUFFER_MAX);
     assert_eq!(buffer.ahead.capacity(), 0);
 }
 

@@ -16,7 +16,7 @@ pub fn canonical_host_name() -> String {
     full.unwrap_or(short)
 }
 
-/// The name of the host's first address, if that name leads back to the address.
+/// The name of the host's first address, IPv4 before IPv6, if that name leads back to the address.
 fn canonical_name(host: &str) -> Option<String> {
     let address = (host, 0)
         .to_socket_addrs()

@@ -68,12 +68,14 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// `frame` is a request without its size prefix. An error closes the connection.
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a>;
 
-    /// The router makes the answers that a client gets before its SASL login.
+    /// The router behind this handler, if there is one. A connection uses it for what `handle` cannot do:
+    /// to answer before the SASL login, to track the deliveries of a share fetch, and to report its closing.
     fn router(&self) -> Option<&Router> {
         None
     }
 
-    /// The router, if `handle` does nothing but call it. A connection then calls it directly.
+    /// Like `router`, but only for a handler whose `handle` does nothing but call the router. A connection
+    /// then skips `handle`, and calls the router directly.
     #[doc(hidden)]
     fn as_router(&self) -> Option<&Router> {
         None

@@ -35,6 +35,7 @@ impl PeerWatch {
     /// `frame` is a request without its size prefix.
     pub(super) fn of(connection: &ConnectionContext, frame: &[u8]) -> Self {
         let has_key = |key: ApiKey| frame.starts_with(&key.code().to_be_bytes());
+        // Only simulations switch a rule off.
         let is_on = connection.scope == ListenerScope::Broker
             && WATCHED.into_iter().any(has_key)
             && !is_off(Rule::WatchPeer);
@@ -44,17 +45,19 @@ impl PeerWatch {
         }
     }
 
-    /// Runs the first stage of the request.
+    /// Runs the handler of the request. `last` keeps the context of the last request for reuse.
     pub(super) async fn handle(
         &self,
         handler: &dyn RequestHandler,
         (connection, last): (&Arc<ConnectionContext>, &mut LastContext),
         frame: Bytes,
     ) -> Result<Answer, RequestError> {
-        // `RequestHandler::handle` has no way to report the deliveries of a share fetch.
-        let router = if self.unsent.is_some() {
+        let is_watched_share_fetch = self.unsent.is_some();
+        let router = if is_watched_share_fetch {
+            // `RequestHandler::handle` cannot report deliveries, so any handler with a router is bypassed.
             handler.router()
         } else {
+            // The handler is bypassed only if it does nothing but call its router.
             handler.as_router()
         };
         match router {
@@ -67,22 +70,30 @@ impl PeerWatch {
         }
     }
 
-    /// Returns `None` if the request is watched and `closed` comes first. The handler always gets its first
-    /// turn, in which a share fetch applies its acknowledgements. Cancel-safe.
+    /// Returns `None` if the request is watched and `closed` comes first. The handler is always polled once
+    /// before `closed`, because a share fetch applies its acknowledgements in that poll. Cancel-safe.
     pub(super) async fn unless_closed<Handler: Future>(
         &self,
         mut handling: Pin<&mut Handler>,
         closed: impl Future<Output = ()>,
     ) -> Option<Handler::Output> {
-        let (mut closed, mut is_first_turn) = (pin!(closed), true);
+        let mut closed = pin!(closed);
+        let mut is_first_poll = true;
         poll_fn(|context| {
-            let is_first = std::mem::take(&mut is_first_turn);
-            if self.is_on && !is_first && closed.as_mut().poll(context).is_ready() {
-                return Poll::Ready(None);
+            if !self.is_on {
+                return handling.as_mut().poll(context).map(Some);
             }
-            match handling.as_mut().poll(context) {
-                Poll::Pending if self.is_on && is_first => closed.as_mut().poll(context).map(|()| None),
-                polled => polled.map(Some),
+            if is_first_poll {
+                is_first_poll = false;
+                return match handling.as_mut().poll(context) {
+                    Poll::Ready(output) => Poll::Ready(Some(output)),
+                    Poll::Pending => closed.as_mut().poll(context).map(|()| None),
+                };
+            }
+            // Now `closed` goes first, so that a share fetch acquires nothing for a peer that is gone.
+            match closed.as_mut().poll(context) {
+                Poll::Ready(()) => Poll::Ready(None),
+                Poll::Pending => handling.as_mut().poll(context).map(Some),
             }
         })
         .await
@@ -94,6 +105,8 @@ impl PeerWatch {
 
     /// Counts the acquired records as delivered. The connection calls this once it has written the answer.
     pub(super) fn confirm(&self) {
-        self.unsent.iter().for_each(UnsentDeliveries::confirm);
+        if let Some(unsent) = &self.unsent {
+            unsent.confirm();
+        }
     }
 }

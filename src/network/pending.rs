@@ -1,8 +1,8 @@
 //! The answers that a connection owes, in the order of its requests, and how far it may work ahead of them.
 //!
 //! If the leader changes while a produce is appended but not answered, its records may survive although the
-//! client sends them again. To limit such duplicates, only a few wait at a time. And when one has waited
-//! unusually long, it is *late*: a leader change has become likely, so no request is begun behind it.
+//! client sends them again. To limit such duplicates, only a few requests wait at a time. A request that has
+//! waited unusually long is *late*: a leader change has become likely, so no request is begun behind it.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -54,16 +54,24 @@ impl InFlightLimits {
         }
     }
 
+    /// The wait after which a request is late.
     fn patience(&self, usual_wait: Duration) -> Duration {
         (usual_wait * LATE_FACTOR)
             .min(PATIENCE_MAX)
             .max(self.patience_min)
     }
+
+    /// Adds `wait` to the moving average. It counts only up to the patience, so that one stall does not make
+    /// stalls look usual.
+    fn usual_wait_after(&self, usual_wait: Duration, wait: Duration) -> Duration {
+        let wait = wait.min(self.patience(usual_wait));
+        (usual_wait * (AVERAGED_WAITS - 1) + wait) / AVERAGED_WAITS
+    }
 }
 
 enum PendingAnswer {
     Ready(ResponseFrame),
-    /// It has waited since this time.
+    /// An answer that is not ready yet, with the time at which its wait began.
     Later(Instant, BoxFuture<Result<ResponseFrame, EncodeError>>),
 }
 
@@ -111,11 +119,17 @@ impl PendingAnswers {
     /// all leave by one call. They must be few, the last must not be large, and that request must be allowed
     /// to begin.
     pub(super) fn may_be_held_back(&self) -> bool {
-        self.queue.len() < ANSWERS_TOGETHER_MAX
-            && self.has_room()
-            && self.is_front_ready()
-            && !matches!(self.queue.back(), Some(PendingAnswer::Ready(frame)) if frame.len() > SMALL_ANSWER_MAX)
-            && self.timeliness()()
+        let are_few = self.queue.len() < ANSWERS_TOGETHER_MAX;
+        are_few && self.is_front_ready() && !self.is_last_large() && self.may_begin_request()
+    }
+
+    fn is_last_large(&self) -> bool {
+        matches!(self.queue.back(), Some(PendingAnswer::Ready(frame)) if frame.len() > SMALL_ANSWER_MAX)
+    }
+
+    fn may_begin_request(&self) -> bool {
+        let is_timely = self.timeliness();
+        self.has_room() && is_timely()
     }
 
     fn is_front_ready(&self) -> bool {
@@ -140,9 +154,7 @@ impl PendingAnswers {
                     let Poll::Ready(frame) = later.as_mut().poll(context)? else {
                         break;
                     };
-                    // One stall must not make stalls look usual.
-                    let wait = since.elapsed().min(self.limits.patience(self.usual_wait));
-                    self.usual_wait = (self.usual_wait * (AVERAGED_WAITS - 1) + wait) / AVERAGED_WAITS;
+                    self.usual_wait = self.limits.usual_wait_after(self.usual_wait, since.elapsed());
                     *answer = PendingAnswer::Ready(frame);
                 }
             }

@@ -7,7 +7,8 @@
 //! The local time is that in which the handler runs, and the remote time that in which it waits. A request
 //! costs a few readings of the clock and atomic additions. Nothing is measured on a node that serves no page.
 //!
-//! Each thread counts produces and fetches by itself. Its counts join the others when they are read.
+//! The metrics of one API are kept in a *slot*, whose number is the API key. Each thread has slots of its own
+//! for produces and fetches, which are frequent. Their counts move to the shared slots when they are read.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +23,7 @@ use crate::io::striped::Striped;
 use crate::metrics::{Distribution, Histogram, Page, move_counts};
 use crate::protocol::{ApiKey, ErrorCode, layout};
 
-/// Two slots count the fetches once more, by their sender. Those below belong to the API key of their number.
+/// These two slots lie beyond all API keys. They count the fetches once more, by their sender.
 const FETCH_CONSUMER: usize = 128;
 const FETCH_FOLLOWER: usize = 129;
 /// The slots that each thread has for itself.
@@ -32,9 +33,9 @@ const BUSY_SLOTS: [usize; 4] = [
     FETCH_CONSUMER,
     FETCH_FOLLOWER,
 ];
-/// The codes begin at -1, so each is counted at the index `code + 1`.
+/// Error codes are counted from the lowest one on, so a code has the index `code - LOWEST_ERROR_CODE`.
+const LOWEST_ERROR_CODE: i16 = -1;
 const ERROR_CODES: usize = 256;
-const INDEX_OF_SUCCESS: i16 = 1;
 const API_VERSIONS: usize = 32;
 /// The index of the total in `TIMES`.
 const TOTAL_TIME: usize = 0;
@@ -56,7 +57,8 @@ pub(super) struct TimedRequest {
     arrived: Instant,
     started: Instant,
     local: Duration,
-    /// When the handler last ran. It is `None` if the answer had to wait for replicas after that.
+    /// The end of the handler's last poll, or `None` before its first. If the answer then still waits for
+    /// replicas, the connection resets this to `None`, and the answer counts as ready when its write begins.
     pub ready: Option<Instant>,
     pub throttle: Duration,
 }
@@ -76,12 +78,19 @@ impl TimedRequest {
         }
     }
 
-    /// Runs one turn of the handler.
-    pub(super) fn run<T>(&mut self, turn: impl FnOnce() -> T) -> T {
-        // The first turn began at `started`, which saves a reading of the clock.
-        let began = self.ready.map_or(self.started, |_| Instant::now());
-        let outcome = turn();
-        self.local += *self.ready.insert(Instant::now()) - began;
+    /// Runs one poll of the handler, and adds its duration to the local time.
+    pub(super) fn run<T>(&mut self, poll: impl FnOnce() -> T) -> T {
+        // The first poll begins at `started`, which saves a reading of the clock.
+        let is_first_poll = self.ready.is_none();
+        let began = if is_first_poll {
+            self.started
+        } else {
+            Instant::now()
+        };
+        let outcome = poll();
+        let ended = Instant::now();
+        self.ready = Some(ended);
+        self.local += ended - began;
         outcome
     }
 
@@ -115,14 +124,39 @@ impl ApiMetrics {
             times: Default::default(),
         })
     }
+
+    fn record(&self, version: i16, times: [Duration; TIMES.len()]) {
+        for (histogram, time) in self.times.iter().zip(times) {
+            histogram.record(time);
+        }
+        add(&self.count_by_version, version, 1);
+    }
+
+    fn count_error(&self, code: i16, amount: u64) {
+        add(
+            &self.count_by_error,
+            code.saturating_sub(LOWEST_ERROR_CODE),
+            amount,
+        );
+    }
+
+    /// Moves all that `other` has counted here.
+    fn take_over(&self, other: &Self) {
+        move_counts(&other.count_by_version, &self.count_by_version);
+        move_counts(&other.count_by_error, &self.count_by_error);
+        for (times, other_times) in self.times.iter().zip(&other.times) {
+            times.take_over(other_times);
+        }
+    }
 }
 
 /// An API takes memory, and appears on the page, from its first request on.
 #[derive(Debug)]
 pub struct RequestMetrics {
     slots: [OnceLock<Box<ApiMetrics>>; FETCH_FOLLOWER + 1],
+    /// For each thread, its own slots in the order of `BUSY_SLOTS`.
     of_threads: Striped<[OnceLock<Box<ApiMetrics>>; BUSY_SLOTS.len()]>,
-    /// It is held while the counts of the threads move, so that no reader misses some on their way.
+    /// This lock is held while the counts of the threads move, so that no reader misses any.
     gathering: Mutex<()>,
     pub(super) connections: ConnectionMetrics,
 }
@@ -146,20 +180,18 @@ impl RequestMetrics {
         Some(api.get_or_init(ApiMetrics::new))
     }
 
+    fn slot_of(&self, request: &TimedRequest) -> Option<&ApiMetrics> {
+        self.slot(usize::try_from(request.key).ok()?)
+    }
+
     /// Moves the counts of all threads to `slots`.
     fn gather(&self) {
         let _gathering = self.gathering.lock();
-        for (slot, own) in self
-            .of_threads
-            .iter()
-            .flat_map(|own| BUSY_SLOTS.into_iter().zip(own))
-        {
-            let Some(own) = own.get() else { continue };
-            let all = self.slots[slot].get_or_init(ApiMetrics::new);
-            move_counts(&own.count_by_version, &all.count_by_version);
-            move_counts(&own.count_by_error, &all.count_by_error);
-            for (all, own) in all.times.iter().zip(&own.times) {
-                all.take_over(own);
+        for thread_slots in self.of_threads.iter() {
+            for (slot, of_thread) in BUSY_SLOTS.into_iter().zip(thread_slots) {
+                if let Some(of_thread) = of_thread.get() {
+                    self.slots[slot].get_or_init(ApiMetrics::new).take_over(of_thread);
+                }
             }
         }
     }
@@ -173,40 +205,39 @@ impl RequestMetrics {
         written: Instant,
     ) {
         let times = request.times(writing, written);
+        if let Some(api) = self.slot_of(request) {
+            api.record(request.version, times);
+        }
         // Kafka counts a fetch a second time, by who sent it.
         let sender = if is_follower {
             FETCH_FOLLOWER
         } else {
             FETCH_CONSUMER
         };
-        let again = (request.key == ApiKey::Fetch.code()).then_some(sender);
-        for slot in [usize::try_from(request.key).ok(), again] {
-            let Some(api) = slot.and_then(|slot| self.slot(slot)) else {
-                continue;
-            };
-            for (histogram, time) in api.times.iter().zip(times) {
-                histogram.record(time);
-            }
-            add(&api.count_by_version, request.version, 1);
+        if request.key == ApiKey::Fetch.code()
+            && let Some(api) = self.slot(sender)
+        {
+            api.record(request.version, times);
         }
     }
 
     /// As in Kafka, each code in the response counts, such as that of each partition.
     pub(super) fn count_errors(&self, request: &TimedRequest, response: &ResponseFrame) {
-        let slot = usize::try_from(request.key).ok().and_then(|slot| self.slot(slot));
-        let (Some(key), Some(api)) = (ApiKey::from_code(request.key), slot) else {
+        let (Some(key), Some(api)) = (ApiKey::from_code(request.key), self.slot_of(request)) else {
             return;
         };
+        // Each part is given by its bytes and its length. Records in a file have no bytes, and are skipped.
         let parts = response.parts.iter().map(|part| match part {
             ResponsePart::Bytes(bytes) => (&bytes[..], bytes.len()),
             ResponsePart::File(slice) => (&[][..], slice.length),
         });
+        // Most codes are NONE, so these are summed up for one atomic addition.
         let mut successes = 0;
         layout::visit_error_codes(key, request.version, parts, |code| match code {
             0 => successes += 1,
-            _ => add(&api.count_by_error, code.saturating_add(1), 1),
+            _ => api.count_error(code, 1),
         });
-        add(&api.count_by_error, INDEX_OF_SUCCESS, successes);
+        api.count_error(ErrorCode::None.code(), successes);
     }
 
     /// How long the requests of this API have taken from their arrival until their answer was written.
@@ -224,21 +255,17 @@ impl RequestMetrics {
         let versions: [String; API_VERSIONS] = std::array::from_fn(|version| version.to_string());
         let (mut apis, mut rates, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for (slot, api) in self.slots.iter().enumerate() {
-            let name = match slot {
-                FETCH_CONSUMER => Some("FetchConsumer"),
-                FETCH_FOLLOWER => Some("FetchFollower"),
-                key => ApiKey::from_code(key as i16).map(ApiKey::name),
-            };
-            let (Some(name), Some(api)) = (name, api.get()) else {
+            let (Some(name), Some(api)) = (name_of_slot(slot), api.get()) else {
                 continue;
             };
             apis.push(([("request", name)], api));
             for (version, count) in counted(versions.iter(), &api.count_by_version) {
                 rates.push(([("request", name), ("version", version.as_str())], count));
             }
-            for (code, count) in counted(-1.., &api.count_by_error) {
+            for (code, count) in counted(LOWEST_ERROR_CODE.., &api.count_by_error) {
                 let error = ErrorCode::from_code(code);
                 // A newer controller may answer a forwarded request with a code that has no name here.
+                // `from_code` turns such a code into another one, and it is left out.
                 if error.code() == code {
                     errors.push(([("request", name), ("error", error.name())], count));
                 }
@@ -256,6 +283,15 @@ impl RequestMetrics {
     }
 }
 
+fn name_of_slot(slot: usize) -> Option<&'static str> {
+    match slot {
+        FETCH_CONSUMER => Some("FetchConsumer"),
+        FETCH_FOLLOWER => Some("FetchFollower"),
+        key => ApiKey::from_code(key as i16).map(ApiKey::name),
+    }
+}
+
+/// An index outside of `counts` is ignored.
 fn add(counts: &[AtomicU64], index: i16, amount: u64) {
     if let Some(count) = usize::try_from(index).ok().and_then(|index| counts.get(index)) {
         count.fetch_add(amount, Ordering::Relaxed);

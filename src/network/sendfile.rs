@@ -24,16 +24,18 @@ use crate::security::tls::RecordWriter;
 
 /// The most buffers in one sendmsg call.
 const PIECES_MAX: usize = 64;
+/// The most bytes in one call, for a file that lies in memory.
 const MEMORY_PIECE: usize = 1024 * 1024;
 /// Up to this size, copying an answer and sending it by one call is cheaper than sendfile.
 const GATHERED_MAX: usize = 8 * 1024;
-/// The kernel is asked to encrypt once a connection sends a file range of this size. Other connections would
-/// gain nothing, and a producer's must not end because an older kernel cannot replace its key.
+/// The kernel is asked to encrypt only once a connection sends a file range of this size. Other connections,
+/// such as a producer's, would gain nothing but a risk: an older kernel cannot replace the TLS key, so the
+/// connection would end when its key is due.
 const KERNEL_TLS_FROM: usize = 64 * 1024;
 
 thread_local! {
-    /// It still holds the last small answer, which may be another client's. So only the part that `gathered`
-    /// has overwritten may be sent.
+    /// The buffer into which `gathered` copies a small answer. It is not cleared, so it still holds earlier
+    /// answers, which may be other clients'. Only the part that was just overwritten may be sent.
     static GATHERING: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -70,7 +72,8 @@ pub async fn write_frame(
         session.offer_to_kernel(stream);
     }
     if session.is_encrypted_by_kernel() {
-        // After MSG_MORE, the kernel would hold a record back for ever if only empty parts followed.
+        // Empty parts are never sent. If only such parts followed, the last real one would go with MSG_MORE,
+        // and the kernel would hold its TLS record back for ever.
         frame.parts.retain(|part| !part.is_empty());
         write_plaintext(stream, &frame, bytes_moved).await?;
     } else {
@@ -80,6 +83,8 @@ pub async fn write_frame(
     Ok(())
 }
 
+/// True if a file cannot tell whether a read would wait for its disk. A `Copier` then reads the answer on the
+/// blocking pool.
 fn must_be_copied(parts: &[ResponsePart]) -> bool {
     let may_wait =
         |part: &ResponsePart| matches!(part, ResponsePart::File(slice) if !slice.file.foretells_waits());
@@ -104,6 +109,7 @@ async fn write_records(mut writer: RecordWriter<'_>, frame: &ResponseFrame) -> i
     writer.finish().await
 }
 
+/// Reads a file range straight into the free places of the writer's TLS records.
 async fn encrypt_slice(writer: &mut RecordWriter<'_>, slice: &FileSlice) -> io::Result<()> {
     let (mut position, end) = (slice.position, slice.position + slice.length as u64);
     let mut cached_until = position;
@@ -131,18 +137,25 @@ async fn write_plaintext(
     bytes_moved: &AtomicU64,
 ) -> io::Result<()> {
     let socket = CountingSocket { stream, bytes_moved };
+    // Nothing follows what is sent in one go.
+    let has_more = false;
     if let [ResponsePart::Bytes(bytes)] = &frame.parts[..] {
-        return send_all(socket, bytes, false).await;
+        return send_all(socket, bytes, has_more).await;
     }
     if must_be_copied(&frame.parts) {
-        return send_copy(socket, &frame.parts, false).await;
+        return send_copy(socket, &frame.parts, has_more).await;
     }
     if let Some((buffer, length)) = gathered(&frame.parts) {
-        let sent = send_all(socket, &buffer[..length], false).await;
+        let sent = send_all(socket, &buffer[..length], has_more).await;
         GATHERING.set(buffer);
         return sent;
     }
-    let mut rest = &frame.parts[..];
+    send_parts(socket, &frame.parts).await
+}
+
+/// Sends each file range by itself, and neighbouring parts in memory together.
+async fn send_parts(socket: CountingSocket<'_>, parts: &[ResponsePart]) -> io::Result<()> {
+    let mut rest = parts;
     while let Some((first, behind)) = rest.split_first() {
         if let ResponsePart::File(slice) = first {
             rest = behind;
@@ -160,7 +173,8 @@ async fn write_plaintext(
 }
 
 /// Copies a small answer to the front of a buffer, if it has file ranges and they are all in the page cache.
-/// Returns the buffer and the length of the answer.
+/// Returns the buffer and the length of the answer. The buffer is taken out of `GATHERING`, and the caller
+/// puts it back after sending.
 fn gathered(parts: &[ResponsePart]) -> Option<(Vec<u8>, usize)> {
     let length: usize = parts.iter().map(ResponsePart::len).sum();
     let has_file = |part: &ResponsePart| matches!(part, ResponsePart::File(_));
@@ -169,7 +183,7 @@ fn gathered(parts: &[ResponsePart]) -> Option<(Vec<u8>, usize)> {
     }
     let read = |slice: &FileSlice, place: &mut [u8]| {
         let is_read = slice.file.read_cached(place, slice.position) && slice.guard.check().is_ok();
-        is_read.then_some(()).ok_or(())
+        if is_read { Ok(()) } else { Err(()) }
     };
     let mut buffer = GATHERING.take();
     buffer.resize(length.max(buffer.len()), 0);
@@ -209,52 +223,69 @@ async fn send_all(socket: CountingSocket<'_>, bytes: &[u8], has_more: bool) -> i
     Ok(())
 }
 
-/// Sends the range straight from memory if the file lies there, or else by sendfile. What is left is copied.
+/// Sends the range in up to three ways, each of which goes on where the one before has stopped: straight from
+/// memory if the file lies there, then by sendfile if the file supports that, and last as a copy.
 async fn send_slice(socket: CountingSocket<'_>, slice: &FileSlice, has_more: bool) -> io::Result<()> {
-    let mut position = slice.position;
-    let mut left = slice.length;
-    while let Some(bytes) = slice
-        .file
-        .memory_at(position)
-        .filter(|bytes| left > 0 && !bytes.is_empty())
-    {
-        let piece = &bytes[..bytes.len().min(left).min(MEMORY_PIECE)];
-        position += piece.len() as u64;
-        left -= piece.len();
-        send_all(socket, piece, has_more || left > 0).await?;
+    let sent = send_from_memory(socket, slice, has_more).await?;
+    let sent = send_by_sendfile(socket, slice, sent).await?;
+    if sent == slice.length {
+        return Ok(());
     }
-    let mut cached_until = position;
-    while left > 0 {
+    let rest = FileSlice {
+        position: slice.position + sent as u64,
+        length: slice.length - sent,
+        ..slice.clone()
+    };
+    send_copy(socket, &[ResponsePart::File(rest)], has_more).await
+}
+
+/// Sends the start of the range as far as the file lies in memory. Returns the number of bytes sent.
+async fn send_from_memory(
+    socket: CountingSocket<'_>,
+    slice: &FileSlice,
+    has_more: bool,
+) -> io::Result<usize> {
+    let mut sent: usize = 0;
+    while let Some(bytes) = slice.file.memory_at(slice.position + sent as u64) {
+        let length = bytes.len().min(slice.length - sent).min(MEMORY_PIECE);
+        if length == 0 {
+            break;
+        }
+        sent += length;
+        send_all(socket, &bytes[..length], has_more || sent < slice.length).await?;
+    }
+    Ok(sent)
+}
+
+/// Goes on after the first `sent` bytes of the range, and returns how many are sent in all. That is less than
+/// the whole range if the file does not support sendfile.
+async fn send_by_sendfile(
+    socket: CountingSocket<'_>,
+    slice: &FileSlice,
+    mut sent: usize,
+) -> io::Result<usize> {
+    let mut cached_until = slice.position;
+    while sent < slice.length {
         let Some(file) = slice.file.as_file() else { break };
+        let (position, left) = (slice.position + sent as u64, slice.length - sent);
         if position >= cached_until {
             cached_until = load_into_page_cache(slice, position, left).await?;
         }
         let piece = left.min((cached_until - position) as usize);
-        let sent = socket
+        let outcome = socket
             .send(|| {
                 slice.guard.check()?;
                 platform::send_file(socket.stream, file, position, piece)
             })
             .await;
-        match sent {
+        match outcome {
             Ok(0) => return Err(file_too_short(slice)),
-            Ok(sent) => {
-                position += sent as u64;
-                left -= sent;
-            }
+            Ok(count) => sent += count,
             Err(error) if is_unsupported(&error) => break,
             Err(error) => return Err(error),
         }
     }
-    if left == 0 {
-        return Ok(());
-    }
-    let rest = FileSlice {
-        position,
-        length: left,
-        ..slice.clone()
-    };
-    send_copy(socket, &[ResponsePart::File(rest)], has_more).await
+    Ok(sent)
 }
 
 fn is_unsupported(error: &io::Error) -> bool {

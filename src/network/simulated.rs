@@ -56,7 +56,8 @@ impl SimAcceptor {
             let (handler, shutdown) = (self.handler.clone(), self.shutdown.clone());
             let pending = PendingAnswers::new(self.in_flight);
             connections.spawn(with_alarm(async move {
-                SimConnection { stream, pending }
+                // The connection closes, whichever way the serving ends.
+                let _ = SimConnection { stream, pending }
                     .serve(&context, &*handler, shutdown)
                     .await;
                 if let Some(router) = handler.router() {
@@ -70,7 +71,10 @@ impl SimAcceptor {
     }
 }
 
-/// Its methods return `None` if the connection must close at once. A closed stream drops what is sent.
+/// The connection must close at once.
+struct MustClose;
+
+/// Sending cannot fail, because a closed stream drops what is sent.
 struct SimConnection {
     stream: SimStream,
     pending: PendingAnswers,
@@ -82,15 +86,17 @@ impl SimConnection {
         context: &Arc<ConnectionContext>,
         handler: &dyn RequestHandler,
         mut shutdown: watch::Receiver<bool>,
-    ) -> Option<()> {
+    ) -> Result<(), MustClose> {
         let mut last = LastContext::default();
         loop {
             // No further request is read while too many responses wait, or while the oldest is overdue.
+            // `is_timely` is a test that runs only when a request has arrived.
             let (may_read, is_timely) = (self.pending.has_room(), self.pending.timeliness());
             let next = async {
                 self.stream.readable().await;
                 match is_timely() {
                     true => self.stream.receive().await,
+                    // The request stays unread until a response is ready and the loop begins again.
                     false => std::future::pending().await,
                 }
             };
@@ -106,9 +112,10 @@ impl SimConnection {
             };
             match request {
                 Some(request) => {
-                    self.handle((context, &mut last), handler, request.slice(SIZE_PREFIX_BYTES..))
-                        .await?
+                    let request = request.slice(SIZE_PREFIX_BYTES..);
+                    self.handle(context, &mut last, handler, request).await?;
                 }
+                // The node shuts down, or the peer has closed the connection.
                 None => return self.write_all_pending().await,
             }
         }
@@ -116,10 +123,11 @@ impl SimConnection {
 
     async fn handle(
         &mut self,
-        (context, last): (&Arc<ConnectionContext>, &mut LastContext),
+        context: &Arc<ConnectionContext>,
+        last: &mut LastContext,
         handler: &dyn RequestHandler,
         request: Bytes,
-    ) -> Option<()> {
+    ) -> Result<(), MustClose> {
         let watch = PeerWatch::of(context, &request);
         let mut handling = pin!(watch.handle(handler, (context, last), request));
         let answer = loop {
@@ -136,7 +144,11 @@ impl SimConnection {
             // The peer has closed the connection while the request waited.
             None => {}
             Some(Ok(answer)) => self.pending.push(answer),
-            Some(Err(RequestError::Unanswered(_))) => return self.write_all_pending().await.and(None),
+            // The request has failed and its client expects no answer, so the connection is closed instead.
+            Some(Err(RequestError::Unanswered(_))) => {
+                self.write_all_pending().await?;
+                return Err(MustClose);
+            }
             Some(Err(error)) => panic!("a request of {} was not understood: {error}", self.stream.peer),
         }
         // The records of a share fetch count as delivered only once the response is written to an open
@@ -150,14 +162,14 @@ impl SimConnection {
         self.write_ready()
     }
 
-    fn write_ready(&mut self) -> Option<()> {
+    fn write_ready(&mut self) -> Result<(), MustClose> {
         while let Some(response) = self.pending.pop_ready() {
-            self.stream.send(read_parts(&response.parts)?);
+            self.stream.send(read_parts(&response.parts).ok_or(MustClose)?);
         }
-        Some(())
+        Ok(())
     }
 
-    async fn write_all_pending(&mut self) -> Option<()> {
+    async fn write_all_pending(&mut self) -> Result<(), MustClose> {
         while !self.pending.is_empty() {
             self.pending
                 .front_ready()
@@ -165,7 +177,7 @@ impl SimConnection {
                 .expect("the response can be encoded");
             self.write_ready()?;
         }
-        Some(())
+        Ok(())
     }
 }
 
@@ -180,7 +192,9 @@ fn read_parts(parts: &[ResponsePart]) -> Option<Bytes> {
                 bytes.resize(start + slice.length, 0);
                 let read = slice.file.read_at(&mut bytes[start..], slice.position);
                 slice.guard.check().ok()?;
-                read.ok().filter(|read| *read == slice.length)?;
+                if read.ok()? != slice.length {
+                    return None;
+                }
             }
         }
     }

@@ -34,7 +34,7 @@ use crate::io::clock::Clock;
 use crate::security::tls::ListenerTls;
 use crate::stable_sort::StableSort;
 
-/// How long an accept loop rests after the process ran out of descriptors.
+/// How long an accept loop rests after the process ran out of descriptors or memory.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// How long the closing of a listener waits for its port to be free.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -58,7 +58,8 @@ pub struct NetworkConfig {
     pub open_connections_max: usize,
     /// The limit on all large requests that are being read or handled.
     pub request_bytes_max: usize,
-    /// The ports of listeners at an IPv6 address. `0.0.0.0` on such a port leaves IPv6 to them.
+    /// The ports of the listeners at an IPv6 address. A listener at `0.0.0.0` normally takes IPv6 as well,
+    /// but not on one of these ports.
     pub ipv6_ports: Vec<u16>,
 }
 
@@ -96,13 +97,15 @@ impl From<&KafkaConfig> for NetworkConfig {
 
 const RECEIVE_BUFFER: &str = "socket.receive.buffer.bytes";
 const SEND_BUFFER: &str = "socket.send.buffer.bytes";
+const SIZED_BY_SYSTEM: i32 = -1;
 
-/// Returns -1 unless the key is set. Kafka's default of 100 KiB cuts a large message into many wake-ups,
-/// while the system's buffers grow with the traffic.
+/// Returns `bytes` if the operator has set the key, and otherwise leaves the size to the system. Kafka's
+/// default of 100 KiB cuts a large message into many wake-ups, while the system's buffers grow with the
+/// traffic.
 fn explicit_size(config: &KafkaConfig, key: &str, bytes: i32) -> i32 {
     match config.original(key) {
         Some(_) => bytes,
-        None => -1,
+        None => SIZED_BY_SYSTEM,
     }
 }
 
@@ -139,7 +142,7 @@ impl BoundSocket {
 }
 
 impl BoundListener {
-    /// Binds the port and listens on it at once. `reserve` and `listen` are the two steps apart.
+    /// Binds the port and listens on it at once. To take the two steps apart, use `reserve` and `listen`.
     pub fn bind(
         endpoint: &Endpoint,
         scope: ListenerScope,
@@ -197,10 +200,12 @@ impl BoundListener {
     }
 }
 
-/// The addresses to try. Like Java, it prefers a host's IPv4 address, and binds a wildcard for both families.
-/// With `shares_port`, a listener at an IPv6 address has this port, so a wildcard does not take IPv6.
+/// The addresses to try, in order. As in Java, a host gets one address, preferably of IPv4, and a wildcard is
+/// bound for both families. `shares_port` says that a listener at an IPv6 address has the same port, in which
+/// case a wildcard does not take IPv6.
 fn addresses(endpoint: &Endpoint, shares_port: bool) -> io::Result<Vec<SocketAddr>> {
-    if matches!(endpoint.host.as_str(), "" | "0.0.0.0") && !shares_port {
+    let is_wildcard = matches!(endpoint.host.as_str(), "" | "0.0.0.0");
+    if is_wildcard && !shares_port {
         return Ok(vec![
             SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), endpoint.port),
             SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), endpoint.port),
@@ -219,8 +224,8 @@ fn bind_any(endpoint: &Endpoint, config: &NetworkConfig) -> io::Result<TcpListen
     for address in addresses(endpoint, config.ipv6_ports.contains(&endpoint.port))? {
         match bind_one(address, config) {
             Ok(listener) => return Ok(listener),
-            // Other errors fall back to the next address, which serves a machine without IPv6.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+            // After any other error the next address is tried, because the machine may lack IPv6.
             Err(error) => failure = error,
         }
     }
@@ -249,7 +254,7 @@ struct AcceptorContext {
     clock: Arc<dyn Clock>,
     broker_limits: RoleLimits,
     controller_limits: RoleLimits,
-    limiter: LogLimiter,
+    log_limiter: LogLimiter,
     metrics: OnceLock<Arc<RequestMetrics>>,
     next_connection_id: AtomicU64,
     in_flight: InFlightLimits,
@@ -329,7 +334,7 @@ impl SocketServer {
             controller_limits: RoleLimits::new(&config, of_controllers)?,
             config,
             clock,
-            limiter: LogLimiter::default(),
+            log_limiter: LogLimiter::default(),
             metrics: OnceLock::new(),
             next_connection_id: AtomicU64::new(0),
             in_flight,
@@ -400,52 +405,60 @@ impl ServedListeners {
         runtime: &tokio::runtime::Handle,
     ) -> Result<(), NetworkError> {
         for bound in listeners {
-            let failed = |source: io::Error| NetworkError::Bind {
-                listener: bound.endpoint.to_string(),
-                source,
-            };
-            let is_privileged = bound.endpoint.listener_name == self.shared.config.inter_broker_listener_name;
-            let accept_loop = match bound.listener {
-                BoundSocket::Tcp(listener) => {
-                    let _entered = runtime.enter();
-                    let acceptor = Acceptor {
-                        shared: self.shared.clone(),
-                        listener: tokio::net::TcpListener::from_std(listener).map_err(failed)?,
-                        listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
-                        scope: bound.scope,
-                        tls: bound.tls,
-                        metrics: OnceLock::new(),
-                        sasl: bound.sasl,
-                        is_privileged,
-                        shutdown: self.shutdown.subscribe(),
-                    };
-                    let accepting = acceptor.run(self.stop_accepting.subscribe());
-                    self.accept_loops.lock().spawn_on(accepting, runtime)
-                }
-                #[cfg(test)]
-                BoundSocket::Simulated(listener) => {
-                    let acceptor = super::simulated::SimAcceptor {
-                        listener,
-                        handler: self.shared.handler.clone(),
-                        in_flight: self.shared.in_flight,
-                        listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
-                        scope: bound.scope,
-                        is_privileged,
-                        shutdown: self.shutdown.subscribe(),
-                    };
-                    let accepting = acceptor.run(self.stop_accepting.subscribe());
-                    self.accept_loops.lock().spawn(accepting)
-                }
-            };
+            let (name, scope) = (bound.endpoint.listener_name.clone(), bound.scope);
+            let accept_loop = self.spawn_accept_loop(bound, runtime)?;
             self.shared
-                .limits(bound.scope)
+                .limits(scope)
                 .listeners
                 .fetch_add(1, Ordering::Relaxed);
-            self.by_name
-                .lock()
-                .insert(bound.endpoint.listener_name, (bound.scope, accept_loop));
+            self.by_name.lock().insert(name, (scope, accept_loop));
         }
         Ok(())
+    }
+
+    fn spawn_accept_loop(
+        &self,
+        bound: BoundListener,
+        runtime: &tokio::runtime::Handle,
+    ) -> Result<AbortHandle, NetworkError> {
+        let failed = |source: io::Error| NetworkError::Bind {
+            listener: bound.endpoint.to_string(),
+            source,
+        };
+        let is_privileged = bound.endpoint.listener_name == self.shared.config.inter_broker_listener_name;
+        let accept_loop = match bound.listener {
+            BoundSocket::Tcp(listener) => {
+                let _entered = runtime.enter();
+                let acceptor = Acceptor {
+                    shared: self.shared.clone(),
+                    listener: tokio::net::TcpListener::from_std(listener).map_err(failed)?,
+                    listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
+                    scope: bound.scope,
+                    tls: bound.tls,
+                    metrics: OnceLock::new(),
+                    sasl: bound.sasl,
+                    is_privileged,
+                    shutdown: self.shutdown.subscribe(),
+                };
+                let accepting = acceptor.run(self.stop_accepting.subscribe());
+                self.accept_loops.lock().spawn_on(accepting, runtime)
+            }
+            #[cfg(test)]
+            BoundSocket::Simulated(listener) => {
+                let acceptor = super::simulated::SimAcceptor {
+                    listener,
+                    handler: self.shared.handler.clone(),
+                    in_flight: self.shared.in_flight,
+                    listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
+                    scope: bound.scope,
+                    is_privileged,
+                    shutdown: self.shutdown.subscribe(),
+                };
+                let accepting = acceptor.run(self.stop_accepting.subscribe());
+                self.accept_loops.lock().spawn(accepting)
+            }
+        };
+        Ok(accept_loop)
     }
 
     /// Closes a listener and, as Kafka does, its connections at once. It blocks until the port is free,
@@ -463,6 +476,7 @@ impl ServedListeners {
         while !accept_loop.is_finished() && began.elapsed() < CLOSE_WAIT_MAX {
             std::thread::sleep(Duration::from_millis(1));
         }
+        // This removes the ended task from the set.
         while self.accept_loops.lock().try_join_next().is_some() {}
     }
 }
@@ -483,8 +497,8 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self, mut stop: watch::Receiver<bool>) {
-        // This call creates the listener's metrics, so that they show before its first connection.
-        self.metrics();
+        // The listener's metrics should show before its first connection.
+        self.get_or_create_metrics();
         let mut connections = JoinSet::new();
         let mut stopped = pin!(super::wait_for_signal(&mut stop));
         loop {
@@ -499,7 +513,7 @@ impl Acceptor {
                 accepted = self.accept(open) => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        self.accept_failed(&error).await;
+                        self.log_and_back_off(&error).await;
                         continue;
                     }
                 }
@@ -512,7 +526,7 @@ impl Acceptor {
                 _ = &mut stopped => break,
                 admitted = self.admit(stream, peer.ip()) => admitted,
             };
-            if let Some(metrics) = self.metrics() {
+            if let Some(metrics) = self.get_or_create_metrics() {
                 metrics.add_blocked_time(accepted_at.elapsed());
             }
             if let Some((stream, slot)) = admitted {
@@ -526,7 +540,8 @@ impl Acceptor {
         }
     }
 
-    fn metrics(&self) -> Option<&Arc<ListenerMetrics>> {
+    /// Returns `None` while the node measures nothing.
+    fn get_or_create_metrics(&self) -> Option<&Arc<ListenerMetrics>> {
         let connections = &self.shared.metrics.get()?.connections;
         Some(
             self.metrics
@@ -549,17 +564,20 @@ impl Acceptor {
             listeners,
             ..
         } = self.shared.limits(self.scope);
-        // As in Kafka, clients on other listeners must not use up the connections that brokers need.
+        // As in Kafka, clients on other listeners must not use up the connections that brokers need. If the
+        // inter-broker listener is the only one, the clients use it too, so it gets no protection.
         let is_protected = self.is_privileged && listeners.load(Ordering::Relaxed) > 1;
         let (clock, listener) = (&*self.shared.clock, &self.listener_name);
         let stream = accept
             .throttle(clock, listener, is_protected, stream, address)
             .await?;
-        let slot = quota.admit(address, is_protected).await;
-        Some((
-            stream,
-            slot.inspect_err(|limit| self.rejected(address, *limit)).ok()?,
-        ))
+        match quota.admit(address, is_protected).await {
+            Ok(slot) => Some((stream, slot)),
+            Err(limit) => {
+                self.log_rejection(address, limit);
+                None
+            }
+        }
     }
 
     /// A panic ends only its own connection.
@@ -571,20 +589,20 @@ impl Acceptor {
         }
     }
 
-    async fn accept_failed(&self, error: &io::Error) {
-        if let Some(left_out) = self.shared.limiter.admit(self.shared.clock.monotonic_ms()) {
+    async fn log_and_back_off(&self, error: &io::Error) {
+        if let Some(left_out) = self.shared.log_limiter.admit(self.shared.clock.monotonic_ms()) {
             tracing::error!(
                 "accepting on {} failed: {error} ({left_out} lines left out)",
                 self.listener_name
             );
         }
-        if is_out_of_descriptors(error) {
+        if is_out_of_resources(error) {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
         }
     }
 
-    fn rejected(&self, address: IpAddr, limit: usize) {
-        if let Some(left_out) = self.shared.limiter.admit(self.shared.clock.monotonic_ms()) {
+    fn log_rejection(&self, address: IpAddr, limit: usize) {
+        if let Some(left_out) = self.shared.log_limiter.admit(self.shared.clock.monotonic_ms()) {
             tracing::info!(
                 "Rejected connection from /{address}, address already has the configured maximum of {limit} \
                  connections. ({left_out} lines left out)"
@@ -605,11 +623,29 @@ impl Acceptor {
             // Until its login is complete, the connection may be closed to make room for another.
             slot.begin_login();
         }
+        let connection = self.new_connection(stream, peer, local, &slot);
+        // The two wrappers only save work. `queued` lets the connections of a quiet node share one worker,
+        // and `with_alarm` gives all deadlines of this task one timer.
+        connections.spawn(calm_queue::queued(with_alarm(async move {
+            let end = connection.run().await;
+            drop(slot);
+            log_end(&shared, peer, &end);
+        })));
+    }
+
+    fn new_connection(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        local: SocketAddr,
+        slot: &ConnectionSlot,
+    ) -> ServedConnection {
+        let shared = &self.shared;
         let reader = FrameReader::new(
             shared.config.socket_request_max_bytes.max(0) as usize,
             shared.limits(self.scope).memory.clone(),
         );
-        let connection = ServedConnection {
+        ServedConnection {
             context: Arc::new(ConnectionContext {
                 id: shared.next_connection_id.fetch_add(1, Ordering::Relaxed),
                 listener_name: self.listener_name.clone(),
@@ -631,7 +667,8 @@ impl Acceptor {
             handler: shared.handler.clone(),
             metrics: shared.metrics.get().cloned(),
             unanswered: Default::default(),
-            counted: self.metrics().map(ListenerMetrics::open),
+            counted: self.get_or_create_metrics().map(ListenerMetrics::open),
+            // A negative value means no limit.
             max_idle: u64::try_from(shared.config.connections_max_idle_ms)
                 .ok()
                 .map(Duration::from_millis),
@@ -641,15 +678,10 @@ impl Acceptor {
             shutdown: self.shutdown.clone(),
             in_flight: shared.in_flight,
             has_lost_answer: false,
-        };
-        connections.spawn(calm_queue::queued(with_alarm(async move {
-            let end = connection.run().await;
-            drop(slot);
-            report(&shared, peer, &end);
-        })));
+        }
     }
 
-    /// An error means that the peer has gone already.
+    /// Sets the socket's options, and returns its local address. An error means that the peer has gone.
     fn prepare(&self, stream: &TcpStream) -> io::Result<SocketAddr> {
         stream.set_nodelay(true)?;
         let socket = SockRef::from(stream);
@@ -662,19 +694,19 @@ impl Acceptor {
     }
 }
 
-fn is_out_of_descriptors(error: &io::Error) -> bool {
+fn is_out_of_resources(error: &io::Error) -> bool {
     use rustix::io::Errno;
     [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM]
         .iter()
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-fn report(shared: &AcceptorContext, peer: SocketAddr, end: &ConnectionEnd) {
+fn log_end(shared: &AcceptorContext, peer: SocketAddr, end: &ConnectionEnd) {
     if !end.is_misbehaviour() {
         tracing::debug!("connection from {peer}: {end}");
         return;
     }
-    if let Some(left_out) = shared.limiter.admit(shared.clock.monotonic_ms()) {
+    if let Some(left_out) = shared.log_limiter.admit(shared.clock.monotonic_ms()) {
         match left_out {
             0 => tracing::warn!("closed the connection from {peer}: {end}"),
             _ => tracing::warn!("closed the connection from {peer}: {end} ({left_out} such lines left out)"),

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::{ConnectionEnd, ServedConnection};
 use crate::security::tls::{HandshakeError, ListenerTls};
 
-/// Kafka's clients give up after at most as long (`socket.connection.setup.timeout.max.ms`).
+/// Kafka's clients do not wait longer than this either (`socket.connection.setup.timeout.max.ms`).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A refused client has this long to read its alert.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,7 +44,8 @@ impl ServedConnection {
     }
 }
 
-/// Closing a socket with unread bytes resets it, and the client would report that instead of the alert.
+/// Ends the sending, and discards what the client still sends. Closing a socket with unread bytes would reset
+/// the connection, and the client would report the reset instead of the TLS alert.
 async fn linger(tcp: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(tcp).shutdown(Shutdown::Write)?;
     for _ in 0..LINGER_READS_MAX {

@@ -17,9 +17,10 @@ pub struct ApiKeyInfo {
     pub forwardable: bool,
 }
 
+// This defines `enum ApiKey` and `static TABLE`, which has the `ApiKeyInfo` of each key in ascending order.
 include!(concat!(env!("OUT_DIR"), "/api_keys.rs"));
 
-/// The index in `TABLE` of each code. That of an unused code lies beyond the table.
+/// The index in `TABLE` of each code. An unused code has `u8::MAX`, which lies beyond the table.
 static ROW_OF_CODE: [u8; 128] = {
     let (mut rows, mut row) = ([u8::MAX; 128], 0);
     while row < TABLE.len() {

@@ -3,6 +3,7 @@
 //!
 //! A reader accepts only the usual forms, and returns `None` for all else, such as an unknown tag or a string
 //! that is not UTF-8. The caller then turns to the generated code, which alone decides what is malformed.
+//! So in the `Option<Option<_>>` of a nullable field, `None` rejects the message, and `Some(None)` is null.
 
 use std::cell::Cell;
 
@@ -15,7 +16,8 @@ const ELEMENTS_MAX: usize = 100_000;
 const SMALL_MESSAGE_MAX: usize = 1024;
 
 thread_local! {
-    /// What is left of that buffer. It is used from its start again once all its messages are dropped.
+    /// The unused rest of the buffer from which this thread cuts small messages. Once all those messages are
+    /// dropped, `reserve` wins back the whole buffer without an allocation.
     static SMALL_MESSAGES: Cell<Option<BytesMut>> = const { Cell::new(None) };
 }
 
@@ -23,6 +25,7 @@ pub(crate) struct MessageReader<'a> {
     left: &'a [u8],
     /// The version has compact lengths and tagged fields (KIP-482).
     is_flexible: bool,
+    /// The elements of all arrays so far.
     elements: usize,
 }
 
@@ -81,6 +84,7 @@ impl<'a> MessageReader<'a> {
     /// The length of an array or of bytes. The inner `None` is null.
     pub(crate) fn nullable_length(&mut self) -> Option<Option<usize>> {
         match self.is_flexible {
+            // A compact length is stored plus one, so that 0 can stand for null.
             true => Some(self.unsigned_varint()?.checked_sub(1)),
             false => length_or_null(self.i32()?),
         }
@@ -119,7 +123,11 @@ impl<'a> MessageReader<'a> {
 
     /// Reads the end of a struct that has no tagged fields.
     pub(crate) fn no_tags(&mut self) -> Option<()> {
-        (!self.is_flexible || self.fixed()? == [0]).then_some(())
+        if !self.is_flexible {
+            return Some(());
+        }
+        let [tag_count] = self.fixed()?;
+        (tag_count == 0).then_some(())
     }
 
     /// Reads the end of a struct. `read` gets each tag with its value, and must read all of that value.
@@ -129,8 +137,11 @@ impl<'a> MessageReader<'a> {
         }
         for _ in 0..self.unsigned_varint()? {
             let (tag, size) = (self.unsigned_varint()?, self.unsigned_varint()?);
-            let mut value = Self::new(self.take(size)?, true);
-            read(tag, &mut value).filter(|()| value.left.is_empty())?;
+            let mut value = Self::new(self.take(size)?, self.is_flexible);
+            read(tag, &mut value)?;
+            if !value.left.is_empty() {
+                return None;
+            }
         }
         Some(())
     }
@@ -152,23 +163,27 @@ pub(crate) struct MessageWriter {
 impl MessageWriter {
     /// The message may grow beyond `room`.
     pub(crate) fn new(room: usize, is_flexible: bool) -> Self {
-        let left = (room <= SMALL_MESSAGE_MAX)
-            .then(|| SMALL_MESSAGES.take())
-            .flatten();
-        let mut bytes = left.unwrap_or_else(|| BytesMut::with_capacity(room.max(SMALL_MESSAGE_MAX)));
+        let mut bytes = if room <= SMALL_MESSAGE_MAX {
+            let rest = SMALL_MESSAGES.take();
+            rest.unwrap_or_else(|| BytesMut::with_capacity(SMALL_MESSAGE_MAX))
+        } else {
+            BytesMut::with_capacity(room)
+        };
         bytes.reserve(room);
         Self { bytes, is_flexible }
     }
 
     pub(crate) fn finish(mut self) -> Bytes {
         let message = self.bytes.split().freeze();
-        if message.len() + self.bytes.capacity() <= 2 * SMALL_MESSAGE_MAX {
+        // The thread keeps the rest of the buffer for its next message, unless the buffer has grown large.
+        let buffer_size = message.len() + self.bytes.capacity();
+        if buffer_size <= 2 * SMALL_MESSAGE_MAX {
             SMALL_MESSAGES.set(Some(self.bytes));
         }
         message
     }
 
-    /// The length of an array or of bytes. It must fit an int32, as all within a frame does.
+    /// The length of an array or of bytes. It must fit an int32, as every length within a frame does.
     pub(crate) fn length(&mut self, length: usize) {
         match self.is_flexible {
             true => self.unsigned_varint(length + 1),
@@ -183,7 +198,7 @@ impl MessageWriter {
         }
     }
 
-    /// Its length must fit an int16, as that of each string of a request does.
+    /// The length of `text` must fit an int16. That is true of every string that was read from a request.
     pub(crate) fn string(&mut self, text: &str) {
         match self.is_flexible {
             true => self.unsigned_varint(text.len() + 1),

@@ -10,6 +10,7 @@ struct ErrorCodeInfo {
     message: &'static str,
 }
 
+// This defines `enum ErrorCode` and `static TABLE`, which has their `ErrorCodeInfo` in ascending order.
 include!(concat!(env!("OUT_DIR"), "/error_codes.rs"));
 
 impl ErrorCode {

@@ -7,23 +7,23 @@ const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 pub fn decode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let mut left = bytes;
-    while !left.is_empty() {
-        let (valid, invalid_length) = match std::str::from_utf8(left) {
-            Ok(valid) => (valid, 0),
-            Err(error) => {
-                let (valid, rest) = left.split_at(error.valid_up_to());
-                let invalid_length = surrogate_length(rest).or(error.error_len()).unwrap_or(rest.len());
-                // The error says that this prefix is valid.
-                (std::str::from_utf8(valid).unwrap_or_default(), invalid_length)
+    loop {
+        let error = match std::str::from_utf8(left) {
+            Ok(valid) => {
+                text.push_str(valid);
+                return text;
             }
+            Err(error) => error,
         };
-        text.push_str(valid);
-        if invalid_length > 0 {
-            text.push(REPLACEMENT);
-        }
-        left = &left[valid.len() + invalid_length..];
+        let (valid, rest) = left.split_at(error.valid_up_to());
+        // The error says that this prefix is valid.
+        text.push_str(std::str::from_utf8(valid).unwrap_or_default());
+        text.push(REPLACEMENT);
+        // The error has no length if the input ends in the middle of a character.
+        let length_in_rust = error.error_len().unwrap_or(rest.len());
+        let invalid_length = surrogate_length(rest).unwrap_or(length_in_rust);
+        left = &rest[invalid_length..];
     }
-    text
 }
 
 /// The length of the whole or partial surrogate at the start of `bytes`, if there is one.

@@ -90,6 +90,7 @@ impl Layout {
     /// string, but cannot repeat it in its answer.
     pub fn replace_invalid_text(&self, version: i16, body: &[u8]) -> Result<Vec<u8>, WireError> {
         let copy = RepairedBody {
+            // A repaired string grows, because U+FFFD takes three bytes.
             out: Vec::with_capacity(body.len() + body.len() / 8),
             copied: 0,
         };
@@ -144,8 +145,8 @@ impl Layout {
     }
 }
 
-pub(super) fn within(versions: (i16, i16), version: i16) -> bool {
-    versions.0 <= version && version <= versions.1
+pub(super) fn within((min, max): (i16, i16), version: i16) -> bool {
+    min <= version && version <= max
 }
 
 /// One pass over a body. It always checks, and with `copy` it also writes a body with repaired strings.
@@ -189,7 +190,13 @@ impl<'a> LayoutWalk<'a> {
         }
     }
 
-    /// The position in the whole body, even within a tagged value.
+    fn skip(&mut self, length: usize) -> Result<(), WireError> {
+        self.take(length)?;
+        Ok(())
+    }
+
+    /// The position in the whole body. It is found by address, because within a tagged value `left` ends
+    /// before the body does.
     fn position(&self) -> usize {
         self.left.as_ptr() as usize - self.body.as_ptr() as usize
     }
@@ -210,6 +217,7 @@ impl<'a> LayoutWalk<'a> {
         let text = java_text::decode(text);
         let length = i16::try_from(text.len()).map_err(|_| WireError::TooLong(text.len()))?;
         match flexible {
+            // A compact length is stored plus one, so that 0 can stand for null.
             true => put_unsigned_varint(&mut copy.out, text.len() + 1),
             false => copy.out.extend(length.to_be_bytes()),
         }
@@ -271,6 +279,12 @@ impl<'a> LayoutWalk<'a> {
         }
     }
 
+    /// Reads the length of bytes or the count of an array. Null counts as empty.
+    fn long_length(&mut self, nullable: bool) -> Result<usize, WireError> {
+        let short = false;
+        Ok(self.length(short, nullable)?.unwrap_or(0))
+    }
+
     fn fields(&mut self, fields: &'static [Field]) -> Result<(), WireError> {
         for field in fields {
             if field.tag.is_none() && within(field.versions, self.version) {
@@ -295,70 +309,84 @@ impl<'a> LayoutWalk<'a> {
             let known = fields
                 .iter()
                 .find(|field| field.tag == Some(tag) && within(field.versions, self.version));
-            let Some(field) = known else { continue };
-            // The walk is confined to the value, so that nothing in it can reach beyond the declared size.
-            let after = std::mem::replace(&mut self.left, value);
-            let outer = self.begin_tagged(length_at);
-            let nullable = within(field.nullable, self.version);
-            match field.kind {
-                // In a tagged field, a varint comes before a nullable struct, and 0 means null.
-                Kind::Struct(fields) if nullable => match self.unsigned_varint()? {
-                    0 => {}
-                    _ => self.fields(fields)?,
-                },
-                kind => self.value(kind, nullable)?,
+            if let Some(field) = known {
+                self.tagged_value(field, length_at, value)?;
             }
-            // The walk goes on after the value, which must have been read to its end.
-            let unread = std::mem::replace(&mut self.left, after);
-            match unread.len() {
-                0 => {}
-                left => return Err(WireError::Trailing { left }),
-            }
-            self.end_tagged(outer);
         }
         Ok(())
     }
 
+    /// Walks the `value` of a known tagged field, which was just taken and whose size is at `length_at`.
+    fn tagged_value(&mut self, field: &Field, length_at: usize, value: &'a [u8]) -> Result<(), WireError> {
+        // The walk is confined to the value, so that nothing in it can reach beyond the declared size.
+        let after = std::mem::replace(&mut self.left, value);
+        let outer = self.begin_tagged(length_at);
+        let nullable = within(field.nullable, self.version);
+        match field.kind {
+            // In a tagged field, a varint comes before a nullable struct, and 0 means null.
+            Kind::Struct(fields) if nullable => {
+                let null_marker = self.unsigned_varint()?;
+                if null_marker != 0 {
+                    self.fields(fields)?;
+                }
+            }
+            kind => self.value(kind, nullable)?,
+        }
+        // The walk goes on after the value, which must have been read to its end.
+        let unread = std::mem::replace(&mut self.left, after);
+        if !unread.is_empty() {
+            return Err(WireError::Trailing { left: unread.len() });
+        }
+        self.end_tagged(outer);
+        Ok(())
+    }
+
     fn value(&mut self, kind: Kind, nullable: bool) -> Result<(), WireError> {
-        // Strings and bytes count as empty if they are null. The bytes that an arm returns are dropped.
         match kind {
-            Kind::Bool | Kind::Int8 => self.take(1)?,
-            Kind::Int16 => self.take(2)?,
-            Kind::Int32 => self.take(4)?,
-            Kind::Int64 | Kind::Float64 => self.take(8)?,
-            Kind::Uuid => self.take(16)?,
-            Kind::String => {
-                let length_at = self.position();
-                let length = self.length(true, nullable)?.unwrap_or(0);
-                // Kafka applies the limit of the int16 length to compact strings too.
-                if length > i16::MAX as usize {
-                    return Err(WireError::BadLength(length as i64));
-                }
-                let text = self.take(length)?;
-                if std::str::from_utf8(text).is_err() {
-                    self.checked.invalid_strings += 1;
-                    self.copy_replaced(length_at, text)?;
-                }
-                text
-            }
+            Kind::Bool | Kind::Int8 => self.skip(1),
+            Kind::Int16 => self.skip(2),
+            Kind::Int32 => self.skip(4),
+            Kind::Int64 | Kind::Float64 => self.skip(8),
+            Kind::Uuid => self.skip(16),
+            Kind::String => self.string(nullable),
             Kind::Bytes | Kind::Records => {
-                let length = self.length(false, nullable)?.unwrap_or(0);
-                self.take(length)?
+                let length = self.long_length(nullable)?;
+                self.skip(length)
             }
-            Kind::Struct(fields) => {
+            Kind::Struct(fields) if nullable => {
                 // A signed byte comes before a nullable struct. If it is negative, the struct is null.
-                if nullable && self.take(1)?[0] as i8 <= -1 {
-                    return Ok(());
+                let null_marker = self.take(1)?[0] as i8;
+                if null_marker < 0 {
+                    Ok(())
+                } else {
+                    self.fields(fields)
                 }
-                return self.fields(fields);
             }
-            Kind::Array(element) => return self.array(*element, nullable),
-        };
+            Kind::Struct(fields) => self.fields(fields),
+            Kind::Array(element) => self.array(*element, nullable),
+        }
+    }
+
+    /// Walks a string, for which null counts as empty. One that is not UTF-8 is counted, and repaired in the
+    /// copy.
+    fn string(&mut self, nullable: bool) -> Result<(), WireError> {
+        let length_at = self.position();
+        let short = true;
+        let length = self.length(short, nullable)?.unwrap_or(0);
+        // Kafka applies the limit of the int16 length to compact strings too.
+        if length > i16::MAX as usize {
+            return Err(WireError::BadLength(length as i64));
+        }
+        let text = self.take(length)?;
+        if std::str::from_utf8(text).is_err() {
+            self.checked.invalid_strings += 1;
+            self.copy_replaced(length_at, text)?;
+        }
         Ok(())
     }
 
     fn array(&mut self, element: Kind, nullable: bool) -> Result<(), WireError> {
-        let count = self.length(false, nullable)?.unwrap_or(0);
+        let count = self.long_length(nullable)?;
         // Each element takes at least one byte.
         if count > self.left.len() {
             return Err(WireError::ImpossibleCount {
@@ -367,6 +395,7 @@ impl<'a> LayoutWalk<'a> {
             });
         }
         self.checked.elements += count;
-        (0..count).try_for_each(|_| self.value(element, false))
+        let is_element_nullable = false;
+        (0..count).try_for_each(|_| self.value(element, is_element_nullable))
     }
 }

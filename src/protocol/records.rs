@@ -40,15 +40,24 @@ impl metadata::MetadataRecord {
             METADATA_FRAME_VERSION => {}
             other => return Err(WireError::UnsupportedFrame(other)),
         }
-        let mut number = || {
+        let mut read_number = || {
             let value = r.unsigned_varint()?;
             i16::try_from(value).map_err(|_| WireError::BadLength(i64::from(value)))
         };
-        let (api_key, version) = (number()?, number()?);
+        let (api_key, version) = (read_number()?, read_number()?);
         let record = metadata::MetadataRecord::read(api_key, &mut r, version)?;
         r.end()?;
         Ok((record, version))
     }
+}
+
+/// The key of a coordinator's record stores no version, so it is always read and written in this one.
+const KEY_VERSION: i16 = 0;
+
+fn read_int16(r: &mut Reader) -> Result<i16, WireError> {
+    // A number has the same encoding in all versions, flexible or not.
+    let (version, flexible) = (0, false);
+    i16::read(r, version, flexible)
 }
 
 /// In a coordinator's record, the key begins with its type and the value with its version, each an int16.
@@ -58,14 +67,14 @@ macro_rules! coordinator_records {
             pub fn encode(&self) -> Result<Bytes, WireError> {
                 let mut buf = BytesMut::with_capacity(64);
                 buf.put_i16(self.record_type());
-                self.write(&mut BufSink(&mut buf), 0)?;
+                self.write(&mut BufSink(&mut buf), KEY_VERSION)?;
                 Ok(buf.freeze())
             }
 
             pub fn decode(bytes: Bytes) -> Result<Self, WireError> {
                 let mut r = Reader::new(bytes);
-                let record_type = i16::read(&mut r, 0, false)?;
-                let key = Self::read(record_type, &mut r, 0)?;
+                let record_type = read_int16(&mut r)?;
+                let key = Self::read(record_type, &mut r, KEY_VERSION)?;
                 r.end()?;
                 Ok(key)
             }
@@ -82,7 +91,7 @@ macro_rules! coordinator_records {
             /// Decodes the value that belongs to a key of this type, and returns it with its version.
             pub fn decode(record_type: i16, bytes: Bytes) -> Result<(Self, i16), WireError> {
                 let mut r = Reader::new(bytes);
-                let version = i16::read(&mut r, 0, false)?;
+                let version = read_int16(&mut r)?;
                 let value = Self::read(record_type, &mut r, version)?;
                 r.end()?;
                 Ok((value, version))

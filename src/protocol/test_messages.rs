@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::layout::{Field, Kind, Layout, within};
 
-/// Returns damaged copies of a message. The bytes that they get are those of small lengths, of tags and of
-/// -1, so that many copies are still well formed.
+/// Returns damaged copies of a message. Most of the new bytes look like a small length, a tag or -1, so that
+/// many copies are still well formed.
 pub(crate) fn damaged(message: &Bytes, seed: u64) -> impl Iterator<Item = Bytes> {
     let mut random = fastrand::Rng::with_seed(seed);
     (0..30).map(move |_| {
@@ -16,7 +16,7 @@ pub(crate) fn damaged(message: &Bytes, seed: u64) -> impl Iterator<Item = Bytes>
             match random.u8(..8) {
                 0 => bytes.insert(at, byte),
                 1 => bytes.truncate(at + 1),
-                2 => bytes.iter_mut().skip(at).take(4).for_each(|it| *it = byte),
+                2 => bytes.iter_mut().skip(at).take(4).for_each(|old| *old = byte),
                 _ => bytes[at] = byte,
             }
         }
@@ -52,12 +52,16 @@ impl Random {
         self.out.put_u8(value as u8);
     }
 
-    fn length(&mut self, length: Option<usize>, short: bool) {
+    /// Writes the length of a string, of bytes or of an array. `None` stands for null.
+    fn length(&mut self, kind: Kind, length: Option<usize>) {
         let length = length.map_or(-1, |length| length as i32);
-        match (self.flexible, short) {
-            (true, _) => self.varint((length + 1) as u32),
-            (false, true) => self.out.put_i16(length as i16),
-            (false, false) => self.out.put_i32(length),
+        if self.flexible {
+            // A compact length is stored plus one.
+            self.varint((length + 1) as u32);
+        } else if matches!(kind, Kind::String) {
+            self.out.put_i16(length as i16);
+        } else {
+            self.out.put_i32(length);
         }
     }
 
@@ -65,7 +69,7 @@ impl Random {
         let version = self.version;
         let present = || fields.iter().filter(move |field| within(field.versions, version));
         for field in present().filter(|field| field.tag.is_none()) {
-            self.value(field.kind, within(field.nullable, version));
+            self.value_or_null(field.kind, within(field.nullable, version));
         }
         if !self.flexible {
             return;
@@ -75,6 +79,7 @@ impl Random {
         tagged.retain(|_| self.random.bool());
         self.varint(tagged.len() as u32);
         for field in tagged {
+            // The value is written apart, because its size must come before it.
             let before = std::mem::take(&mut self.out);
             self.tagged_value(field);
             let value = std::mem::replace(&mut self.out, before);
@@ -84,12 +89,12 @@ impl Random {
         }
     }
 
-    /// A value that is not the default, which is not written again.
+    /// Avoids the field's default. An encoder leaves a default out, so it would not write the same bytes.
     fn tagged_value(&mut self, field: &Field) {
         match field.kind {
             Kind::Array(element) => {
-                self.length(Some(1), false);
-                self.value(*element, false);
+                self.length(field.kind, Some(1));
+                self.value(*element);
             }
             Kind::Struct(fields) => {
                 if within(field.nullable, self.version) {
@@ -99,22 +104,30 @@ impl Random {
             }
             Kind::Bool => self.out.put_u8(1),
             Kind::String => {
-                self.length(Some(1), true);
+                self.length(field.kind, Some(1));
                 self.out.put_u8(b'x');
             }
-            kind => self.value(kind, false),
+            kind => self.value(kind),
         }
     }
 
-    fn value(&mut self, kind: Kind, nullable: bool) {
+    fn value_or_null(&mut self, kind: Kind, nullable: bool) {
         if nullable && self.random.u8(..4) == 0 {
             match kind {
-                Kind::String => self.length(None, true),
                 Kind::Struct(_) => self.out.put_i8(-1),
-                _ => self.length(None, false),
+                _ => self.length(kind, None),
             }
             return;
         }
+        // A nullable struct has a byte before it, which says whether it is present.
+        if nullable && matches!(kind, Kind::Struct(_)) {
+            self.out.put_i8(1);
+        }
+        self.value(kind);
+    }
+
+    /// The lower bounds keep integers and ids away from small defaults, which `tagged_value` must avoid.
+    fn value(&mut self, kind: Kind) {
         match kind {
             Kind::Bool => self.out.put_u8(u8::from(self.random.bool())),
             Kind::Int8 => self.out.put_i8(self.random.i8(2..)),
@@ -125,24 +138,19 @@ impl Random {
             Kind::Uuid => self.out.put_u128(self.random.u128(1..)),
             Kind::String => {
                 let length = self.random.usize(..4);
-                self.length(Some(length), true);
+                self.length(kind, Some(length));
                 self.out.put_slice(&b"abcd"[..length]);
             }
             Kind::Bytes | Kind::Records => {
                 let length = self.random.usize(..4);
-                self.length(Some(length), false);
+                self.length(kind, Some(length));
                 self.out.put_slice(&[0, 0xff, 7, 9][..length]);
             }
-            Kind::Struct(fields) => {
-                if nullable {
-                    self.out.put_i8(1);
-                }
-                self.fields(fields);
-            }
+            Kind::Struct(fields) => self.fields(fields),
             Kind::Array(element) => {
                 let count = self.random.usize(..3);
-                self.length(Some(count), false);
-                (0..count).for_each(|_| self.value(*element, false));
+                self.length(kind, Some(count));
+                (0..count).for_each(|_| self.value(*element));
             }
         }
     }

@@ -75,6 +75,18 @@ pub(crate) fn put_unsigned_varint(w: &mut dyn Sink, mut value: u32) {
     w.put(&bytes[..=length]);
 }
 
+/// How a length is stored outside flexible versions.
+#[derive(Clone, Copy)]
+enum LengthWidth {
+    Int16,
+    Int32,
+}
+
+// Null is stored as the length -1. A compact length is stored plus one, so there it is 0.
+const COMPACT_NULL: &[u8] = &[0];
+const INT16_NULL: &[u8] = &[0xff; 2];
+const INT32_NULL: &[u8] = &[0xff; 4];
+
 /// Reads from a buffer and fails at its end.
 pub(crate) struct Reader {
     bytes: Bytes,
@@ -94,6 +106,7 @@ impl Reader {
         self.bytes.len() - self.position
     }
 
+    /// Moves past `needed` bytes, and returns the position at which they start.
     fn advance(&mut self, needed: usize) -> WireResult<usize> {
         let left = self.left();
         if needed > left {
@@ -142,15 +155,15 @@ impl Reader {
         Err(WireError::LongVarint)
     }
 
-    /// Reads the length of a string, byte string or array. `None` stands for null. Outside flexible versions
-    /// it is an int16 if `short`, as for strings, and otherwise an int32.
-    fn length(&mut self, flexible: bool, short: bool) -> WireResult<Option<usize>> {
+    /// Reads the length of a string, byte string or array. `None` stands for null.
+    fn length(&mut self, flexible: bool, width: LengthWidth) -> WireResult<Option<usize>> {
         let length = if flexible {
             i64::from(self.unsigned_varint()?) - 1
-        } else if short {
-            i64::from(i16::from_be_bytes(self.array()?))
         } else {
-            i64::from(i32::from_be_bytes(self.array()?))
+            match width {
+                LengthWidth::Int16 => i64::from(i16::from_be_bytes(self.array()?)),
+                LengthWidth::Int32 => i64::from(i32::from_be_bytes(self.array()?)),
+            }
         };
         match length {
             -1 => Ok(None),
@@ -178,7 +191,7 @@ pub(crate) trait Wire: Sized {
     fn write(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()>;
     fn read(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Self>;
 
-    /// Writes the value into a nullable field.
+    /// Writes the value into a nullable field. Only a struct differs from `write` there: it gets a marker.
     fn write_present(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()> {
         self.write(w, v, flexible)
     }
@@ -186,6 +199,7 @@ pub(crate) trait Wire: Sized {
     fn read_nullable(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Option<Self>>;
 }
 
+/// Writes a field that is nullable in some versions. `may_be_null` says whether `v` is one of them.
 pub(crate) fn write_nullable<T: Wire>(
     value: &Option<T>,
     may_be_null: bool,
@@ -217,16 +231,22 @@ pub(crate) fn read_nullable<T: Wire>(
     }
 }
 
+/// Only flexible versions have tagged fields.
+const TAGGED_IS_FLEXIBLE: bool = true;
+
 /// In a tagged field, a null struct is the varint 0, and any other follows the varint 1.
 pub(crate) fn write_tagged_struct<T: Wire>(value: &Option<T>, w: &mut dyn Sink, v: i16) -> WireResult<()> {
     put_unsigned_varint(w, u32::from(value.is_some()));
-    value.as_ref().map_or(Ok(()), |value| value.write(w, v, true))
+    match value {
+        Some(value) => value.write(w, v, TAGGED_IS_FLEXIBLE),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn read_tagged_struct<T: Wire>(r: &mut Reader, v: i16) -> WireResult<Option<T>> {
     match r.unsigned_varint()? {
         0 => Ok(None),
-        _ => T::read(r, v, true).map(Some),
+        _ => T::read(r, v, TAGGED_IS_FLEXIBLE).map(Some),
     }
 }
 
@@ -306,10 +326,10 @@ impl Wire for StrBytes {
         Self::read_nullable(r, v, flexible)?.ok_or(WireError::UnexpectedNull)
     }
     fn write_null(w: &mut dyn Sink, flexible: bool) {
-        w.put(if flexible { &[0] } else { &[0xff, 0xff] });
+        w.put(if flexible { COMPACT_NULL } else { INT16_NULL });
     }
     fn read_nullable(r: &mut Reader, _v: i16, flexible: bool) -> WireResult<Option<Self>> {
-        let Some(length) = r.length(flexible, true)? else {
+        let Some(length) = r.length(flexible, LengthWidth::Int16)? else {
             return Ok(None);
         };
         if length > i16::MAX as usize {
@@ -335,10 +355,10 @@ impl Wire for Bytes {
         Self::read_nullable(r, v, flexible)?.ok_or(WireError::UnexpectedNull)
     }
     fn write_null(w: &mut dyn Sink, flexible: bool) {
-        w.put(if flexible { &[0] } else { &[0xff; 4] });
+        w.put(if flexible { COMPACT_NULL } else { INT32_NULL });
     }
     fn read_nullable(r: &mut Reader, _v: i16, flexible: bool) -> WireResult<Option<Self>> {
-        match r.length(flexible, false)? {
+        match r.length(flexible, LengthWidth::Int32)? {
             None => Ok(None),
             Some(length) => r.take(length).map(Some),
         }
@@ -358,10 +378,10 @@ impl<T: Wire> Wire for Vec<T> {
         Self::read_nullable(r, v, flexible)?.ok_or(WireError::UnexpectedNull)
     }
     fn write_null(w: &mut dyn Sink, flexible: bool) {
-        w.put(if flexible { &[0] } else { &[0xff; 4] });
+        w.put(if flexible { COMPACT_NULL } else { INT32_NULL });
     }
     fn read_nullable(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Option<Self>> {
-        let Some(count) = r.length(flexible, false)? else {
+        let Some(count) = r.length(flexible, LengthWidth::Int32)? else {
             return Ok(None);
         };
         // Each element takes at least one byte, and only a little is reserved in advance.
@@ -408,6 +428,7 @@ pub(crate) struct TagWriter<'a> {
 }
 
 impl<'a> TagWriter<'a> {
+    /// Writes the number of fields. `known_count` calls of `field` must follow, by rising tag, then `end`.
     pub(crate) fn begin(
         w: &'a mut dyn Sink,
         unknown: &'a BTreeMap<i32, Bytes>,
@@ -428,6 +449,7 @@ impl<'a> TagWriter<'a> {
         }
     }
 
+    /// Calls `write` twice: first to measure the value, because its size comes before it.
     pub(crate) fn field(
         &mut self,
         tag: u32,

@@ -44,6 +44,7 @@ impl QuotaType {
 /// What the clients that share a limit have used.
 #[derive(Debug, Default)]
 struct ClientSensor {
+    /// The user and the client id, for the metrics. `None` if they are longer than `NAME_BYTES_MAX`.
     names: Option<Arc<(String, String)>>,
     limit: f64,
     rate: SampledRate,
@@ -80,7 +81,7 @@ impl ClientQuota {
         }
     }
 
-    /// A client without a limit has no sensor.
+    /// Finds or creates the client's sensor, and gives it the current limit. Without a limit there is none.
     fn sensor(&mut self, now_ms: i64, client: QuotaClient<'_>) -> Option<&mut ClientSensor> {
         let (limit, sharers) = self.rules.find(client)?;
         let QuotaClient { user, client_id } = sharers;
@@ -99,10 +100,11 @@ impl ClientQuota {
     /// Returns the throttle time.
     pub(super) fn record(&mut self, now_ms: i64, client: QuotaClient<'_>, value: f64) -> i32 {
         let window = self.window;
-        self.sensor(now_ms, client).map_or(0, |sensor| {
-            sensor.rate.record(window, now_ms, value);
-            sensor.rate.throttle_time_ms(window, now_ms, sensor.limit)
-        })
+        let Some(sensor) = self.sensor(now_ms, client) else {
+            return 0;
+        };
+        sensor.rate.record(window, now_ms, value);
+        sensor.rate.throttle_time_ms(window, now_ms, sensor.limit)
     }
 
     /// Charges a request that creates or deletes this many partitions (KIP-599). Returns the throttle time,

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::client_quota::{ClientQuota, QuotaType};
+use super::client_quota::{ClientQuota, ClientReading, QuotaType};
 use super::rate::{QuotaWindow, SampledRate};
 use super::rules::QuotaClient;
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
 use crate::metadata::client_quotas::{ClientQuotasImage, limit_in};
 use crate::metrics::Page;
+
+const NO_LABELS: &[(&str, &str)] = &[];
 
 /// How long a client must pause, and for which quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,15 +40,16 @@ impl Throttle {
     }
 }
 
-/// An order not to read from a connection. The metrics count the connection as muted until it is dropped.
+/// An order not to read from a connection. The metrics count the connection as muted while this value lives.
 #[derive(Debug)]
 pub struct Mute {
     pub duration: Duration,
     _counted: Arc<()>,
 }
 
-/// The arrays and the bits are indexed by [`QuotaType`].
+/// The arrays are indexed by [`QuotaType`].
 pub struct ClientQuotas {
+    /// Has the `bit_of` each type of quota that some client has.
     types_in_use: AtomicU8,
     /// The image that the rules follow. It is locked before any quota.
     in_force: Mutex<ClientQuotasImage>,
@@ -101,7 +104,9 @@ impl ClientQuotas {
                     rules.set(entity, limit);
                 }
             }
-            types_in_use |= u8::from(!rules.is_empty()) << kind as u8;
+            if !rules.is_empty() {
+                types_in_use |= bit_of(kind);
+            }
         }
         self.types_in_use.store(types_in_use, Ordering::Relaxed);
         in_force.clone_from(image);
@@ -113,18 +118,20 @@ impl ClientQuotas {
 
     /// True if any client has a quota of this type.
     pub fn has(&self, kind: QuotaType) -> bool {
-        self.types_in_use.load(Ordering::Relaxed) & (1 << kind as u8) != 0
+        self.types_in_use.load(Ordering::Relaxed) & bit_of(kind) != 0
     }
 
-    /// The time is read under the lock, so that a quota never sees it go back.
+    /// Calls `act` with the locked quota and the time, or returns `None` if no client has such a quota. The
+    /// time is read under the lock, so that a quota never sees it go back.
     pub(super) fn with<T>(&self, kind: QuotaType, act: impl FnOnce(&mut ClientQuota, i64) -> T) -> Option<T> {
-        self.has(kind).then(|| {
-            let mut quota = self.quotas[kind as usize].lock();
-            act(&mut quota, self.clock.monotonic_ms())
-        })
+        if !self.has(kind) {
+            return None;
+        }
+        let mut quota = self.quotas[kind as usize].lock();
+        Some(act(&mut quota, self.clock.monotonic_ms()))
     }
 
-    /// Returns the throttle time.
+    /// Charges the client for the bytes, and returns its throttle time in milliseconds.
     pub fn record_produce(&self, client: QuotaClient<'_>, bytes: usize) -> i32 {
         self.with(QuotaType::Produce, |quota, now_ms| {
             quota.record(now_ms, client, bytes as f64)
@@ -132,7 +139,8 @@ impl ClientQuotas {
         .unwrap_or(0)
     }
 
-    /// The throttle time is at most one sample, because a stall of the node counts as request time too.
+    /// A stall of the node counts as request time too, which is not the client's fault. So the throttle time
+    /// is at most the length of one sample, `quota.window.size.seconds`.
     pub fn record_request_time(&self, client: QuotaClient<'_>, time: Duration) -> Throttle {
         let time_ms = self.with(QuotaType::Request, |quota, now_ms| {
             quota.record(now_ms, client, percentage(time))
@@ -153,16 +161,18 @@ impl ClientQuotas {
     /// The bytes that the client's quota allows in one window. A larger fetch would be throttled however long
     /// the client waited.
     pub fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<i32> {
-        let (limit, _) = self.with(QuotaType::Fetch, |quota, _| quota.rules.find(client))??;
-        Some((limit * self.window.shortest_ms() as f64 / 1000.0) as i32)
+        let found = self.with(QuotaType::Fetch, |quota, _| quota.rules.find(client))?;
+        let (bytes_per_second, _sharers) = found?;
+        Some((bytes_per_second * self.window.shortest_ms() as f64 / 1000.0) as i32)
     }
 
     /// A throttled fetch is answered without its records, so its bytes are taken back.
     pub fn record_fetch(&self, client: QuotaClient<'_>, bytes: usize) -> Throttle {
-        // Recording no time only asks whether the client is over its request quota.
+        // Recording a time of zero only asks whether the client is over its request quota.
         let by_time = self.record_request_time(client, Duration::ZERO);
         let by_both = self.with(QuotaType::Fetch, |quota, now_ms| {
-            let throttle = by_time.at_least(quota.record(now_ms, client, bytes as f64), QuotaType::Fetch);
+            let by_bytes_ms = quota.record(now_ms, client, bytes as f64);
+            let throttle = by_time.at_least(by_bytes_ms, QuotaType::Fetch);
             if throttle.time_ms > 0 {
                 quota.record(now_ms, client, -(bytes as f64));
             }
@@ -171,6 +181,7 @@ impl ClientQuotas {
         by_both.unwrap_or(by_time)
     }
 
+    /// Adds the throttle time to the client's metrics, and returns the order to mute its connection.
     pub fn mute(&self, client: QuotaClient<'_>, Throttle { time_ms, cause }: Throttle) -> Mute {
         self.with(cause, |quota, now_ms| {
             quota.record_throttle_time(now_ms, client, time_ms)
@@ -182,57 +193,84 @@ impl ClientQuotas {
     }
 
     pub fn collect_metrics(&self, page: &mut Page) {
-        let mut by_client = Vec::new();
+        let mut clients = Vec::new();
         for kind in QuotaType::ALL {
             let resource = format!("{kind:?}");
             let muted = Arc::strong_count(&self.muted[kind as usize]) - 1;
             page.gauge(
                 ("kafka.server", &resource, "queue-size"),
-                [(&[][..], muted as f64)],
+                [(NO_LABELS, muted as f64)],
             );
             for reading in self.with(kind, ClientQuota::readings).unwrap_or_default() {
-                by_client.push((kind, resource.clone(), percent_encoded(&reading.names.0), reading));
+                let (user, _client_id) = &*reading.names;
+                let encoded_user = percent_encoded(user);
+                clients.push(LabeledReading {
+                    kind,
+                    resource: resource.clone(),
+                    encoded_user,
+                    reading,
+                });
             }
         }
-        let mut by_name: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (kind, resource, user, reading) in &by_client {
-            // `names` are the user and the client id.
-            let (resource, user, client_id) = (resource.as_str(), user.as_str(), reading.names.1.as_str());
-            // kavka's own page has the form that the JMX exporter's example rules give, in which the type of
-            // Kafka's MBean is a label. A page for an agent with its own rules gets the MBean as it is.
-            let (mbean_type, labels) = match page.is_own() {
-                true => (
-                    "quota",
-                    vec![("clientId", client_id), ("resource", resource), ("user", user)],
-                ),
-                false => (resource, vec![("user", user), ("client-id", client_id)]),
-            };
-            let mut add = |name, value: f64| {
-                let samples = by_name.entry(("kafka.server", mbean_type, name)).or_default();
-                samples.push((labels.clone(), value));
-            };
-            add("throttle-time", reading.throttle_time_ms);
-            match kind {
-                QuotaType::Produce | QuotaType::Fetch => add("byte-rate", reading.rate),
-                QuotaType::Request => add("request-time", reading.rate),
-                QuotaType::ControllerMutation => {
-                    add("mutation-rate", reading.rate);
-                    add("tokens", reading.tokens);
-                }
-            }
-        }
-        for (mbean, samples) in by_name {
-            let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
-            page.gauge(mbean, samples);
-        }
+        write_client_metrics(&clients, page);
         let exempt = self
             .exempt_time
             .lock()
             .per_second(self.window, self.clock.monotonic_ms());
         page.gauge(
             ("kafka.server", "Request", "exempt-request-time"),
-            [(&[][..], exempt)],
+            [(NO_LABELS, exempt)],
         );
+    }
+}
+
+fn bit_of(kind: QuotaType) -> u8 {
+    1 << kind as u8
+}
+
+/// What a client has used of one quota, with the texts that its metrics need.
+struct LabeledReading {
+    kind: QuotaType,
+    /// The name of `kind`.
+    resource: String,
+    encoded_user: String,
+    reading: ClientReading,
+}
+
+/// Groups the samples of all clients by metric, and writes each metric once.
+fn write_client_metrics(clients: &[LabeledReading], page: &mut Page) {
+    let mut by_name: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for client in clients {
+        let reading = &client.reading;
+        let (_user, client_id) = &*reading.names;
+        let client_id = client_id.as_str();
+        let (resource, user) = (client.resource.as_str(), client.encoded_user.as_str());
+        // kavka's own page has the form that the JMX exporter's example rules give, in which the type of
+        // Kafka's MBean is a label. A page for an agent with its own rules gets the MBean as it is.
+        let (mbean_type, labels) = match page.is_own() {
+            true => (
+                "quota",
+                vec![("clientId", client_id), ("resource", resource), ("user", user)],
+            ),
+            false => (resource, vec![("user", user), ("client-id", client_id)]),
+        };
+        let mut add = |name, value: f64| {
+            let samples = by_name.entry(("kafka.server", mbean_type, name)).or_default();
+            samples.push((labels.clone(), value));
+        };
+        add("throttle-time", reading.throttle_time_ms);
+        match client.kind {
+            QuotaType::Produce | QuotaType::Fetch => add("byte-rate", reading.rate),
+            QuotaType::Request => add("request-time", reading.rate),
+            QuotaType::ControllerMutation => {
+                add("mutation-rate", reading.rate);
+                add("tokens", reading.tokens);
+            }
+        }
+    }
+    for (mbean, samples) in by_name {
+        let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
+        page.gauge(mbean, samples);
     }
 }
 

@@ -24,7 +24,7 @@ pub struct ConnectionRates {
     pub window: QuotaWindow,
     pub total_limit: Option<f64>,
     pub listener_limits: HashMap<String, f64>,
-    /// `None` stands for each address without a limit of its own.
+    /// The key `None` holds the default limit, which applies to each address without a limit of its own.
     pub address_limits: HashMap<Option<IpAddr>, f64>,
     total: SampledRate,
     listeners: HashMap<String, ListenerSensor>,
@@ -38,7 +38,8 @@ impl ConnectionRates {
         let limit = self.listener_limits.get(listener).copied();
         let mut time_ms = count(&mut sensor.rate, self.window, now_ms, limit);
         if !is_protected {
-            time_ms = time_ms.max(count(&mut self.total, self.window, now_ms, self.total_limit));
+            let by_total_ms = count(&mut self.total, self.window, now_ms, self.total_limit);
+            time_ms = time_ms.max(by_total_ms);
         }
         if time_ms > 0 {
             sensor
@@ -49,8 +50,8 @@ impl ConnectionRates {
     }
 
     /// Follows `record`, and counts the connection for its address. If the address is above its limit, the
-    /// error is the time in milliseconds after which to close the connection. It is then subtracted from all
-    /// rates again, so that one address cannot use up the rates of the others.
+    /// error is the time in milliseconds after which to close the connection. Such a connection is subtracted
+    /// from all rates again, so that one address cannot use up the rates of the others.
     pub fn admit(
         &mut self,
         now_ms: i64,

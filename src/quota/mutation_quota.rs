@@ -32,8 +32,10 @@ impl MutationQuota {
             user: &self.user,
             client_id: &self.client_id,
         };
+        // `with` returns `None` if no client has a quota of this type.
         let is_refused = self.quotas.with(QuotaType::ControllerMutation, |quota, now_ms| {
             let outcome = quota.record_mutation(now_ms, client, partitions as f64, self.is_strict);
+            // Both outcomes hold a throttle time. An error means that the request is refused too.
             let (Ok(time_ms) | Err(time_ms)) = outcome;
             self.throttled_until_ms
                 .fetch_max(now_ms + i64::from(time_ms), Ordering::Relaxed);
@@ -45,7 +47,7 @@ impl MutationQuota {
         }
     }
 
-    /// The time for which the request has waited for its commit is deducted.
+    /// Returns what is left of the throttle time. Part of it passes while the request waits for its commit.
     pub fn throttle_time_ms(&self) -> i32 {
         let left_ms = self.throttled_until_ms.load(Ordering::Relaxed) - self.quotas.clock.monotonic_ms();
         i32::try_from(left_ms.max(0)).unwrap_or(i32::MAX)

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 
+/// The time over which use is measured: a number of samples of equal length.
 #[derive(Debug, Clone, Copy)]
 pub struct QuotaWindow {
     samples: i64,
@@ -68,7 +69,7 @@ impl SampledRate {
             current.last_event_ms = now_ms;
             return;
         }
-        // One more sample is kept, because the oldest may still reach into the window.
+        // Up to `window.samples + 1` samples are kept, because the oldest may still reach into the window.
         if self.samples.len() as i64 > window.samples {
             self.samples.pop_front();
         }
@@ -92,8 +93,9 @@ impl SampledRate {
 
     /// Returns the pause after which the rate would be down to `limit`.
     pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: i64, limit: f64) -> i32 {
+        // The recorded use would be within the limit if it were spread over this time.
         let needed_ms = self.sum(window, now_ms) * 1000.0 / limit;
-        // Most clients are far below their limit, and no rate is measured over a shorter time.
+        // A shortcut for most clients: `elapsed_ms` is never below `shortest_ms`, so the result would be 0.
         if needed_ms <= window.shortest_ms() as f64 {
             return 0;
         }
@@ -141,8 +143,7 @@ impl TokenBucket {
 
     /// Returns the time until the bucket is out of debt.
     pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: i64, limit: f64) -> i32 {
-        (-self.tokens(window, now_ms, limit) / limit * 1000.0)
-            .max(0.0)
-            .round() as i32
+        let debt = -self.tokens(window, now_ms, limit);
+        (debt / limit * 1000.0).max(0.0).round() as i32
     }
 }

@@ -15,7 +15,9 @@ pub struct QuotaClient<'a> {
     pub client_id: &'a str,
 }
 
-/// The three things that an entity can say about a user or about a client id.
+const ALL_NAMES: &str = "";
+
+/// Limits by user or by client id. A quota's entity gives a name, names the default, or lacks that part.
 #[derive(Debug, Default)]
 struct ByName<T> {
     named: HashMap<String, T>,
@@ -41,6 +43,7 @@ impl<T: Limits> Limits for ByName<T> {
 }
 
 impl<T: Limits> ByName<T> {
+    /// Applies `change` to the limits that `part`, the user or the client id of a quota's entity, selects.
     /// `part` is `None` if the entity lacks this part, and `Some(None)` if it names the default.
     fn change(&mut self, part: Option<&Option<String>>, change: impl FnOnce(&mut T)) {
         let name = match part {
@@ -53,6 +56,7 @@ impl<T: Limits> ByName<T> {
         if !limits.is_empty() {
             self.named.insert(name.clone(), limits);
         } else if self.named.len() < self.named.capacity() / 4 {
+            // The name stays removed, and the map is mostly empty now, so it gives its memory back.
             self.named.shrink_to_fit();
         }
     }
@@ -79,18 +83,28 @@ impl QuotaRules {
     /// Returns the client's limit, and the clients that share it.
     pub(super) fn find<'a>(&self, client: QuotaClient<'a>) -> Option<(f64, QuotaClient<'a>)> {
         let QuotaClient { user, client_id } = client;
+        // Each level has the limits by client id, and the user of the clients that share one of them.
         let levels = [
             (self.users.named.get(user), user),
             (Some(&self.users.default), user),
-            (Some(&self.users.absent), ""),
+            (Some(&self.users.absent), ALL_NAMES),
         ];
-        levels.into_iter().find_map(|(ids, user)| {
-            let ids = ids?;
-            match ids.named.get(client_id).unwrap_or(&ids.default) {
-                // In Kafka the default client id does not cover the empty one.
-                Some(limit) if !client_id.is_empty() => Some((*limit, QuotaClient { user, client_id })),
-                _ => Some((ids.absent?, QuotaClient { user, client_id: "" })),
+        for (by_client_id, user) in levels {
+            let Some(by_client_id) = by_client_id else {
+                continue;
+            };
+            let own_limit = by_client_id.named.get(client_id).unwrap_or(&by_client_id.default);
+            // In Kafka the default client id does not cover the empty one.
+            if let Some(limit) = own_limit
+                && !client_id.is_empty()
+            {
+                return Some((*limit, QuotaClient { user, client_id }));
             }
-        })
+            if let Some(limit) = by_client_id.absent {
+                let client_id = ALL_NAMES;
+                return Some((limit, QuotaClient { user, client_id }));
+            }
+        }
+        None
     }
 }

@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 /// A generation ends with this many sensors.
 pub(super) const GENERATION_SENSORS_MAX: usize = 25_000;
-/// By default it also ends after the time for which Kafka keeps an idle sensor.
+/// By default a generation also ends after the time for which Kafka keeps an idle sensor.
 pub(super) const GENERATION_MS: i64 = 3_600_000;
 
 /// Passes a key on as its own hash. It is for keys that are hashes already, with a seed that no client knows.
@@ -68,6 +68,7 @@ impl<K: Hash + Eq, V, S: BuildHasher + Default> Sensors<K, V, S> {
         self.current.iter().chain(&self.previous)
     }
 
+    /// Begins a new generation if the current one is full or old, which drops the previous one.
     fn expire(&mut self, now_ms: i64) {
         if self.current.len() >= GENERATION_SENSORS_MAX || now_ms - self.began_ms >= self.generation_ms {
             self.previous = std::mem::take(&mut self.current);

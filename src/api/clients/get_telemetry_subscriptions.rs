@@ -9,7 +9,7 @@ use crate::protocol::StrBytes;
 use crate::protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 use crate::record::Compression;
 
-/// A client takes the first that it has.
+/// In order of preference: a client compresses its metrics with the first of these that it supports.
 const CODECS: [Compression; 4] = [
     Compression::Zstd,
     Compression::Lz4,
@@ -45,7 +45,8 @@ pub(crate) async fn handle(
 
 /// As in Kafka, the text of an id never begins with a dash, which a tool would take for a flag.
 fn new_instance_id() -> Uuid {
-    // The top six bits make the first character, and `-` is number 62 of the URL-safe base64 alphabet.
+    // The top six bits make the first character, and `-` is number 62 of the URL-safe base64 alphabet. So
+    // no number below this one begins with a dash.
     const FIRST_WITH_DASH: u128 = 62 << 122;
     uuid::Builder::from_random_bytes(fastrand::u128(..FIRST_WITH_DASH).to_be_bytes()).into_uuid()
 }

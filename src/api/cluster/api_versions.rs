@@ -28,8 +28,8 @@ pub async fn handle(
     {
         return Err(ErrorCode::RebootstrapRequired.into());
     }
-    // A controller that founds a quorum, and `kavka health`, ask further questions in tagged fields. Without
-    // such a field, these two calls add nothing.
+    // A controller that founds a quorum, and `kavka health`, ask further questions in tagged fields. These
+    // two calls add the answers to `response`, and do nothing for a request without those fields.
     super::founding::answer(context, &request, &mut response);
     super::health::answer(context, &request, &mut response);
     Ok(Reply::Value(response))
@@ -40,12 +40,13 @@ pub(in crate::api) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> Result<ApiVersionsResponse, ApiError> {
-    // The router hands over a version that is too new as version 0.
+    // The two versions differ only if the request is too new. The router then sets `api_version` to 0.
     if context.requested_version != context.api_version {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
     // The cluster id and the node id come together or not at all.
-    if context.api_version >= 5 && request.cluster_id.is_none() != (request.node_id == -1) {
+    let (names_cluster, names_node) = (request.cluster_id.is_some(), request.node_id != -1);
+    if context.api_version >= 5 && names_cluster != names_node {
         return Err(ErrorCode::InvalidRequest.into());
     }
     if context.api_version >= 3 {
@@ -108,8 +109,10 @@ fn finalized(image: &MetadataImage, kraft_version: i16) -> Vec<FinalizedFeatureK
     features
 }
 
+/// Returns the entry for one API of the router table, or `None` if that API is not to be listed.
 fn advertised(context: &RequestContext, row: &ApiRow) -> Option<ApiVersion> {
-    // Like Apache Kafka without a reporter for these metrics, the broker still answers a client that asks.
+    // A broker that collects no client metrics does not list these two APIs. It still answers a client that
+    // sends them anyway, as Apache Kafka does when it has no reporter for such metrics.
     let is_for_metrics = matches!(row.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
     if is_for_metrics && !context.broker.config.offers_client_metrics() {
         return None;
@@ -158,11 +161,10 @@ impl ErrorResponse<ApiVersionsRequest> for ApiVersionsResponse {
     fn error_response(_: &RequestContext, _: &ApiVersionsRequest, error: &ApiError) -> Self {
         let mut response = Self::default();
         response.error_code = error.code.code();
-        if error.code == ErrorCode::UnsupportedVersion {
-            response.api_keys = table::row(ApiKey::ApiVersions)
-                .map(ApiRow::advertised)
-                .into_iter()
-                .collect();
+        if error.code == ErrorCode::UnsupportedVersion
+            && let Some(row) = table::row(ApiKey::ApiVersions)
+        {
+            response.api_keys = vec![row.advertised()];
         }
         response
     }

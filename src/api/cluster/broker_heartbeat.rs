@@ -12,7 +12,9 @@ pub async fn handle(
     request: BrokerHeartbeatRequest,
 ) -> Result<Reply<BrokerHeartbeatResponse>, ApiError> {
     context.authorize_cluster(AclOperation::ClusterAction)?;
-    let asker = context.for_controller(context.broker.config.broker_heartbeat_interval_ms / 2);
+    // A heartbeat times out if it is still in the controller's queue after half an interval.
+    let timeout_ms = context.broker.config.broker_heartbeat_interval_ms / 2;
+    let asker = context.for_controller(timeout_ms);
     let response = context
         .controller()?
         .broker_heartbeat(&asker, request, &context.connection.heartbeats)

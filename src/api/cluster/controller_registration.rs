@@ -8,6 +8,7 @@ pub async fn handle(
     context: &RequestContext,
     request: ControllerRegistrationRequest,
 ) -> Result<Reply<ControllerRegistrationResponse>, ApiError> {
+    // A denial gets the standard message of its error code, not the one that names the missing permission.
     context
         .authorize_cluster(AclOperation::ClusterAction)
         .map_err(|error| ApiError::new(error.code, error.code.message()))?;

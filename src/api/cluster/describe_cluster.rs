@@ -12,8 +12,11 @@ use crate::protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluste
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::AclOperation;
 
+// The endpoint types.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
+
+const NO_CONTROLLER: BrokerId = BrokerId(-1);
 
 pub async fn handle(
     context: &RequestContext,
@@ -34,6 +37,7 @@ pub async fn handle(
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = context.authorized_cluster_operations();
     }
+    // kavka's own tools ask in a tagged field for a report on the broker's troubles.
     if own_type == BROKERS
         && NodeReport::is_asked_in(&request.unknown_tagged_fields)
         && let Some(report) = troubles::broker_report(context).await
@@ -48,8 +52,9 @@ pub async fn handle(
     match context.scope() {
         ListenerScope::Broker => {
             // As in Kafka, clients are told that some broker is the controller. It forwards their requests.
-            response.controller_id = BrokerId(view.random_alive_broker_id().unwrap_or(-1));
-            response.brokers = brokers(view, context.api_version >= 2 && request.include_fenced_brokers);
+            response.controller_id = view.random_alive_broker_id().map_or(NO_CONTROLLER, BrokerId);
+            let with_fenced = context.api_version >= 2 && request.include_fenced_brokers;
+            response.brokers = brokers(view, with_fenced);
         }
         ListenerScope::Controller => {
             let metadata_version = image.features.metadata_version_or_minimum();
@@ -62,7 +67,7 @@ pub async fn handle(
             response.brokers = controllers(view);
             let leader = context.broker.raft.leader_and_epoch().leader_id.map(BrokerId);
             let is_listed = |id: &BrokerId| response.brokers.iter().any(|node| node.broker_id == *id);
-            response.controller_id = leader.filter(is_listed).unwrap_or(BrokerId(-1));
+            response.controller_id = leader.filter(is_listed).unwrap_or(NO_CONTROLLER);
         }
     }
     Ok(Reply::Value(response))
@@ -135,7 +140,7 @@ impl ErrorResponse<DescribeClusterRequest> for DescribeClusterResponse {
         let mut response = Self::default();
         response.error_code = error.code.code();
         response.error_message = error.message.clone().map(StrBytes::from_string);
-        response.controller_id = BrokerId(-1);
+        response.controller_id = NO_CONTROLLER;
         response
     }
 }

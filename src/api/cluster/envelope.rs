@@ -34,6 +34,7 @@ pub async fn handle(
     if !head.api_key.is_forwardable() {
         return Err(ErrorCode::InvalidRequest.into());
     }
+    // The row is the entry of the inner request's API in the router table, which holds its handler.
     let (row, version) = router::route(&head, ListenerScope::Controller).map_err(error_code)?;
     // The channel is local if this node leads the quorum.
     if !context.broker.controller_channel.is_local() {
@@ -45,6 +46,7 @@ pub async fn handle(
         is_forwarded: true,
         ..RequestContext::new(&context.broker, &context.connection, head, version)
     };
+    // This runs the inner handler, and charges the request to the quotas of the client.
     let handling = throttling::handle(row, &inner, frame, size);
     let Answer::Ready(response) = handling.await.map_err(error_code)? else {
         return Err(ErrorCode::UnknownServerError.into());
@@ -58,8 +60,8 @@ fn error_code(error: RequestError) -> ErrorCode {
     match error {
         RequestError::NotController => ErrorCode::NotController,
         RequestError::Encode(_) => ErrorCode::UnknownServerError,
-        // Kafka takes an inner request that it cannot parse for one of a newer broker. The broker then
-        // closes the connection of its client.
+        // As in Kafka, an inner request that cannot be parsed is assumed to be of a version that is too new.
+        // On this error the forwarding broker closes the connection of its client.
         _ => ErrorCode::UnsupportedVersion,
     }
 }

@@ -1,5 +1,6 @@
-//! Tells the first controller whether this one has ever been part of a quorum. If the first has an empty
-//! disk, it founds a new quorum only if no other has been (`raft/founding.rs`).
+//! Lets one controller ask another whether it has ever been part of a quorum. The cluster's first controller
+//! asks this when it starts with an empty disk: it founds a new quorum only if no other controller has been
+//! part of one (`raft/founding.rs`).
 //!
 //! No request of Kafka reveals the directory id of a controller that has no leader. So the question and the
 //! answer are a tagged field of ApiVersions. The answer has the node id (4 bytes), the directory id (16) and
@@ -28,10 +29,11 @@ pub(crate) fn answer_in(response: &ApiVersionsResponse) -> Option<(QuorumPast, S
         .split_first_chunk()?;
     let (directory_id, cluster_id) = rest.split_first_chunk()?;
     let key = ReplicaKey::new(i32::from_be_bytes(*id), Uuid::from_bytes(*directory_id));
-    // `ReplicaKey` has no directory id if that is zero.
-    let past = key
-        .directory_id
-        .map_or(QuorumPast::Member, |_| QuorumPast::Blank(key));
+    // `ReplicaKey::new` turns a directory id of zero into `None`.
+    let past = match key.directory_id {
+        Some(_) => QuorumPast::Blank(key),
+        None => QuorumPast::Member,
+    };
     Some((past, String::from_utf8_lossy(cluster_id).into_owned()))
 }
 

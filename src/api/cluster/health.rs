@@ -27,11 +27,15 @@ pub(in crate::api) fn answer(
 
 fn check(context: &RequestContext, question: HealthQuestion) -> Result<(), String> {
     let broker = &context.broker;
-    // `must_be_ready` asks whether the node has also caught up, so that a rolling restart may go on. A
-    // question with neither flag judges only the role of the listener that it came on.
-    let is_judged = |scope| question.must_be_ready || question.covers_all_roles || context.scope() == scope;
-    // A broker serves its clients without a quorum. But it is not ready, because its metadata may be old.
-    if question.must_be_ready || (broker.config.is_controller() && is_judged(ListenerScope::Controller)) {
+    // `must_be_ready` asks whether the node has also caught up, so that a rolling restart may go on.
+    let judges_all_roles = question.must_be_ready || question.covers_all_roles;
+    // Without either flag, the question judges only the role of the listener that it came on.
+    let judges_role = |scope| judges_all_roles || context.scope() == scope;
+    let judges_controller = broker.config.is_controller() && judges_role(ListenerScope::Controller);
+    let judges_broker = broker.config.is_broker() && judges_role(ListenerScope::Broker);
+    // A broker without a quorum is healthy, because it still serves its clients. But it is not ready, because
+    // its metadata may be old.
+    if judges_controller || question.must_be_ready {
         match broker.raft.quorum_contact() {
             QuorumContact::None => return Err("the node is in contact with no active controller".to_owned()),
             QuorumContact::CatchingUp if question.must_be_ready => {
@@ -43,7 +47,7 @@ fn check(context: &RequestContext, question: HealthQuestion) -> Result<(), Strin
     if question.must_be_ready && broker.config.is_controller() && !broker.raft.is_voter() {
         return Err(format!("controller {} has no vote in the quorum", broker.node_id));
     }
-    if broker.config.is_broker() && is_judged(ListenerScope::Broker) {
+    if judges_broker {
         // Until the start is complete, the metadata may describe the previous process.
         if !broker.replica_manager.has_started() {
             return Err(format!("broker {} is still starting", broker.node_id));
@@ -54,12 +58,17 @@ fn check(context: &RequestContext, question: HealthQuestion) -> Result<(), Strin
 }
 
 fn check_broker(image: &MetadataImage, id: i32, must_be_ready: bool) -> Result<(), String> {
-    match image.cluster.broker(id) {
-        None => return Err(format!("broker {id} is not registered")),
-        Some(own) if own.fenced => return Err(format!("broker {id} is fenced")),
-        Some(_) if !must_be_ready => return Ok(()),
-        Some(own) if own.in_controlled_shutdown => return Err(format!("broker {id} is shutting down")),
-        Some(_) => {}
+    let Some(registration) = image.cluster.broker(id) else {
+        return Err(format!("broker {id} is not registered"));
+    };
+    if registration.fenced {
+        return Err(format!("broker {id} is fenced"));
+    }
+    if !must_be_ready {
+        return Ok(());
+    }
+    if registration.in_controlled_shutdown {
+        return Err(format!("broker {id} is shutting down"));
     }
     let behind = image.topics.partitions().filter(|(_, _, partition)| {
         partition.has_leader() && partition.replicas.contains(&id) && !partition.isr.contains(&id)

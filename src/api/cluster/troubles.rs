@@ -1,8 +1,10 @@
-//! Asks each part of the node for its troubles, for `kavka status`, the console and the metrics.
+//! Asks each part of the node for its *troubles*: conditions that an operator should know of, such as a full
+//! disk or a lost quorum. `kavka status`, the console and the metrics show them.
 //!
-//! This must work best when the node is worst off. So it touches no disk, needs neither the quorum nor the
-//! store, and waits only briefly for the coordinators.
+//! This must work best when the node is worst off. So it touches no disk, needs neither the quorum nor remote
+//! storage, and waits only briefly for the coordinators and the controller.
 
+use std::path::Path;
 use std::time::Duration;
 
 use crate::api::{Broker, RequestContext};
@@ -14,7 +16,10 @@ use crate::metadata::{ConfigResource, MetadataImage};
 use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use crate::security::acl::{AclOperation, ResourceType};
 
-const COORDINATOR_PATIENCE: Duration = Duration::from_millis(250);
+const WAIT_MAX: Duration = Duration::from_millis(250);
+/// Stands for the id of a voter of which only the address is known.
+const UNKNOWN_VOTER_ID: i32 = -1;
+/// A certificate is reported from 30 days before it expires.
 const CERTIFICATE_NOTICE_MS: i64 = 30 * 24 * 3_600_000;
 const THROTTLES: [&str; 3] = [
     "leader.replication.throttled.rate",
@@ -36,7 +41,8 @@ pub(in crate::api) async fn broker_report(context: &RequestContext) -> Option<No
     Some(report)
 }
 
-/// The caller has authorized the request. A node with both roles reports what they share as a broker.
+/// The caller has authorized the request. A node with both roles lists only the controller's troubles here,
+/// because all its others are in its `broker_report`.
 pub(in crate::api) async fn controller_report(context: &RequestContext) -> NodeReport {
     let broker = &context.broker;
     let mut list = match broker.config.is_broker() {
@@ -44,8 +50,9 @@ pub(in crate::api) async fn controller_report(context: &RequestContext) -> NodeR
         false => known_at_once(broker),
     };
     if let Some(controller) = &broker.controller {
-        // A busy controller must not make a sound quorum look lost.
-        let _ = tokio::time::timeout(COORDINATOR_PATIENCE, controller.add_troubles(&mut list)).await;
+        // If the controller is busy, the report goes without its part. No answer at all would make a sound
+        // quorum look lost.
+        let _ = tokio::time::timeout(WAIT_MAX, controller.add_troubles(&mut list)).await;
     }
     report(context, list)
 }
@@ -57,13 +64,13 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
     report
 }
 
-/// All troubles but the partitions that the active controller lets wait.
+/// All troubles of the node, except those that `controller_report` gets from the active controller.
 pub(crate) async fn of_node(broker: &Broker) -> TroubleList {
     let mut list = known_at_once(broker);
     if broker.config.is_broker() {
         let (groups, shares) = (&broker.group_coordinator, &broker.share_partitions);
-        groups.add_troubles(&mut list, COORDINATOR_PATIENCE).await;
-        shares.add_troubles(&mut list, COORDINATOR_PATIENCE).await;
+        groups.add_troubles(&mut list, WAIT_MAX).await;
+        shares.add_troubles(&mut list, WAIT_MAX).await;
     }
     list
 }
@@ -74,19 +81,15 @@ pub(crate) fn known_at_once(broker: &Broker) -> TroubleList {
     let (config, logs) = (&broker.config, broker.replica_manager.log_manager());
     add_lost_quorum(&mut list, broker);
     add_certificates(&mut list, broker);
-    logs.add_full_dirs(&mut list, &|dir| {
-        config.is_broker() || dir == config.metadata_log_dir
-    });
+    // A node that is only a controller writes to no directory but that of the metadata log.
+    let is_in_use = |dir: &Path| config.is_broker() || dir == config.metadata_log_dir;
+    logs.add_full_dirs(&mut list, &is_in_use);
     if config.is_broker() {
         let image = broker.metadata.image();
         logs.add_failed_dirs(&mut list);
         logs.add_damaged_ranges(&mut list);
         broker.replica_manager.add_troubles(&mut list);
-        for (topic, failure) in &*broker.auto_topic_creation.internal_failures.lock() {
-            if image.topics.by_name(topic).is_none() {
-                failure.add_to(&mut list, topic, image.cluster.brokers.len());
-            }
-        }
+        add_uncreated_internal_topics(&mut list, broker, &image);
         add_throttles(&mut list, broker.node_id, &image);
         add_stale_cordons(&mut list, broker, &image);
     }
@@ -97,19 +100,36 @@ fn add_lost_quorum(list: &mut TroubleList, broker: &Broker) {
     let Some(since_ms) = broker.raft.contact_lost_ms() else {
         return;
     };
+    let voters = voter_addresses(broker);
+    list.add(Some(since_ms), TroubleKind::NoQuorum { voters });
+}
+
+/// Returns the id and the address of each voter, or the bootstrap servers if the node knows no voter.
+fn voter_addresses(broker: &Broker) -> Vec<(i32, String)> {
     let (config, known) = (&broker.config, broker.raft.voters());
     let address = |host: &str, port: u16| Address::new(host, port).to_string();
-    let mut voters = Vec::from_iter(known.nodes().filter_map(|voter| {
+    let mut voters = Vec::new();
+    for voter in known.nodes() {
         let mut endpoints = voter.endpoints.iter();
         let used = endpoints.find(|endpoint| *endpoint.name == *config.controller_listener_name());
-        let endpoint = used.or(voter.endpoints.first())?;
-        Some((voter.key.id, address(&endpoint.host, endpoint.port)))
-    }));
+        if let Some(endpoint) = used.or(voter.endpoints.first()) {
+            voters.push((voter.key.id, address(&endpoint.host, endpoint.port)));
+        }
+    }
     if voters.is_empty() {
         let servers = config.controller_quorum_bootstrap_servers.iter();
-        voters.extend(servers.map(|(host, port)| (-1, address(host, *port))));
+        voters.extend(servers.map(|(host, port)| (UNKNOWN_VOTER_ID, address(host, *port))));
     }
-    list.add(Some(since_ms), TroubleKind::NoQuorum { voters });
+    voters
+}
+
+/// Adds the topics of the coordinators whose creation has failed, and which still do not exist.
+fn add_uncreated_internal_topics(list: &mut TroubleList, broker: &Broker, image: &MetadataImage) {
+    for (topic, failure) in &*broker.auto_topic_creation.internal_failures.lock() {
+        if image.topics.by_name(topic).is_none() {
+            failure.add_to(list, topic, image.cluster.brokers.len());
+        }
+    }
 }
 
 fn add_certificates(list: &mut TroubleList, broker: &Broker) {
@@ -145,13 +165,19 @@ fn add_throttles(list: &mut TroubleList, node_id: i32, image: &MetadataImage) {
     }
 }
 
+/// Adds each path in `cordoned.log.dirs` that is not one of this broker's log directories.
 fn add_stale_cordons(list: &mut TroubleList, broker: &Broker, image: &MetadataImage) {
     let stored = image.configs.get(&ConfigResource::broker(broker.node_id));
     let cordoned = stored.and_then(|stored| stored.get("cordoned.log.dirs"));
     for path in cordoned.map(|text| split_list(text)).unwrap_or_default() {
-        // As in the check of a configuration, the texts are compared.
-        let mut dirs = broker.config.log_dirs.iter();
-        if path != "*" && !dirs.any(|dir| dir.as_os_str() == path.as_str()) {
+        // The paths are compared as texts, as they are when the config is validated.
+        let is_log_dir = broker
+            .config
+            .log_dirs
+            .iter()
+            .any(|dir| dir.as_os_str() == path.as_str());
+        let means_all_dirs = path == "*";
+        if !is_log_dir && !means_all_dirs {
             list.add(None, TroubleKind::StaleCordon { path });
         }
     }

@@ -13,6 +13,7 @@ pub async fn handle(
     request: UpdateFeaturesRequest,
 ) -> Result<Reply<UpdateFeaturesResponse>, ApiError> {
     context.authorize_cluster(AclOperation::Alter)?;
+    // As in Kafka, the timeout of the request is ignored: `without_deadline` discards it.
     let asker = context.for_controller(request.timeout_ms);
     let response = context
         .controller()?

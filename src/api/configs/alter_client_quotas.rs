@@ -18,7 +18,7 @@ pub async fn handle(
     context.authorize_cluster(AclOperation::AlterConfigs)?;
     let controller = context.controller()?;
     let unknown_hosts = unknown_hosts(&request).await?;
-    // The request has no timeout, so the 0 ms are dropped again.
+    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let caller = context.for_controller(0).without_deadline();
     let response = controller
         .submit(&caller, move |state, _| {
@@ -34,8 +34,10 @@ pub async fn handle(
 async fn unknown_hosts(request: &AlterClientQuotasRequest) -> Result<BTreeSet<String>, ApiError> {
     let mut hosts = BTreeSet::new();
     for part in request.entries.iter().flat_map(|entry| &entry.entity) {
-        if part.entity_type.as_str() == IP {
-            hosts.extend(part.entity_name.as_deref().map(str::to_owned));
+        if part.entity_type.as_str() == IP
+            && let Some(host) = part.entity_name.as_deref()
+        {
+            hosts.insert(host.to_owned());
         }
     }
     let look_up = threads::spawn_blocking(move || {

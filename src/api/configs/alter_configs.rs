@@ -27,6 +27,7 @@ macro_rules! convert_resources {
     };
 }
 
+/// The same for the responses of the resources. `$target` is the type of one converted response.
 macro_rules! convert_responses {
     ($responses:expr, $target:ty) => {
         Vec::from_iter($responses.into_iter().map(|response| {

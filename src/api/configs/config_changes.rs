@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::alter_configs;
 use crate::api::pipeline::forwarding;
+use crate::api::pipeline::repeats::duplicates;
 use crate::api::{ApiError, Broker, ListenerScope, RequestContext};
 use crate::config::dynamic_config::{self, ListChange};
 use crate::controller::settings::configs::{
@@ -28,6 +29,17 @@ pub(super) struct ConfigChanges {
     pub validate_only: bool,
     pub is_incremental: bool,
 }
+
+/// What this node has done with a resource in which it found no error.
+enum LocalOutcome {
+    /// The change is complete. Only changes of loggers end so.
+    Done,
+    /// The controller still has to check the change and store it.
+    ToBeStored,
+}
+
+/// One result for each resource of a request, in its order.
+type LocalResults = Vec<Result<LocalOutcome, ApiError>>;
 
 fn resource_of(asked: &AlterConfigsResource) -> ConfigResource {
     ConfigResource::new(
@@ -62,40 +74,52 @@ pub(super) async fn alter(
     asked: ConfigChanges,
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
     // First this node answers what it can. The rest goes to the controller, and then both are merged.
-    let processed = match context.scope() {
+    let local_results = match context.scope() {
         ListenerScope::Broker => on_broker(context, &asked),
         ListenerScope::Controller => on_controller(context, &asked),
     };
-    let unanswered = asked
-        .resources
-        .iter()
-        .zip(&processed)
-        .filter(|(_, result)| result.is_none());
-    let rest = ConfigChanges {
-        resources: unanswered.map(|(resource, _)| resource.clone()).collect(),
+    let mut rest = ConfigChanges {
+        resources: Vec::new(),
         ..asked
     };
-    let stored = match context.scope() {
-        _ if rest.resources.is_empty() => Vec::new(),
-        ListenerScope::Broker => forward(context, rest).await?,
-        ListenerScope::Controller => store(context, rest).await?,
-    };
+    for (resource, result) in asked.resources.iter().zip(&local_results) {
+        if matches!(result, Ok(LocalOutcome::ToBeStored)) {
+            rest.resources.push(resource.clone());
+        }
+    }
+    let mut from_controller = Vec::new();
+    if !rest.resources.is_empty() {
+        from_controller = match context.scope() {
+            ListenerScope::Broker => forward(context, rest).await?,
+            ListenerScope::Controller => store(context, rest).await?,
+        };
+    }
+    Ok(merge(&asked.resources, local_results, from_controller))
+}
+
+/// A resource that was to be stored, but has no response from the controller, gets UNKNOWN_SERVER_ERROR.
+fn merge(
+    resources: &[AlterConfigsResource],
+    local_results: LocalResults,
+    from_controller: Vec<AlterConfigsResourceResponse>,
+) -> Vec<AlterConfigsResourceResponse> {
     // Apache Kafka's controller answers the resources in any order.
-    let mut stored: HashMap<_, _> = stored
+    let mut by_resource: HashMap<_, _> = from_controller
         .into_iter()
         .map(|response| ((response.resource_type, response.resource_name.clone()), response))
         .collect();
-    let responses = asked
-        .resources
-        .iter()
-        .zip(processed)
-        .map(|(resource, result)| match result {
-            Some(result) => resource_response(resource, result),
-            None => stored
+    let mut responses = Vec::with_capacity(resources.len());
+    for (resource, result) in resources.iter().zip(local_results) {
+        let response = match result {
+            Err(error) => resource_response(resource, Err(error)),
+            Ok(LocalOutcome::Done) => resource_response(resource, Ok(())),
+            Ok(LocalOutcome::ToBeStored) => by_resource
                 .remove(&(resource.resource_type, resource.resource_name.clone()))
                 .unwrap_or_else(|| resource_response(resource, Err(ErrorCode::UnknownServerError.into()))),
-        });
-    Ok(responses.collect())
+        };
+        responses.push(response);
+    }
+    responses
 }
 
 async fn forward(
@@ -122,11 +146,11 @@ async fn store(
         .iter()
         .map(|resource| alteration(resource, changes.is_incremental));
     let Some(alterations) = alterations.collect::<Option<Vec<_>>>() else {
-        // As in Kafka, one unknown operation makes all resources fail. `alter` gives each resource without a
+        // As in Kafka, one unknown operation makes all resources fail. `merge` gives each resource without a
         // response UNKNOWN_SERVER_ERROR.
         return Ok(Vec::new());
     };
-    // The timeout of 0 has no effect, because the deadline is removed.
+    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let asker = context.for_controller(0).without_deadline();
     let route = match context.is_forwarded {
         true => RequestRoute::Forwarded,
@@ -143,6 +167,7 @@ async fn store(
         .collect())
 }
 
+/// Returns `None` if the resource has an unknown operation.
 fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<ResourceAlteration> {
     let text = |value: &Option<StrBytes>| value.as_ref().map(ToString::to_string);
     let changes = match is_incremental {
@@ -171,81 +196,89 @@ fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<Reso
     })
 }
 
-/// For each resource of a request: its result, or `None` if it is still to be forwarded or stored.
-type Processed = Vec<Option<Result<(), ApiError>>>;
-
-fn on_controller(context: &RequestContext, asked: &ConfigChanges) -> Processed {
+fn on_controller(context: &RequestContext, asked: &ConfigChanges) -> LocalResults {
     let mut seen = HashSet::new();
-    let unsupported = |resource: &AlterConfigsResource| {
-        let message = format!("Unknown resource type {}.", resource.resource_type);
-        ApiError::new(ErrorCode::UnsupportedVersion, message)
-    };
-    let authorize = |operation, resource: &AlterConfigsResource| {
-        context.authorize_configs(operation, resource.resource_type, &resource.resource_name)
-    };
-    let process = |resource: &AlterConfigsResource| match ConfigResourceType::from_id(resource.resource_type)
-    {
-        ConfigResourceType::BrokerLogger if asked.is_incremental => {
-            // On a controller, Kafka asks for another permission than on a broker.
-            let allowed = authorize(AclOperation::ClusterAction, resource);
-            Some(allowed.and_then(|()| alter_loggers(&context.broker, resource, asked.validate_only)))
-        }
-        ConfigResourceType::Unknown => Some(Err(unsupported(resource))),
-        _ if !seen.insert((resource.resource_type, resource.resource_name.clone())) => {
-            Some(Err(invalid_request("Duplicate resource.")))
-        }
-        ConfigResourceType::BrokerLogger => {
-            Some(Err(invalid_request("Unexpected resource type BROKER_LOGGER.")))
-        }
-        _ => authorize(AclOperation::AlterConfigs, resource).err().map(Err),
-    };
-    asked.resources.iter().map(process).collect()
-}
-
-fn on_broker(context: &RequestContext, asked: &ConfigChanges) -> Processed {
-    let mut times: HashMap<(i8, &StrBytes), usize> = HashMap::new();
+    let mut results = Vec::with_capacity(asked.resources.len());
     for resource in &asked.resources {
-        *times
-            .entry((resource.resource_type, &resource.resource_name))
-            .or_default() += 1;
+        let is_repeat = !seen.insert((resource.resource_type, &resource.resource_name));
+        results.push(resource_on_controller(context, asked, resource, is_repeat));
     }
-    let process = |resource: &AlterConfigsResource| {
-        if times[&(resource.resource_type, &resource.resource_name)] > 1 {
-            return Some(Err(invalid_request("Each resource must appear at most once.")));
-        }
-        match preprocess(context, asked, resource) {
-            Ok(true) => Some(Ok(())),
-            Ok(false) => None,
-            Err(error) => Some(Err(error)),
-        }
-    };
-    asked.resources.iter().map(process).collect()
+    results
 }
 
-/// Returns true if the resource is finished and need not be forwarded.
-fn preprocess(
+/// Makes a change of loggers at once, and only checks any other change.
+fn resource_on_controller(
     context: &RequestContext,
     asked: &ConfigChanges,
     resource: &AlterConfigsResource,
-) -> Result<bool, ApiError> {
+    is_repeat: bool,
+) -> Result<LocalOutcome, ApiError> {
+    let (type_id, name) = (resource.resource_type, &resource.resource_name);
+    let resource_type = ConfigResourceType::from_id(type_id);
+    if resource_type == ConfigResourceType::BrokerLogger && asked.is_incremental {
+        // On a controller, Kafka asks for another permission than on a broker.
+        context.authorize_configs(AclOperation::ClusterAction, type_id, name)?;
+        alter_loggers(&context.broker, resource, asked.validate_only)?;
+        return Ok(LocalOutcome::Done);
+    }
+    if resource_type == ConfigResourceType::Unknown {
+        let message = format!("Unknown resource type {type_id}.");
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+    }
+    if is_repeat {
+        return Err(invalid_request("Duplicate resource."));
+    }
+    // Loggers can be changed only by IncrementalAlterConfigs.
+    if resource_type == ConfigResourceType::BrokerLogger {
+        return Err(invalid_request("Unexpected resource type BROKER_LOGGER."));
+    }
+    context.authorize_configs(AclOperation::AlterConfigs, type_id, name)?;
+    Ok(LocalOutcome::ToBeStored)
+}
+
+fn on_broker(context: &RequestContext, asked: &ConfigChanges) -> LocalResults {
+    let keys = asked
+        .resources
+        .iter()
+        .map(|resource| (resource.resource_type, &resource.resource_name));
+    let repeated = duplicates(keys);
+    let mut results = Vec::with_capacity(asked.resources.len());
+    for resource in &asked.resources {
+        if repeated.contains(&(resource.resource_type, &resource.resource_name)) {
+            results.push(Err(invalid_request("Each resource must appear at most once.")));
+        } else {
+            results.push(resource_on_broker(context, asked, resource));
+        }
+    }
+    results
+}
+
+/// Makes a change of loggers at once, and only checks any other change.
+fn resource_on_broker(
+    context: &RequestContext,
+    asked: &ConfigChanges,
+    resource: &AlterConfigsResource,
+) -> Result<LocalOutcome, ApiError> {
     check_configs(resource)?;
     let broker = &context.broker;
     match ConfigResourceType::from_id(resource.resource_type) {
         ConfigResourceType::BrokerLogger if asked.is_incremental => {
             context.authorize(AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)?;
             alter_loggers(broker, resource, asked.validate_only)?;
-            Ok(true)
+            Ok(LocalOutcome::Done)
         }
         ConfigResourceType::Broker => {
             context.authorize(AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)?;
+            // An empty name stands for the defaults of all brokers.
             if !resource.resource_name.is_empty() {
                 check_own_id(broker, &resource.resource_name)?;
             }
             check_node_change(broker, asked.is_incremental, resource)?;
-            Ok(false)
+            Ok(LocalOutcome::ToBeStored)
         }
+        // The controller authorizes these.
         ConfigResourceType::Topic | ConfigResourceType::ClientMetrics | ConfigResourceType::Group => {
-            Ok(false)
+            Ok(LocalOutcome::ToBeStored)
         }
         ConfigResourceType::BrokerLogger | ConfigResourceType::Unknown => Err(invalid_request(format!(
             "Unknown resource type {}",
@@ -255,8 +288,8 @@ fn preprocess(
 }
 
 fn check_configs(resource: &AlterConfigsResource) -> Result<(), ApiError> {
-    let mut names = HashSet::new();
-    if !resource.configs.iter().all(|config| names.insert(&config.name)) {
+    let names: HashSet<&StrBytes> = resource.configs.iter().map(|config| &config.name).collect();
+    if names.len() < resource.configs.len() {
         return Err(invalid_request("Error due to duplicate config keys"));
     }
     let needs_value = |config: &&AlterableConfig| {
@@ -298,37 +331,13 @@ fn check_node_change(
     asked: &AlterConfigsResource,
 ) -> Result<(), ApiError> {
     let for_one_broker = !asked.resource_name.is_empty();
-    let mut proposed = match is_incremental {
-        true => {
-            let image = broker.metadata.image();
-            let stored = image.configs.get(&resource_of(asked));
-            stored.map_or_else(BTreeMap::new, |stored| {
-                dynamic_config::usable(stored, for_one_broker)
-            })
-        }
-        false => BTreeMap::new(),
-    };
+    // An incremental request changes the stored configs, whereas AlterConfigs replaces them all.
+    let mut proposed = BTreeMap::new();
+    if is_incremental && let Some(stored) = broker.metadata.image().configs.get(&resource_of(asked)) {
+        proposed = dynamic_config::usable(stored, for_one_broker);
+    }
     for config in &asked.configs {
-        let name = config.name.to_string();
-        let value = config.value.as_deref().unwrap_or_default();
-        let Some(operation) = AlterOperation::from_id(config.config_operation) else {
-            let id = config.config_operation;
-            return Err(invalid_request(format!("Unknown operations type {id}")));
-        };
-        let change = match operation {
-            AlterOperation::Set => {
-                proposed.insert(name, value.to_owned());
-                continue;
-            }
-            AlterOperation::Delete => {
-                proposed.remove(&name);
-                continue;
-            }
-            AlterOperation::Append => ListChange::Append,
-            AlterOperation::Subtract => ListChange::Subtract,
-        };
-        let changed = dynamic_config::changed_list(proposed.get(&name), &name, change, value);
-        proposed.insert(name, changed.map_err(|error| invalid_config(error.to_string()))?);
+        apply_operation(&mut proposed, config)?;
     }
     let current = broker.current_config.load();
     dynamic_config::validate_change(&current, &proposed, for_one_broker)
@@ -338,6 +347,30 @@ fn check_node_change(
             sasl::validate_request(&current, &changed, &set_keys)
         })
         .map_err(|error| invalid_request(dynamic_config::message_of(&error)))
+}
+
+fn apply_operation(configs: &mut BTreeMap<String, String>, config: &AlterableConfig) -> Result<(), ApiError> {
+    let name = config.name.to_string();
+    let value = config.value.as_deref().unwrap_or_default();
+    let Some(operation) = AlterOperation::from_id(config.config_operation) else {
+        let id = config.config_operation;
+        return Err(invalid_request(format!("Unknown operations type {id}")));
+    };
+    let changed_list = |change: ListChange| {
+        dynamic_config::changed_list(configs.get(&name), &name, change, value)
+            .map_err(|error| invalid_config(error.to_string()))
+    };
+    let new_value = match operation {
+        AlterOperation::Set => value.to_owned(),
+        AlterOperation::Append => changed_list(ListChange::Append)?,
+        AlterOperation::Subtract => changed_list(ListChange::Subtract)?,
+        AlterOperation::Delete => {
+            configs.remove(&name);
+            return Ok(());
+        }
+    };
+    configs.insert(name, new_value);
+    Ok(())
 }
 
 /// Changes the log levels of this node. They are not stored, so a restart resets them.
@@ -365,20 +398,9 @@ fn alter_loggers(broker: &Broker, asked: &AlterConfigsResource, validate_only: b
 /// Returns the requested level, or `None` if the logger is to follow the root logger.
 fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
     let name = &*asked.name;
-    let exists = || match telemetry::is_logger(name) {
-        true => Ok(()),
-        false => {
-            let loggers = telemetry::levels().all();
-            let known = Vec::from_iter(loggers.iter().map(|(logger, _)| logger.as_str()));
-            let nearest = telemetry::nearest_logger(name, &known);
-            Err(invalid_config(format!(
-                "Logger {name} does not exist! The nearest one is {nearest}."
-            )))
-        }
-    };
     match AlterOperation::from_id(asked.config_operation) {
         Some(AlterOperation::Set) => {
-            exists()?;
+            check_logger_exists(name)?;
             let level = asked.value.as_deref().unwrap_or_default();
             match telemetry::LEVELS.contains(&level) {
                 true => Ok(Some(level)),
@@ -390,7 +412,7 @@ fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
             }
         }
         Some(AlterOperation::Delete) => {
-            exists()?;
+            check_logger_exists(name)?;
             match name == telemetry::ROOT {
                 true => Err(invalid_request(
                     "Removing the log level of the root logger is not allowed",
@@ -407,4 +429,16 @@ fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
             asked.config_operation
         ))),
     }
+}
+
+fn check_logger_exists(name: &str) -> Result<(), ApiError> {
+    if telemetry::is_logger(name) {
+        return Ok(());
+    }
+    let loggers = telemetry::levels().all();
+    let known = Vec::from_iter(loggers.iter().map(|(logger, _)| logger.as_str()));
+    let nearest = telemetry::nearest_logger(name, &known);
+    Err(invalid_config(format!(
+        "Logger {name} does not exist! The nearest one is {nearest}."
+    )))
 }

@@ -73,15 +73,18 @@ fn validate(components: &[ComponentData]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The entity must have each component of the filter, and with `strict` no other. A default has the name
-/// `None` on both sides.
+/// The entity must match each component of the filter, and with `strict` it must have no other. A default
+/// entity has the name `None`, as has a component with `MATCH_TYPE_DEFAULT`, so comparing names covers that.
 fn is_match(request: &DescribeClientQuotasRequest, entity: &ClientQuotaEntity) -> bool {
-    let has = |component: &ComponentData| {
+    let matches = |component: &ComponentData| {
         entity.get(component.entity_type.as_str()).is_some_and(|name| {
             component.match_type == MATCH_TYPE_SPECIFIED || name.as_deref() == component._match.as_deref()
         })
     };
-    request.components.iter().all(has) && (!request.strict || entity.len() == request.components.len())
+    if request.strict && entity.len() != request.components.len() {
+        return false;
+    }
+    request.components.iter().all(matches)
 }
 
 fn entry(entity: &ClientQuotaEntity, values: &BTreeMap<String, f64>) -> EntryData {

@@ -22,6 +22,8 @@ use crate::telemetry;
 
 /// The handler yields after this many resources, which take a few milliseconds.
 const RESOURCES_AT_ONCE: usize = 32;
+/// The config type of loggers and of unknown keys.
+const UNKNOWN_CONFIG_TYPE: i8 = 0;
 
 pub async fn handle(
     context: &RequestContext,
@@ -33,36 +35,37 @@ pub async fn handle(
     let mut response = DescribeConfigsResponse::default();
     let mut repeats = Repeats::new();
     let mut seen: HashSet<(i8, StrBytes)> = HashSet::new();
-    for (number, resource) in request.resources.into_iter().enumerate() {
-        if number % RESOURCES_AT_ONCE == RESOURCES_AT_ONCE - 1 {
+    for (number, resource) in (1usize..).zip(request.resources) {
+        if number.is_multiple_of(RESOURCES_AT_ONCE) {
             tokio::task::yield_now().await;
         }
-        let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
-        let described = context
+        let is_repeat = !seen.insert((resource.resource_type, resource.resource_name.clone()));
+        let configs = context
             .authorize_configs(
                 AclOperation::DescribeConfigs,
                 resource.resource_type,
                 &resource.resource_name,
             )
             .and_then(|()| describe(&image, &config, &resource));
-        let mut described = result(resource, described, request.include_synonyms);
+        let mut described = result(resource, configs, request.include_synonyms);
         if request.include_documentation {
-            // Loggers and unknown keys have no type.
-            for entry in described
-                .configs
-                .iter_mut()
-                .filter(|entry| entry.config_type != 0)
-            {
-                entry.documentation = documentation::of(&entry.name).map(StrBytes::from_static_str);
-            }
+            add_documentation(&mut described);
         }
         // A request that names the same resources too often fails, because its response would be huge.
-        if !is_first {
+        if is_repeat {
             repeats.add(described.configs.len().max(1))?;
         }
         response.results.push(described);
     }
     Ok(Reply::Value(response))
+}
+
+fn add_documentation(described: &mut DescribeConfigsResult) {
+    for entry in &mut described.configs {
+        if entry.config_type != UNKNOWN_CONFIG_TYPE {
+            entry.documentation = documentation::of(&entry.name).map(StrBytes::from_static_str);
+        }
+    }
 }
 
 /// As in Kafka, one unknown resource type fails the whole request.
@@ -91,7 +94,8 @@ fn describe(
             if image.topics.by_name(name).is_none() {
                 return Err(ErrorCode::UnknownTopicOrPartition.into());
             }
-            // A tool may ask for one key of each topic of the cluster.
+            // `result` drops the unwanted keys of any resource. For topics they are not even built, because a
+            // tool may ask for one key of each topic of the cluster.
             let keys = resource.configuration_keys.as_deref().unwrap_or_default();
             let is_wanted = |name: &str| keys.is_empty() || keys.iter().any(|key| key.as_str() == name);
             describe::some_topic_configs(config, &image.configs.topic_overrides(name), is_wanted)
@@ -168,8 +172,8 @@ fn loggers() -> Vec<DescribedConfig> {
 
 fn client_metrics(overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> {
     let described = client_metrics_config::KEYS.iter().map(|key| {
-        let set = overrides.get(key.name).cloned();
-        let source = match set {
+        let overridden = overrides.get(key.name).cloned();
+        let source = match overridden {
             Some(_) => ConfigSource::ClientMetricsConfig,
             None => ConfigSource::DefaultConfig,
         };
@@ -183,8 +187,8 @@ fn client_metrics(overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> 
             source,
             read_only: false,
             is_sensitive: false,
-            synonyms: set.iter().map(synonym).collect(),
-            value: set.or(key.default.map(str::to_owned)),
+            synonyms: overridden.iter().map(synonym).collect(),
+            value: overridden.or(key.default.map(str::to_owned)),
             config_type: Some(key.config_type),
         }
     });
@@ -200,9 +204,13 @@ fn result(
     result.error_message = Some(StrBytes::new());
     match described {
         Ok(configs) => {
-            let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
-            let keys: Option<HashSet<StrBytes>> = keys.map(|keys| keys.into_iter().collect());
-            let is_wanted = |name: &str| keys.as_ref().is_none_or(|keys| keys.contains(name.as_bytes()));
+            // A request without keys asks for all.
+            let keys: HashSet<StrBytes> = resource
+                .configuration_keys
+                .unwrap_or_default()
+                .into_iter()
+                .collect();
+            let is_wanted = |name: &str| keys.is_empty() || keys.contains(name.as_bytes());
             result.configs = configs
                 .into_iter()
                 .filter(|config| is_wanted(&config.name))
@@ -226,7 +234,9 @@ fn entry(config: DescribedConfig, with_synonyms: bool) -> DescribeConfigsResourc
     entry.read_only = config.read_only;
     entry.config_source = config.source as i8;
     entry.is_sensitive = config.is_sensitive;
-    entry.config_type = config.config_type.map_or(0, |config_type| config_type as i8);
+    entry.config_type = config
+        .config_type
+        .map_or(UNKNOWN_CONFIG_TYPE, |config_type| config_type as i8);
     // Kafka gives loggers an empty documentation, even if none was requested.
     entry.documentation = (config.source == ConfigSource::DynamicBrokerLoggerConfig).then(StrBytes::new);
     if with_synonyms {
@@ -249,7 +259,7 @@ impl ErrorResponse<DescribeConfigsRequest> for DescribeConfigsResponse {
         response.results = request
             .resources
             .iter()
-            .map(|resource| result(resource.clone(), Err(error.clone()), false))
+            .map(|resource| result(resource.clone(), Err(error.clone()), request.include_synonyms))
             .collect();
         response
     }

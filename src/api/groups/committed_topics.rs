@@ -126,7 +126,9 @@ impl<T: ResponseTopic> CommitResults<T> {
         }
     }
 
+    /// Adds the topic, or appends its partitions if the response has that topic already.
     fn merge(&mut self, topic: T) {
+        // The half of the key that this version does not use stays empty.
         let key = match self.by_id {
             true => (topic.topic_id(), StrBytes::default()),
             false => (Uuid::nil(), topic.name().0.clone()),
@@ -147,48 +149,57 @@ impl<T: ResponseTopic> CommitResults<T> {
         asked: Vec<A>,
     ) -> Vec<A> {
         let image = context.broker.metadata.image();
-        let topics = asked.into_iter();
-        topics
-            .filter_map(|topic| self.take_valid_topic(context, &image, topic))
-            .collect()
-    }
-
-    fn take_valid_topic<A: CommitTopic<Response = T>>(
-        &mut self,
-        context: &RequestContext,
-        image: &MetadataImage,
-        mut topic: A,
-    ) -> Option<A> {
-        let known: Option<Arc<TopicImage>> = match self.by_id {
-            true => image.topics.by_id(topic.topic_id()).cloned(),
-            false => image.topics.by_name(topic.name()).cloned(),
-        };
-        let name = match self.by_id {
-            true => known.as_ref().map(|known| &*known.name),
-            false => Some(topic.name().as_str()),
-        };
-        if name.is_some_and(|name| !context.is_authorized(AclOperation::Read, ResourceType::Topic, name)) {
-            self.merge(topic.failed(ErrorCode::TopicAuthorizationFailed));
-            return None;
-        }
-        let Some(known) = known else {
-            let error = match self.by_id {
-                true => ErrorCode::UnknownTopicId,
-                false => ErrorCode::UnknownTopicOrPartition,
+        let mut valid = Vec::new();
+        for mut topic in asked {
+            let known = match self.readable_topic(context, &image, &topic) {
+                Ok(known) => known,
+                Err(error) => {
+                    self.merge(topic.failed(error));
+                    continue;
+                }
             };
-            self.merge(topic.failed(error));
-            return None;
-        };
-        topic.set_topic(known.id, TopicName(StrBytes::from_string(known.name.to_string())));
-        let unknown = topic.split_unknown(|partition| known.partitions.contains_key(&partition));
-        if unknown.has_partitions() {
-            self.merge(unknown.failed(ErrorCode::UnknownTopicOrPartition));
+            topic.set_topic(known.id, TopicName(StrBytes::from_string(known.name.to_string())));
+            let unknown = topic.split_unknown(|partition| known.partitions.contains_key(&partition));
+            if unknown.has_partitions() {
+                self.merge(unknown.failed(ErrorCode::UnknownTopicOrPartition));
+            }
+            if topic.has_partitions() {
+                valid.push(topic);
+            }
         }
-        topic.has_partitions().then_some(topic)
+        valid
     }
 
-    /// Adds the coordinator's results, or its error for all of `asked`. As in Kafka, the entries of a topic
-    /// that the request repeats are merged only if `take_valid` has recorded some error.
+    /// Finds the topic in the metadata, and checks that the client may read it. A name is authorized first,
+    /// so that the error does not show whether the topic exists.
+    fn readable_topic<'a>(
+        &self,
+        context: &RequestContext,
+        image: &'a MetadataImage,
+        topic: &impl CommitTopic,
+    ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+        let authorize =
+            |name: &str| match context.is_authorized(AclOperation::Read, ResourceType::Topic, name) {
+                true => Ok(()),
+                false => Err(ErrorCode::TopicAuthorizationFailed),
+            };
+        if self.by_id {
+            let known = image
+                .topics
+                .by_id(topic.topic_id())
+                .ok_or(ErrorCode::UnknownTopicId)?;
+            authorize(&known.name)?;
+            Ok(known)
+        } else {
+            authorize(topic.name().as_str())?;
+            image
+                .topics
+                .by_name(topic.name())
+                .ok_or(ErrorCode::UnknownTopicOrPartition)
+        }
+    }
+
+    /// Adds the coordinator's results, or its error for all of `asked`.
     pub fn finish<A: CommitTopic<Response = T>>(
         &mut self,
         asked: &[A],
@@ -196,10 +207,14 @@ impl<T: ResponseTopic> CommitResults<T> {
     ) {
         let topics =
             committed.unwrap_or_else(|error| asked.iter().map(|topic| topic.failed(error)).collect());
+        // As in Kafka, the results are passed on unchanged if `take_valid` has recorded no error. A topic
+        // that the request names twice is then not merged.
         if self.topics.is_empty() {
             self.topics = topics;
         } else {
-            topics.into_iter().for_each(|topic| self.merge(topic));
+            for topic in topics {
+                self.merge(topic);
+            }
         }
     }
 }

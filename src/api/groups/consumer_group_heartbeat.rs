@@ -13,9 +13,9 @@ use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, ResourceType};
 
 /// librdkafka (seen in 2.15.1) leaves its group for good if `unsubscribe()` and `subscribe()` are called
-/// while it is revoking partitions. With Apache Kafka a quick series of such calls is over before the
-/// response that starts the revocation arrives, because its coordinator lingers before an append. Responses
-/// that carry an assignment to librdkafka therefore take as long here.
+/// while it is revoking partitions. Apache Kafka hides that fault: its coordinator lingers before an append,
+/// so a quick series of such calls is over before the response that starts the revocation arrives. To hide it
+/// too, kavka delays each response that carries an assignment to librdkafka by this long.
 const LIBRDKAFKA_ASSIGNMENT_DELAY: Duration = Duration::from_millis(5);
 
 pub async fn handle(
@@ -32,13 +32,13 @@ pub async fn handle(
     }
     let client_id = StrBytes::from_string(context.client_id_or_empty().to_owned());
     let client_host = StrBytes::from_string(context.client_host());
-    // The boolean says that the client must send a member id of its own.
+    let needs_member_id = context.api_version >= 1;
     let response = coordinator
         .consumer_group_heartbeat(
             client_id,
             client_host,
             context.requester(),
-            context.api_version >= 1,
+            needs_member_id,
             request,
         )
         .await;
@@ -49,7 +49,7 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// Bindings for other languages send names of their own, and some name the library in their version.
+/// Bindings of librdkafka send software names of their own. Some mention it only in their software version.
 fn is_librdkafka(client: &ClientInformation) -> bool {
     let (name, version) = (&client.software_name, &client.software_version);
     name.contains("rdkafka") || name.starts_with("confluent-kafka-") || version.contains("rdkafka")

@@ -21,9 +21,9 @@ pub async fn handle(
         |id| id.as_str(),
     );
     let coordinator = &context.broker.group_coordinator;
-    // The flag says whether the client knows GROUP_ID_NOT_FOUND.
+    let knows_group_id_not_found = context.api_version >= 6;
     let mut groups = coordinator
-        .describe_groups(each_once(&request.groups), context.api_version >= 6)
+        .describe_groups(each_once(&request.groups), knows_group_id_not_found)
         .await;
     // A group that the request repeats was described once, and is now repeated in the response. `as_named`
     // fails if the repetitions, measured in members, would make that too large.
@@ -36,6 +36,7 @@ pub async fn handle(
             |group| group.members.len(),
         )?;
     }
+    // The denied groups come first.
     groups.splice(
         ..0,
         denied

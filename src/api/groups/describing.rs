@@ -15,7 +15,7 @@ pub(in crate::api) trait Description: Clone {
     fn id(&self) -> &GroupId;
     fn member_count(&self) -> usize;
     fn assigned_topics(&self) -> impl Iterator<Item = &str>;
-    /// Returns `None` for a group that has an error.
+    /// Returns the field for the authorized operations, or `None` for a group that has an error.
     fn operations_mut(&mut self) -> Option<&mut i32>;
 }
 
@@ -34,15 +34,11 @@ pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec
         |id| id.as_str(),
     );
     let mut groups = ask(each_once(&group_ids)).await;
-    // A group that the request repeats was described once, and is now repeated in the response. The order
-    // stays the coordinator's: empty ids first, then the others by partition.
+    // A group that the request repeats was described once, and is now repeated in the response. `as_named`
+    // fails if the repeats, measured in members, would make the response too large.
     if groups.len() < group_ids.len() {
-        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
-            group_ids.into_iter().partition(|id| !id.is_empty());
-        let nameless = nameless.into_iter().map(|id| id.0);
-        let all = nameless.chain(context.broker.group_coordinator.in_response_order(named));
-        // This fails if the repeats would make the response too large.
-        groups = as_named(groups, all, T::id, T::member_count)?;
+        let ordered_ids = in_coordinator_order(context, group_ids);
+        groups = as_named(groups, ordered_ids, T::id, T::member_count)?;
     }
     let is_hidden = |topic: &str| !context.is_authorized(AclOperation::Describe, ResourceType::Topic, topic);
     for group in &mut groups {
@@ -61,4 +57,11 @@ pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec
         .iter()
         .map(|id| T::failed(id, ErrorCode::GroupAuthorizationFailed, None));
     Ok(denied.chain(groups).collect())
+}
+
+/// The coordinator answers empty ids first, and then the others by their partition of the offsets topic.
+fn in_coordinator_order(context: &RequestContext, group_ids: Vec<GroupId>) -> impl Iterator<Item = StrBytes> {
+    let (empty, others): (Vec<GroupId>, Vec<GroupId>) = group_ids.into_iter().partition(|id| id.is_empty());
+    let others = context.broker.group_coordinator.in_response_order(others);
+    empty.into_iter().map(|id| id.0).chain(others)
 }

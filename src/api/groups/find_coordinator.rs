@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
+use crate::api::topics::auto_topic_creation;
 use crate::api::topics::cluster_view::{BrokerNode, ClusterView};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::internal_topics::{
@@ -21,8 +22,9 @@ use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const NO_NODE: i32 = -1;
+const FIRST_VERSION_WITH_MANY_KEYS: i16 = 4;
 const FIRST_VERSION_WITH_SHARE_GROUPS: i16 = 6;
-/// Kafka refuses a longer topic id.
+/// The key of a share partition holds a topic id in base64. Kafka refuses a longer text.
 const UUID_TEXT_MAX: usize = 24;
 /// Decodes as Java does: padding is optional, and surplus bits are ignored.
 const LENIENT_URL_SAFE: GeneralPurpose = GeneralPurpose::new(
@@ -60,11 +62,12 @@ pub async fn handle(
         listener: context.listener_name(),
     };
     let coordinator_type = CoordinatorType::from_id(request.key_type).ok_or(ErrorCode::InvalidRequest)?;
+    // In older versions, `find` refuses each share key as invalid, whatever the client's rights.
     if coordinator_type == CoordinatorType::Share && context.api_version >= FIRST_VERSION_WITH_SHARE_GROUPS {
         context.authorize(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)?;
     }
     let mut response = FindCoordinatorResponse::default();
-    if context.api_version >= 4 {
+    if context.api_version >= FIRST_VERSION_WITH_MANY_KEYS {
         for key in request.coordinator_keys {
             let found = find(context, view, coordinator_type, &key);
             response.coordinators.push(coordinator(key, found));
@@ -80,6 +83,7 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
+/// Returns the coordinator of `key`. Starts the creation of its internal topic if that does not exist.
 fn find<'a>(
     context: &RequestContext,
     view: ClusterView<'a>,
@@ -101,6 +105,7 @@ fn find<'a>(
             TRANSACTION_STATE_TOPIC
         }
         CoordinatorType::Share => {
+            // `handle` has authorized the whole request.
             let is_supported = context.api_version >= FIRST_VERSION_WITH_SHARE_GROUPS;
             if !is_supported || !is_share_partition_key(key) {
                 return Err(ErrorCode::InvalidRequest);
@@ -113,10 +118,11 @@ fn find<'a>(
         CoordinatorType::Transaction => context.broker.transaction_coordinator.partition_for(key),
         CoordinatorType::Share => context.broker.share_coordinator.partition_for(key),
     };
-    leader_of(view, topic_name, partition).unwrap_or_else(|| {
-        crate::api::topics::auto_topic_creation::create_as_broker(&context.broker, topic_name);
-        Err(ErrorCode::CoordinatorNotAvailable)
-    })
+    let Some(leader_or_error) = leader_of(view, topic_name, partition) else {
+        auto_topic_creation::create_as_broker(&context.broker, topic_name);
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    };
+    leader_or_error
 }
 
 /// The form is `group:topic id:partition`, where the group may contain colons.
@@ -131,7 +137,8 @@ fn is_share_partition_key(key: &str) -> bool {
     !group.trim().is_empty() && is_id(topic_id) && partition.parse::<i32>().is_ok()
 }
 
-/// Returns the partition's leader, or `None` if the topic does not exist.
+/// Returns `None` if the topic does not exist, and an error if the partition has no live leader. `partition`
+/// gives the index of the key's partition, and is called only if the topic exists.
 fn leader_of<'a>(
     view: ClusterView<'a>,
     topic_name: &str,
@@ -168,7 +175,7 @@ impl ErrorResponse<FindCoordinatorRequest> for FindCoordinatorResponse {
     fn error_response(context: &RequestContext, request: &FindCoordinatorRequest, error: &ApiError) -> Self {
         let message = StrBytes::from_string(error.message_or_default().to_owned());
         let mut response = Self::default();
-        if context.api_version >= 4 {
+        if context.api_version >= FIRST_VERSION_WITH_MANY_KEYS {
             for key in &request.coordinator_keys {
                 let mut failed = coordinator(key.clone(), Err(error.code));
                 failed.error_message = Some(message.clone());

@@ -17,13 +17,15 @@ pub async fn handle(
     let names_topics_by_id = context.api_version >= 10;
     let mut answer = CommitResults::new(names_topics_by_id);
     let topics = std::mem::take(&mut request.topics);
+    // Partitions that are denied or do not exist get their errors in `answer`. The others are committed.
     request.topics = answer.take_valid(context, topics);
     if !request.topics.is_empty() {
         let asked = request.topics.clone();
+        let knows_member_epochs = context.api_version >= 9;
         let committed = context
             .broker
             .group_coordinator
-            .commit_offsets(request, context.api_version >= 9)
+            .commit_offsets(request, knows_member_epochs)
             .await;
         answer.finish(&asked, committed.map(|committed| committed.topics));
     }

@@ -25,9 +25,10 @@ pub async fn handle(
     let mut refused = RefusedPartitions::default();
     let mut valid = Vec::with_capacity(request.topics.len());
     for topic in std::mem::take(&mut request.topics) {
-        match context.is_authorized(AclOperation::Read, ResourceType::Topic, &topic.name) {
-            true => valid.extend(take_valid(&image, topic, &mut refused)),
-            false => refused.add(&topic.name, topic.partitions, ErrorCode::TopicAuthorizationFailed),
+        if !context.is_authorized(AclOperation::Read, ResourceType::Topic, &topic.name) {
+            refused.add(&topic.name, topic.partitions, ErrorCode::TopicAuthorizationFailed);
+        } else if let Some(topic) = take_valid(&image, topic, &mut refused) {
+            valid.push(topic);
         }
     }
     request.topics = valid;
@@ -57,7 +58,8 @@ impl RefusedPartitions {
         self.topics.entry(topic.clone()).or_default().extend(partitions);
     }
 
-    /// As in Kafka, a topic that the request repeats is merged only if some partition was refused.
+    /// Adds the coordinator's results. As in Kafka, they are passed on unchanged if nothing was refused. A
+    /// topic that the request names twice is then not merged.
     fn merged_with(self, deleted: Vec<OffsetDeleteResponseTopic>) -> Vec<OffsetDeleteResponseTopic> {
         if self.topics.is_empty() {
             return deleted;

@@ -21,7 +21,8 @@ use crate::protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicNa
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, ResourceType};
 
-/// A group's response is searched for repeated partitions only if it has this much offset metadata.
+/// A group's response with less offset metadata than this is not huge, whatever it repeats. So it is spared
+/// the search for repeated partitions.
 const SMALL_BYTES: usize = 16 * 1024 * 1024;
 
 pub async fn handle(
@@ -45,23 +46,39 @@ pub async fn handle(
 /// `is_first` is false if the request has named this group before. Repeats are limited, because they let a
 /// small request cause a huge response: `Repeats::add` fails the request when there are too many.
 fn repeated_entries(group: &OffsetFetchResponseGroup, is_first: bool) -> usize {
-    let metadata =
-        |entry: &OffsetFetchResponsePartitions| entry.metadata.as_ref().map_or(0, |text| text.len());
-    let all = group
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |entry| (&topic.name, entry)));
-    if !is_first {
-        return all.map(|(_, entry)| 1 + metadata(entry) / ENTRY_BYTES).sum();
+    if is_first {
+        return entries_of_repeated_partitions(group);
     }
-    // Apart from the metadata, a response grows only as fast as its request.
-    let total: usize = all.clone().map(|(_, entry)| metadata(entry)).sum();
-    if total < SMALL_BYTES {
+    // The whole group is a repeat. Each partition counts as one entry, and its metadata as further ones.
+    let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|partition| 1 + metadata_bytes(partition) / ENTRY_BYTES)
+        .sum()
+}
+
+/// Only the metadata of a repeated partition counts, because the rest of the response grows no faster than
+/// the request that repeats the partition.
+fn entries_of_repeated_partitions(group: &OffsetFetchResponseGroup) -> usize {
+    let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    let total_bytes: usize = partitions.map(metadata_bytes).sum();
+    if total_bytes < SMALL_BYTES {
         return 0;
     }
     let mut seen = HashSet::new();
-    let again = all.filter(|(name, entry)| !seen.insert((*name, entry.partition_index)));
-    again.map(|(_, entry)| metadata(entry) / ENTRY_BYTES).sum()
+    let mut entries = 0;
+    for topic in &group.topics {
+        for partition in &topic.partitions {
+            let is_repeat = !seen.insert((&topic.name, partition.partition_index));
+            if is_repeat {
+                entries += metadata_bytes(partition) / ENTRY_BYTES;
+            }
+        }
+    }
+    entries
+}
+
+fn metadata_bytes(partition: &OffsetFetchResponsePartitions) -> usize {
+    partition.metadata.as_ref().map_or(0, |text| text.len())
 }
 
 /// Before version 8 the request is about one group.
@@ -97,18 +114,9 @@ async fn fetch_group(
         true => take_unknown_topics(&image, &mut group),
         false => Vec::new(),
     };
+    // This copy keeps the denied topics, because in version 1 a group's error goes to each partition named.
     let asked = group.clone();
-    if let Some(topics) = &mut group.topics {
-        let denied =
-            context.take_unauthorized(AclOperation::Describe, ResourceType::Topic, topics, |topic| {
-                topic.name.as_str()
-            });
-        refused.extend(
-            denied
-                .iter()
-                .map(|topic| failed_topic(topic, ErrorCode::TopicAuthorizationFailed)),
-        );
-    }
+    refused.extend(take_denied_topics(context, &mut group));
     let fetched = context
         .broker
         .group_coordinator
@@ -120,23 +128,45 @@ async fn fetch_group(
             group_error(context.api_version, &asked, ErrorCode::CoordinatorNotAvailable)
         }
         Ok(mut response) => {
+            // A request for all topics has named none, so the topics found are authorized only now.
             if asked.topics.is_none() {
                 response.topics.retain(|topic| {
                     context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, &topic.name)
                 });
-            }
-            if by_id && asked.topics.is_none() {
-                // A deleted topic has no id, so its offsets are left out.
-                response.topics.retain_mut(|topic| {
-                    topic.topic_id = image.topics.id_of(&topic.name).unwrap_or_default();
-                    !topic.topic_id.is_nil()
-                });
+                if by_id {
+                    fill_in_topic_ids(&image, &mut response.topics);
+                }
             }
             response.topics.extend(refused);
             response
         }
         Err(error) => group_error(context.api_version, &asked, error),
     }
+}
+
+/// Removes the topics that the client may not describe from the request, and returns their errors.
+fn take_denied_topics(
+    context: &RequestContext,
+    group: &mut OffsetFetchRequestGroup,
+) -> Vec<OffsetFetchResponseTopics> {
+    let Some(topics) = &mut group.topics else {
+        return Vec::new();
+    };
+    let denied = context.take_unauthorized(AclOperation::Describe, ResourceType::Topic, topics, |topic| {
+        topic.name.as_str()
+    });
+    denied
+        .iter()
+        .map(|topic| failed_topic(topic, ErrorCode::TopicAuthorizationFailed))
+        .collect()
+}
+
+/// A deleted topic has no id, so its offsets are left out.
+fn fill_in_topic_ids(image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics>) {
+    for topic in topics.iter_mut() {
+        topic.topic_id = image.topics.id_of(&topic.name).unwrap_or_default();
+    }
+    topics.retain(|topic| !topic.topic_id.is_nil());
 }
 
 /// Fills in the name of each topic id. Removes the unknown ids from the request and returns their errors.
@@ -152,6 +182,7 @@ fn take_unknown_topics(
         }
     }
     if let Some(topics) = &mut group.topics {
+        // The request came without names, so exactly the unknown topics still have none.
         topics.retain(|topic| !topic.name.is_empty());
     }
     unknown
@@ -186,6 +217,7 @@ fn group_error(version: i16, group: &OffsetFetchRequestGroup, error: ErrorCode) 
     failed.with_topics(topics.collect())
 }
 
+/// Before version 8 the response has the fields of its one group at the top level.
 fn in_version(version: i16, groups: Vec<OffsetFetchResponseGroup>) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
     if version >= 8 {

@@ -8,7 +8,7 @@ use crate::api::pipeline::repeats::{as_named, each_once};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::streams_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
-use crate::protocol::{Encodable, ErrorCode};
+use crate::protocol::{Encodable, ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, ResourceType};
 
 const HIDDEN_TOPICS_MESSAGE: &str =
@@ -44,21 +44,13 @@ pub async fn handle(
             group.authorized_operations = context.authorized_operations(ResourceType::Group, &group.group_id);
         }
     }
-    // A group that the request repeats was described once, and is now repeated in the response. The order
-    // stays the coordinator's: empty ids first, then the others by partition.
+    // A group that the request repeats was described once, and is now repeated in the response.
     if groups.len() < request.group_ids.len() {
-        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
-            request.group_ids.into_iter().partition(|id| !id.is_empty());
-        let all = nameless
-            .into_iter()
-            .map(|id| id.0)
-            .chain(coordinator.in_response_order(named));
-        let entries = |group: &DescribedGroup| {
-            let alone = StreamsGroupDescribeResponse::default().with_groups(vec![group.clone()]);
-            alone.compute_size(context.api_version).unwrap_or(0) / BYTES_PER_ENTRY
-        };
-        groups = as_named(groups, all, |group| &group.group_id, entries)?;
+        let ordered_ids = in_coordinator_order(context, request.group_ids);
+        let entries = |group: &DescribedGroup| encoded_size(group, context.api_version) / BYTES_PER_ENTRY;
+        groups = as_named(groups, ordered_ids, |group| &group.group_id, entries)?;
     }
+    // The denied groups come first.
     groups.splice(
         ..0,
         denied
@@ -70,12 +62,25 @@ pub async fn handle(
     ))
 }
 
+/// The coordinator answers empty ids first, and then the others by their partition of the offsets topic.
+fn in_coordinator_order(context: &RequestContext, group_ids: Vec<GroupId>) -> impl Iterator<Item = StrBytes> {
+    let (empty, others): (Vec<GroupId>, Vec<GroupId>) = group_ids.into_iter().partition(|id| id.is_empty());
+    let others = context.broker.group_coordinator.in_response_order(others);
+    empty.into_iter().map(|id| id.0).chain(others)
+}
+
+/// The size of a response that holds only this group.
+fn encoded_size(group: &DescribedGroup, version: i16) -> usize {
+    let alone = StreamsGroupDescribeResponse::default().with_groups(vec![group.clone()]);
+    alone.compute_size(version).unwrap_or(0)
+}
+
+/// True if the group's topology has a topic that the client may not describe.
 fn names_hidden_topic(context: &RequestContext, group: &DescribedGroup) -> bool {
-    let subtopologies = group
-        .topology
-        .iter()
-        .flat_map(|topology| &topology.subtopologies)
-        .flatten();
+    let Some(topology) = &group.topology else {
+        return false;
+    };
+    let subtopologies = topology.subtopologies.iter().flatten();
     let mut topics = subtopologies.flat_map(|subtopology| {
         let internal = subtopology
             .repartition_source_topics

@@ -43,7 +43,7 @@ pub async fn handle(
     Ok(Reply::Value(result.response))
 }
 
-fn check_topics(context: &RequestContext, topology: &Topology) -> Result<(), ApiError> {
+fn topics_of(topology: &Topology) -> IndexSet<&str> {
     let mut topics: IndexSet<&str> = IndexSet::new();
     for subtopology in &topology.subtopologies {
         let internal = subtopology
@@ -60,6 +60,11 @@ fn check_topics(context: &RequestContext, topology: &Topology) -> Result<(), Api
                 .map(|name| name.as_str()),
         );
     }
+    topics
+}
+
+fn check_topics(context: &RequestContext, topology: &Topology) -> Result<(), ApiError> {
+    let topics = topics_of(topology);
     let names_where = |test: fn(&str) -> bool| {
         let found: Vec<&str> = topics.iter().copied().filter(|topic| test(topic)).collect();
         (!found.is_empty()).then(|| found.join(","))
@@ -73,8 +78,10 @@ fn check_topics(context: &RequestContext, topology: &Topology) -> Result<(), Api
     if let Some(names) = names_where(|topic| topic_name::validate(topic).is_err()) {
         return invalid(format!("Topic names {names} are not valid topic names."));
     }
-    let mut topics = topics.into_iter();
-    topics.try_for_each(|topic| context.authorize(AclOperation::Describe, ResourceType::Topic, topic))
+    for topic in topics {
+        context.authorize(AclOperation::Describe, ResourceType::Topic, topic)?;
+    }
+    Ok(())
 }
 
 fn create_missing_topics(context: &RequestContext, result: &mut HeartbeatResult) {
@@ -86,14 +93,14 @@ fn create_missing_topics(context: &RequestContext, result: &mut HeartbeatResult)
             });
         if !denied.is_empty() {
             let names: Vec<&str> = denied.iter().map(|topic| topic.name.as_str()).collect();
-            return result
-                .explain_missing_topics(&format!("Unauthorized to CREATE on topics {}", names.join(", ")));
+            result.explain_missing_topics(&format!("Unauthorized to CREATE on topics {}", names.join(", ")));
+            return;
         }
     }
-    // This starts the creation, and returns the topics whose earlier attempt has failed. As in Kafka, a
-    // failure is remembered for two heartbeat intervals, so that each member hears of it.
-    let failures =
-        auto_topic_creation::create_whole(context, topics, 2 * i64::from(result.usual_interval_ms));
+    // As in Kafka, a failure is remembered for two heartbeat intervals, so that each member hears of it.
+    let failure_pause_ms = 2 * i64::from(result.usual_interval_ms);
+    // This starts the creation, and returns the topics whose earlier attempt has failed.
+    let failures = auto_topic_creation::create_whole(context, topics, failure_pause_ms);
     if !failures.is_empty() {
         let shown = failures.iter().take(FAILURES_SHOWN);
         let shown: Vec<String> = shown
@@ -113,10 +120,10 @@ impl ErrorResponse<StreamsGroupHeartbeatRequest> for StreamsGroupHeartbeatRespon
         _request: &StreamsGroupHeartbeatRequest,
         error: &ApiError,
     ) -> Self {
-        let message = error
-            .message
-            .clone()
-            .filter(|_| error.code == ErrorCode::StreamsInvalidTopology);
+        let message = match error.code {
+            ErrorCode::StreamsInvalidTopology => error.message.clone(),
+            _ => None,
+        };
         Self::default()
             .with_error_code(error.code.code())
             .with_error_message(message.map(StrBytes::from_string))

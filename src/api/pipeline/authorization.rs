@@ -57,8 +57,9 @@ impl RequestContext {
         let Some(authorizer) = self.authorizer() else {
             return Ok(());
         };
-        let is_loaded = self.broker.metadata.load().offset() >= 0;
-        if is_loaded || authorizer.is_super_user(&self.principal) || OPEN_TO_ALL.contains(&self.api_key) {
+        let has_loaded_acls = self.broker.metadata.load().offset() >= 0;
+        if has_loaded_acls || authorizer.is_super_user(&self.principal) || OPEN_TO_ALL.contains(&self.api_key)
+        {
             return Ok(());
         }
         self.log_denial(|| format!(
@@ -84,7 +85,8 @@ impl RequestContext {
         self.decide(operation, resource_type, name, Audit::IfAllowed)
     }
 
-    /// Like [`Self::is_authorized`], for a caller that remembers by which image's ACLs it was decided.
+    /// Like [`Self::is_authorized`], but by the ACLs of `image` and not by the newest. This is for a caller
+    /// that caches the decision until those ACLs change.
     pub(in crate::api) fn is_authorized_by(
         &self,
         image: &MetadataImage,
@@ -104,6 +106,7 @@ impl RequestContext {
         })
     }
 
+    /// Asks the authorizer, and logs its decision at the level that `audit` gives.
     fn decide_by(
         &self,
         authorizer: &Authorizer,
@@ -115,8 +118,8 @@ impl RequestContext {
     ) -> bool {
         let (acls, client) = (&image.acls.index, self.client());
         let decision = authorizer.authorize(acls, client, operation, resource_type, name);
-        // The macros call these only if the line is written.
-        let what = || {
+        // `details` and `principal` are closures, so that nothing is formatted unless a line is written.
+        let details = || {
             let rule = match decision {
                 Ok(()) => authorizer.allowing_rule(acls, client, operation, resource_type, name),
                 Err(rule) => rule.to_string(),
@@ -132,10 +135,10 @@ impl RequestContext {
         };
         let principal = || LoggedName(&self.principal.to_string()).to_string();
         match (decision, audit) {
-            (Err(_), Audit::Always) => self.log_denial(what),
-            (Err(_), _) => tracing::trace!("Principal = {} is Denied {}", principal(), what()),
-            (Ok(()), Audit::Never) => tracing::trace!("Principal = {} is Allowed {}", principal(), what()),
-            (Ok(()), _) => tracing::debug!("Principal = {} is Allowed {}", principal(), what()),
+            (Err(_), Audit::Always) => self.log_denial(details),
+            (Err(_), _) => tracing::trace!("Principal = {} is Denied {}", principal(), details()),
+            (Ok(()), Audit::Never) => tracing::trace!("Principal = {} is Allowed {}", principal(), details()),
+            (Ok(()), _) => tracing::debug!("Principal = {} is Allowed {}", principal(), details()),
         }
         decision.is_ok()
     }
@@ -231,6 +234,7 @@ impl RequestContext {
         bits(operations.filter(|operation| self.decide(*operation, resource_type, name, Audit::Never)))
     }
 
+    /// A client that may not describe the cluster is told of no operation.
     pub(in crate::api) fn authorized_cluster_operations(&self) -> i32 {
         match self.is_authorized(AclOperation::Describe, ResourceType::Cluster, CLUSTER_NAME) {
             true => self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME),
@@ -248,22 +252,21 @@ impl RequestContext {
     }
 
     /// The line begins as that of Kafka's authorizer log, which operators search for.
-    fn log_denial(&self, what: impl FnOnce() -> String) {
-        // The rate of these lines is limited: `admit` gives `None` to drop one, and else how many it has
-        // dropped before. At DEBUG all permissions are logged, so no denial is dropped either.
-        let admitted = match tracing::enabled!(Level::DEBUG) {
-            true => Some(0),
-            false => self.broker.denial_log.admit(self.broker.clock.monotonic_ms()),
-        };
-        if let Some(left_out) = admitted {
-            let lines_left_out = (left_out > 0).then_some(left_out);
-            tracing::info!(
-                lines_left_out,
-                "Principal = {} is Denied {}",
-                LoggedName(&self.principal.to_string()),
-                what()
-            );
+    fn log_denial(&self, details: impl FnOnce() -> String) {
+        // The rate of these lines is limited, except at DEBUG, where every permission is logged as well.
+        let mut lines_left_out = None;
+        if !tracing::enabled!(Level::DEBUG) {
+            let Some(left_out) = self.broker.denial_log.admit(self.broker.clock.monotonic_ms()) else {
+                return;
+            };
+            lines_left_out = (left_out > 0).then_some(left_out);
         }
+        tracing::info!(
+            lines_left_out,
+            "Principal = {} is Denied {}",
+            LoggedName(&self.principal.to_string()),
+            details()
+        );
     }
 }
 
@@ -295,7 +298,8 @@ mod authorization_test {
         );
     }
 
-    /// A handler that forgets its check differs from Apache Kafka as soon as its request is in that table.
+    /// The compatibility tests compare each request in `permissions.txt` with Apache Kafka. They can find a
+    /// handler that forgets to authorize only if the handler's request is in that file.
     #[test]
     fn every_request_is_compared_with_apache_kafka_for_a_client_without_permissions() {
         let recorded = include_str!("../../../compat-tests/security/expected/permissions.txt");

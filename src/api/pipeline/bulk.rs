@@ -1,5 +1,6 @@
 //! Decides which requests are too much work for the threads that serve all clients, and runs them on the
-//! bulk runtime. A produce with long work on its records goes to `disk_gate.rs` instead.
+//! bulk runtime, which has threads of its own. The records of a produce do not count here: `disk_gate.rs`
+//! moves long work on them to other threads.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -28,10 +29,11 @@ const HUGE_ELEMENTS: usize = 100_000;
 /// True if the request, or the answer that it asks for, is large.
 pub(in crate::api) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
     let (api_key, version) = (context.api_key, context.api_version);
+    if body.len() >= BULKY_BYTES {
+        // A produce is usually large because of its records, so it is bulky only if it has many elements too.
+        return api_key != ApiKey::Produce || elements(api_key, version, body) > BULKY_ELEMENTS;
+    }
     match api_key {
-        // A produce is usually large because of its records.
-        ApiKey::Produce => body.len() >= BULKY_BYTES && elements(api_key, version, body) > BULKY_ELEMENTS,
-        _ if body.len() >= BULKY_BYTES => true,
         ApiKey::Metadata => lists_many_partitions(&context.broker.metadata.load().topics, version, body),
         // A small push may inflate to `telemetry.max.bytes`.
         ApiKey::PushTelemetry => true,
@@ -68,39 +70,46 @@ fn lists_many_partitions(topics: &TopicsImage, version: i16, body: &Bytes) -> bo
     let Ok(request) = request::decode::<MetadataRequest>(ApiKey::Metadata, version, body.clone()) else {
         return false;
     };
-    let mut listed = 0;
-    let is_too_many = |topic: &Arc<TopicImage>| {
-        listed += 1 + topic.partitions.len();
-        listed > BULKY_ELEMENTS
+    let asked = match request.topics {
+        Some(asked) if version > 0 || !asked.is_empty() => asked,
+        // A null list asks for all topics, and so does an empty one in version 0.
+        _ => return are_bulky_to_list(topics.iter()),
     };
-    // In version 0 an empty list means all topics.
-    match request.topics.filter(|asked| version > 0 || !asked.is_empty()) {
-        None => topics.iter().any(is_too_many),
-        Some(asked) => asked
-            .iter()
-            .filter_map(|topic| {
-                let by_name = || topics.by_name(topic.name.as_ref()?);
-                topics.by_id(topic.topic_id).or_else(by_name)
-            })
-            .any(is_too_many),
+    let known = asked.iter().filter_map(|topic| {
+        let by_name = || topics.by_name(topic.name.as_ref()?);
+        topics.by_id(topic.topic_id).or_else(by_name)
+    });
+    are_bulky_to_list(known)
+}
+
+fn are_bulky_to_list<'a>(topics: impl Iterator<Item = &'a Arc<TopicImage>>) -> bool {
+    let mut listed = 0;
+    for topic in topics {
+        // The topic is an element of the response, and so is each partition.
+        listed += 1 + topic.partitions.len();
+        if listed > BULKY_ELEMENTS {
+            return true;
+        }
     }
+    false
 }
 
 pub(in crate::api) struct BulkRuntime {
     runtime: Handle,
     /// Its one permit lets a request with more than `HUGE_ELEMENTS` run.
-    huge_turn: Arc<Semaphore>,
+    huge_requests: Arc<Semaphore>,
 }
 
 impl BulkRuntime {
     pub(in crate::api) fn new(runtime: Handle) -> Self {
         Self {
             runtime,
-            huge_turn: Arc::new(Semaphore::new(1)),
+            huge_requests: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// `request_bytes` includes the header.
+    /// Runs the handler of `row`, the API's entry in the router table, on the bulk runtime. `request_bytes`
+    /// includes the header.
     pub(in crate::api) async fn handle(
         &self,
         row: &'static ApiRow,
@@ -108,17 +117,19 @@ impl BulkRuntime {
         body: Bytes,
         request_bytes: usize,
     ) -> Result<Answer, RequestError> {
-        let (api_key, huge_turn) = (context.api_key, self.huge_turn.clone());
+        let (api_key, huge_requests) = (context.api_key, self.huge_requests.clone());
         let mut task = AbortOnDrop(self.runtime.spawn(async move {
-            let mut turn = match elements(api_key, context.api_version, &body) > HUGE_ELEMENTS {
-                true => huge_turn.acquire().await.ok(),
+            let is_huge = elements(api_key, context.api_version, &body) > HUGE_ELEMENTS;
+            let mut permit = match is_huge {
+                true => huge_requests.acquire().await.ok(),
                 false => None,
             };
             let mut handling = pin!(throttling::handle(row, &context, body, request_bytes));
-            // The turn ends when the request first waits, because a fetch may wait for minutes.
-            poll_fn(|task| {
-                let _turn = turn.take();
-                handling.as_mut().poll(task)
+            // The permit is held only during the first poll, which decodes the request. It must not be held
+            // while the request waits, because a fetch may wait for minutes.
+            poll_fn(|waker_context| {
+                let _released_after_this_poll = permit.take();
+                handling.as_mut().poll(waker_context)
             })
             .await
         }));

@@ -1,7 +1,12 @@
-//! Makes the three functions that the router table holds for an API. They come from its handler, whose
-//! signature gives the message types.
+//! Takes a request from its bytes to its handler, and the handler's reply back to bytes.
 //!
-//! They are `answer`, `decode_for` and `refuse_for`. The last two take the handler only to infer the types.
+//! The router table holds three functions for each API, which it makes from the API's handler:
+//!
+//! - `answer` serves a request.
+//! - `decode_for` only checks that a request decodes.
+//! - `refuse_for` answers a request with a given error.
+//!
+//! The last two never call the handler. They take it only so that its signature gives the message types.
 
 use bytes::Bytes;
 
@@ -59,6 +64,8 @@ where
     })
 }
 
+/// Passes the body on to the active controller. `check` and `refuse` are the functions of those names below,
+/// passed as pointers so that this function need not be generic.
 fn forward(context: &RequestContext, body: Bytes, check: Check, refuse: Refuse) -> Handling<'_> {
     Box::pin(async move {
         check(context.api_key, context.api_version, body.clone())?;
@@ -67,13 +74,15 @@ fn forward(context: &RequestContext, body: Bytes, check: Check, refuse: Refuse) 
                 let parts = vec![ResponsePart::Bytes(response)];
                 Ok(Answer::Ready(ResponseHead::of(context).frame(parts)?))
             }
+            // The controller does not serve this version, so the client must connect again and ask anew.
             Ok(None) => Err(RequestError::Unanswered(context.api_key.name())),
             Err(error) => answer_failure(context, body, error, refuse),
         }
     })
 }
 
-/// Answers an error of the whole request, for a handler that has read the body by hand.
+/// Answers an error of the whole request, for a handler that has parsed the body itself instead of going
+/// through `answer`.
 pub(in crate::api) fn fail<Request: Decodable, Response: Encodable + ErrorResponse<Request>>(
     context: &RequestContext,
     body: Bytes,
@@ -82,13 +91,15 @@ pub(in crate::api) fn fail<Request: Decodable, Response: Encodable + ErrorRespon
     answer_failure(context, body, error, refuse::<Request, Response>)
 }
 
-/// Errors of a whole request are rare: decoding once more is cheaper than a copy of every request.
+/// The handler has consumed the decoded request, so `refuse` decodes `body` once more. Errors of a whole
+/// request are rare, which makes that cheaper than a copy of every request.
 fn answer_failure(
     context: &RequestContext,
     body: Bytes,
     error: ApiError,
     refuse: Refuse,
 ) -> Result<Answer, RequestError> {
+    // The forwarding broker gets this error instead of the client, and looks for the active controller.
     if context.is_forwarded && error.code == ErrorCode::NotController {
         return Err(RequestError::NotController);
     }

@@ -42,6 +42,7 @@ pub(in crate::api) async fn forward_unchanged(
         Err(error) if error.code == ErrorCode::UnsupportedVersion => return Ok(None),
         response => response?,
     };
+    // Decoding consumes the header, which leaves only the body in `response`.
     ResponseHeader::decode(&mut response, key.response_header_version(version)).map_err(unexpected)?;
     Ok(Some(response))
 }
@@ -87,13 +88,15 @@ fn encode_principal(principal: &Principal) -> Option<Bytes> {
     Some(bytes.freeze())
 }
 
+/// Sends the envelope until the active controller answers it, and returns the response that is inside.
 async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Result<Bytes, ApiError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
     while let Some(timeout) = deadline.checked_duration_since(Instant::now()) {
-        match channel.send(timeout, |_| envelope.clone()).await {
+        match channel.send(timeout, |_version| envelope.clone()).await {
             Ok(response) => match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => return Ok(response.response_data.unwrap_or_default()),
+                // The next attempt goes to the controller that is active by then.
                 ErrorCode::NotController => {}
                 ErrorCode::UnsupportedVersion => return Err(ErrorCode::UnsupportedVersion.into()),
                 code => {

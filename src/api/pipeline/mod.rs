@@ -7,7 +7,7 @@
 //! throttling      charges it to its client's quotas
 //! request_log     writes a line for it
 //! dispatch        decodes it, calls the handler and encodes the response
-//! forwarding      sends it to the active controller instead, if its row says so
+//! forwarding      sends it to the active controller instead, if the router table says so
 //! ```
 //!
 //! Handlers ask `authorization` what the client may do, and `repeats` about names that a request repeats.

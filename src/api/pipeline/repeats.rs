@@ -8,10 +8,12 @@ use crate::api::ApiError;
 use crate::protocol::messages::GroupId;
 use crate::protocol::{ErrorCode, StrBytes};
 
+/// Repeats are measured in *entries*, such as a member or a config. This is the rough size of one.
 pub(in crate::api) const ENTRY_BYTES: usize = 200;
-/// One response may repeat this many entries, of about [`ENTRY_BYTES`] each.
+/// One response may repeat this many entries.
 const REPEATED_ENTRIES_MAX: usize = 100_000;
 
+/// How many more entries a response may repeat.
 #[derive(Debug)]
 pub(in crate::api) struct Repeats {
     left: usize,
@@ -39,38 +41,54 @@ impl Repeats {
     }
 }
 
-/// Returns the topics that a request names more than once. The controller refuses these whatever the client
-/// may do, and Kafka reports that rather than a missing permission.
-pub(in crate::api) fn duplicates<T: Hash + Eq>(topics: impl Iterator<Item = T>) -> HashSet<T> {
-    let mut seen = HashSet::new();
-    topics.filter_map(|topic| seen.replace(topic)).collect()
+/// Returns the names, such as those of topics, that a request has more than once.
+pub(in crate::api) fn duplicates<T: Hash + Eq>(names: impl Iterator<Item = T>) -> HashSet<T> {
+    let (mut seen, mut duplicates) = (HashSet::new(), HashSet::new());
+    for name in names {
+        if let Some(earlier) = seen.replace(name) {
+            duplicates.insert(earlier);
+        }
+    }
+    duplicates
 }
 
 /// Returns the group ids without duplicates.
 pub(in crate::api) fn each_once(group_ids: &[GroupId]) -> Vec<GroupId> {
     let mut seen = HashSet::with_capacity(group_ids.len());
-    let first = |group_id: &&GroupId| seen.insert((*group_id).clone());
-    group_ids.iter().filter(first).cloned().collect()
+    let mut distinct = Vec::new();
+    for group_id in group_ids {
+        let is_first = seen.insert(group_id);
+        if is_first {
+            distinct.push(group_id.clone());
+        }
+    }
+    distinct
 }
 
-/// Takes one description of each group, and returns one for each time that the request has `named` it, in
-/// that order. `entries` measures a description in units of `ENTRY_BYTES`.
+/// Takes one description of each group, and returns one for each id in `named`: the ids `a, b, a` give the
+/// descriptions of `a, b, a`. Fails if the repeats are too large. `entries` gives the size of a description.
 pub(in crate::api) fn as_named<T: Clone>(
     described: Vec<T>,
     named: impl Iterator<Item = StrBytes>,
     group_id: impl Fn(&T) -> &GroupId,
     entries: impl Fn(&T) -> usize,
 ) -> Result<Vec<T>, ApiError> {
-    let by_id: HashMap<&StrBytes, &T> = described.iter().map(|one| (&group_id(one).0, one)).collect();
+    let mut by_id: HashMap<&StrBytes, &T> = HashMap::with_capacity(described.len());
+    for description in &described {
+        by_id.insert(&group_id(description).0, description);
+    }
     let mut repeats = Repeats::new();
     let mut seen = HashSet::with_capacity(by_id.len());
     let mut all = Vec::new();
     for name in named {
-        let Some(one) = by_id.get(&name) else { continue };
-        if !seen.insert(name) {
-            repeats.add(entries(one))?;
+        let Some(&description) = by_id.get(&name) else {
+            continue;
+        };
+        let is_repeat = !seen.insert(name);
+        if is_repeat {
+            repeats.add(entries(description))?;
         }
-        all.push((*one).clone());
+        all.push(description.clone());
     }
     Ok(all)
 }

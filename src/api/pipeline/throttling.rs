@@ -1,5 +1,8 @@
 //! Charges each request to its client's quotas, puts the throttle time into the response, and orders the
-//! connection to be muted for as long (KIP-219). Only fetches and mutations are charged by their handlers.
+//! connection to be muted for as long (KIP-219).
+//!
+//! The time of a request and the bytes of a produce are charged here, after the handler. The bytes of a fetch
+//! and the mutations of partitions are charged while the handler runs, and noted in `context.charges`.
 
 use std::future::poll_fn;
 use std::sync::atomic::Ordering;
@@ -15,7 +18,7 @@ use crate::protocol::{ApiKey, ErrorCode, layout};
 use crate::quota::{QuotaType, Throttle};
 use crate::replica::log_dirs::disk_gate::take_long_work_time;
 
-/// Runs the handler of `row`. `request_bytes` includes the header.
+/// Runs the handler of `row`, the API's entry in the router table. `request_bytes` includes the header.
 pub(in crate::api) async fn handle(
     row: &ApiRow,
     context: &RequestContext,
@@ -34,7 +37,7 @@ pub(in crate::api) async fn handle(
         false => (begin().await, Duration::ZERO),
     };
     let throttle = charge(context, answer.as_ref().ok(), time, request_bytes);
-    answer.map(|answer| throttled(context, answer, throttle))
+    Ok(apply_throttle(context, answer?, throttle))
 }
 
 /// Adds up the time in which the handler runs, and leaves out the time in which it waits. Work on large
@@ -42,10 +45,11 @@ pub(in crate::api) async fn handle(
 async fn timed<'a>(begin: impl FnOnce() -> Handling<'a>) -> (Result<Answer, RequestError>, Duration) {
     // Some handlers read the body before they return their future.
     let began = Instant::now();
-    let (mut handling, mut time) = (begin(), began.elapsed());
+    let mut handling = begin();
+    let mut time = began.elapsed();
     poll_fn(|task| {
-        // This thread's sum of long work is reset, so that only that of this poll is added.
-        take_long_work_time();
+        // The long work is summed up for each thread. What the sum holds now belongs to other requests.
+        let _of_other_requests = take_long_work_time();
         let began = Instant::now();
         let polled = handling.as_mut().poll(task);
         time += began.elapsed() + take_long_work_time();
@@ -63,27 +67,30 @@ fn charge(
     request_bytes: usize,
 ) -> Throttle {
     let (quotas, client) = (&context.broker.quotas, context.quota_client());
-    let mut throttle = Throttle::NONE;
-    if is_exempt(context) || matches!(answer, Some(Answer::Nothing)) {
+    let gets_no_response = matches!(answer, Some(Answer::Nothing));
+    let by_time = if is_exempt(context) || gets_no_response {
         quotas.record_exempt_time(time);
+        Throttle::NONE
     } else {
-        throttle = quotas.record_request_time(client, time);
-    }
+        quotas.record_request_time(client, time)
+    };
     if context.api_key == ApiKey::Produce {
-        throttle.at_least(quotas.record_produce(client, request_bytes), QuotaType::Produce)
+        let by_bytes_ms = quotas.record_produce(client, request_bytes);
+        by_time.at_least(by_bytes_ms, QuotaType::Produce)
     } else if let Some(decided) = context.charges.fetch.get() {
-        // The response is built already, so the time of this fetch delays the next request.
+        // `throttle_fetch` has decided before the response was built. The time that was recorded above can
+        // therefore throttle only the client's next request.
         *decided
     } else if let Some(mutations) = context.charges.mutations.get() {
-        throttle.at_least(mutations.throttle_time_ms(), QuotaType::ControllerMutation)
+        by_time.at_least(mutations.throttle_time_ms(), QuotaType::ControllerMutation)
     } else if let Some(Answer::Ready(frame)) = answer
         && context.api_key.is_forwardable()
     {
         // The controller has charged a forwarded request too, and its throttle time must not be lost.
         let by_controller = throttle_time_ms(frame, context.api_key, context.api_version);
-        throttle.at_least(by_controller.unwrap_or(0), QuotaType::Request)
+        by_time.at_least(by_controller.unwrap_or(0), QuotaType::Request)
     } else {
-        throttle
+        by_time
     }
 }
 
@@ -110,7 +117,8 @@ fn is_exempt(context: &RequestContext) -> bool {
     is_between_nodes && error != Some(&ErrorCode::ClusterAuthorizationFailed)
 }
 
-fn throttled(context: &RequestContext, answer: Answer, throttle: Throttle) -> Answer {
+/// Mutes the connection, and writes the throttle time into the response.
+fn apply_throttle(context: &RequestContext, answer: Answer, throttle: Throttle) -> Answer {
     if throttle.time_ms == 0 {
         return answer;
     }
@@ -128,55 +136,75 @@ fn throttled(context: &RequestContext, answer: Answer, throttle: Throttle) -> An
     }
 }
 
-/// Returns the index of the part that holds the throttle time, that part, and the position within it.
-///
-/// The field is found in the encoded response, because fetches and forwarded requests have no other form.
-fn find_throttle_time(frame: &ResponseFrame, key: ApiKey, version: i16) -> Option<(usize, &Bytes, usize)> {
-    // The size and the correlation id are followed by one byte of tagged fields in a flexible header.
+/// Where the throttle time stands in an encoded response.
+struct ThrottleTimeField<'a> {
+    /// The index of `part` in the frame.
+    part_index: usize,
+    part: &'a Bytes,
+    /// The position of the field's first byte in `part`.
+    position: usize,
+}
+
+/// The field is looked for in the encoded response, because the responses to fetches and to forwarded
+/// requests never exist as structs.
+fn find_throttle_time(frame: &ResponseFrame, key: ApiKey, version: i16) -> Option<ThrottleTimeField<'_>> {
+    // The size and the correlation id take 8 bytes. A flexible header adds one for its empty tagged fields.
     let header_bytes = 8 + usize::from(key.response_header_version(version) >= 1);
-    // The header is either a part of its own, or shares the first part with the body.
-    let (index, body_start) = match frame.parts.first()?.len() == header_bytes {
+    let is_header_a_part_of_its_own = frame.parts.first()?.len() == header_bytes;
+    let (part_index, body_start) = match is_header_a_part_of_its_own {
         true => (1, 0),
         false => (0, header_bytes),
     };
-    let ResponsePart::Bytes(bytes) = frame.parts.get(index)? else {
+    let ResponsePart::Bytes(part) = frame.parts.get(part_index)? else {
         return None;
     };
-    let position =
-        layout::response(key.code())?.position_of("ThrottleTimeMs", version, bytes.get(body_start..)?)?;
-    Some((index, bytes, body_start + position))
+    let body = part.get(body_start..)?;
+    let position_in_body = layout::response(key.code())?.position_of("ThrottleTimeMs", version, body)?;
+    Some(ThrottleTimeField {
+        part_index,
+        part,
+        position: body_start + position_in_body,
+    })
 }
 
 fn throttle_time_ms(frame: &ResponseFrame, key: ApiKey, version: i16) -> Option<i32> {
-    let (_, bytes, position) = find_throttle_time(frame, key, version)?;
-    Some(i32::from_be_bytes(*bytes[position..].first_chunk()?))
+    let field = find_throttle_time(frame, key, version)?;
+    Some(i32::from_be_bytes(*field.part[field.position..].first_chunk()?))
 }
 
 fn with_throttle_time(mut frame: ResponseFrame, key: ApiKey, version: i16, time_ms: i32) -> ResponseFrame {
-    if let Some((index, bytes, position)) = find_throttle_time(&frame, key, version) {
-        let mut copy = BytesMut::from(&bytes[..]);
-        copy[position..position + 4].copy_from_slice(&time_ms.to_be_bytes());
-        frame.parts[index] = ResponsePart::Bytes(copy.freeze());
+    if let Some(ThrottleTimeField {
+        part_index,
+        part,
+        position,
+    }) = find_throttle_time(&frame, key, version)
+    {
+        let mut copy = BytesMut::from(&part[..]);
+        copy[position..position + size_of::<i32>()].copy_from_slice(&time_ms.to_be_bytes());
+        frame.parts[part_index] = ResponsePart::Bytes(copy.freeze());
     }
     frame
 }
 
 impl RequestContext {
-    /// Charges a fetch before its session is updated. If this returns true, the response must be empty.
+    /// Charges a fetch before its session is updated. `response` encodes the body that would be sent. If this
+    /// returns true, the fetch is throttled and must get an empty response instead.
     pub(in crate::api) fn throttle_fetch(&self, response: impl FnOnce() -> Vec<ResponsePart>) -> bool {
         let quotas = &self.broker.quotas;
         if quotas.is_empty() || is_exempt(self) {
             return false;
         }
         let client = self.quota_client();
-        // Kafka counts the size prefix, but not the header.
-        let size = |_| 4 + response().iter().map(ResponsePart::len).sum::<usize>();
         // The response is encoded and measured only if the client has a fetch quota.
-        let bytes = quotas.fetch_bytes_max(client).map_or(0, size);
-        self.charges
+        let mut bytes = 0;
+        if quotas.fetch_bytes_max(client).is_some() {
+            // Kafka counts the size prefix, but not the header.
+            bytes = size_of::<i32>() + response().iter().map(ResponsePart::len).sum::<usize>();
+        }
+        let throttle = self
+            .charges
             .fetch
-            .get_or_init(|| quotas.record_fetch(client, bytes))
-            .time_ms
-            > 0
+            .get_or_init(|| quotas.record_fetch(client, bytes));
+        throttle.time_ms > 0
     }
 }

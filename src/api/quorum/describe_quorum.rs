@@ -31,6 +31,7 @@ pub async fn handle(
     };
     let is_leader = description.is_some();
     let mut response = response(version, description);
+    // kavka's own tools ask in a tagged field for a report on the controller's troubles.
     if is_leader && NodeReport::is_asked_in(&request.unknown_tagged_fields) {
         let report = troubles::controller_report(context).await;
         report.add_to(&mut response.unknown_tagged_fields);
@@ -72,6 +73,7 @@ fn partition_error(version: i16, index: i32, error: ErrorCode) -> PartitionData 
     partition
 }
 
+/// `description` is `None` if this node does not lead the quorum.
 fn response(version: i16, description: Option<QuorumDescription>) -> DescribeQuorumResponse {
     let mut response = DescribeQuorumResponse::default();
     let partition = if let Some(description) = description {

@@ -19,20 +19,18 @@ pub async fn handle(
 ) -> Result<Reply<FetchSnapshotResponse>, ApiError> {
     context.authorize_cluster(AclOperation::ClusterAction)?;
     let raft = &context.broker.raft;
-    let topic = request.topics.first().ok_or(ErrorCode::InvalidRequest)?;
-    let index = topic
-        .partitions
-        .first()
-        .ok_or(ErrorCode::InvalidRequest)?
-        .partition;
+    let first_topic = request.topics.first().ok_or(ErrorCode::InvalidRequest)?;
+    let first_partition = first_topic.partitions.first().ok_or(ErrorCode::InvalidRequest)?;
     let Some(fetch) = snapshot_fetch(&request) else {
+        // The error is reported for the first partition of the request.
         let partition = PartitionSnapshot::default()
-            .with_index(index)
+            .with_index(first_partition.partition)
             .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
+        let leader = raft.current_leader();
         return Ok(Reply::Value(response(
             context,
-            &topic.name,
-            &raft.current_leader(),
+            &first_topic.name,
+            &leader,
             partition,
         )));
     };

@@ -64,6 +64,7 @@ fn metadata_fetch(request: &FetchRequest) -> Option<MetadataFetch> {
 
 fn replica_key(request: &FetchRequest, partition: &FetchPartition) -> ReplicaKey {
     let id = match request.replica_id.0 {
+        // From version 15 on the old field is not sent, and so has its default.
         -1 => request.replica_state.replica_id.0,
         id => id,
     };

@@ -25,6 +25,7 @@ macro_rules! metadata_partition {
     };
 }
 
+/// Converts the listeners of a request into raft's endpoints.
 macro_rules! endpoints {
     ($listeners:expr) => {
         $listeners
@@ -34,20 +35,23 @@ macro_rules! endpoints {
     };
 }
 
-/// The response's field NodeEndpoints, which is filled from `$first_version` on.
+/// The response's field NodeEndpoints, which holds the leader's address from `$first_version` on. `$module`
+/// is the module of the response's generated types.
 macro_rules! node_endpoints {
     ($module:ident, $context:ident, $leader:expr, $first_version:expr) => {
-        $crate::api::quorum::quorum_messages::leader_address($context, $leader)
-            .filter(|_| $context.api_version >= $first_version)
-            .map(|(id, host, port)| {
+        match $crate::api::quorum::quorum_messages::leader_address($context, $leader) {
+            Some((id, host, port)) if $context.api_version >= $first_version => {
                 let node = $module::NodeEndpoint::default().with_node_id(id);
                 vec![node.with_host(host).with_port(port)]
-            })
-            .unwrap_or_default()
+            }
+            _ => Vec::new(),
+        }
     };
 }
 
-/// Turns raft's answer into a response to Vote, BeginQuorumEpoch or EndQuorumEpoch.
+/// Turns raft's answer into a response to Vote, BeginQuorumEpoch or EndQuorumEpoch. `$response` is that
+/// response's type, and `$module` the module of its parts. If the answer names no leader, the macro returns
+/// from the calling function, with the answer's error.
 macro_rules! election_response {
     ($response:ident, $module:ident, $context:ident, $answer:ident) => {{
         let (error, leader) = $answer.error_and_leader().ok_or($answer.error())?;
@@ -58,6 +62,7 @@ macro_rules! election_response {
         let topic = $module::TopicData::default()
             .with_topic_name($crate::raft::metadata_topic_name())
             .with_partitions(vec![partition]);
+        // All three responses have the endpoints from version 1 on.
         let nodes = $crate::api::quorum::quorum_messages::node_endpoints!($module, $context, leader, 1);
         $response::default()
             .with_topics(vec![topic])
@@ -67,7 +72,8 @@ macro_rules! election_response {
 
 pub(in crate::api) use {election_response, endpoints, metadata_partition, node_endpoints};
 
-/// Where the leader has the listener on which the request arrived.
+/// Returns the leader's id, and its host and port for the listener on which the request arrived. The type of
+/// the port differs between responses.
 pub(super) fn leader_address<Port: From<u16>>(
     context: &RequestContext,
     leader: &CurrentLeader,
@@ -77,18 +83,20 @@ pub(super) fn leader_address<Port: From<u16>>(
     Some((leader.leader_id?.into(), host, endpoint.port.into()))
 }
 
+/// The voter that a request is meant for. Old versions name none, and then the id is negative.
 pub(super) fn voter_key(id: BrokerId, directory_id: Uuid) -> VoterKey {
     (id.0 >= 0).then(|| ReplicaKey::new(id.0, directory_id))
 }
 
 /// Runs AddRaftVoter or RemoveRaftVoter.
 pub(super) async fn change_voters(context: &RequestContext, request: RaftRequest) -> Result<(), ApiError> {
-    let given = request.cluster_id().unwrap_or_default().to_owned();
+    let given_cluster_id = request.cluster_id().unwrap_or_default().to_owned();
     match context.broker.raft.handle(request).await {
         RaftResponse::VoterChange(result) => result,
         RaftResponse::Failed(code @ ErrorCode::InconsistentClusterId) => {
             let own = &context.broker.cluster_id;
-            let message = format!("The given id \"{given}\" doesn't match the cluster id \"{own}\"");
+            let message =
+                format!("The given id \"{given_cluster_id}\" doesn't match the cluster id \"{own}\"");
             Err(ApiError::new(code, message))
         }
         other => Err(other.error().into()),

@@ -25,9 +25,10 @@ pub async fn handle(
     };
     let raft = &context.broker.raft;
     let answer = raft.handle(RaftRequest::UpdateVoter(update)).await;
-    let leader = answer
-        .error_and_leader()
-        .map_or_else(|| raft.current_leader(), |(_, leader)| leader.clone());
+    let leader = match answer.error_and_leader() {
+        Some((_, leader)) => leader.clone(),
+        None => raft.current_leader(),
+    };
     let mut response = UpdateRaftVoterResponse::default().with_error_code(answer.error().code());
     response.current_leader.leader_id = leader.leader_id_or_sentinel().into();
     response.current_leader.leader_epoch = leader.epoch;

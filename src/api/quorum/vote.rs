@@ -23,6 +23,7 @@ pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Re
         pre_vote: partition.pre_vote,
     });
     let answer = context.broker.raft.handle(vote).await;
+    // The macro builds a response with one topic and one partition, or returns from here with an error.
     let mut response = election_response!(VoteResponse, vote_response, context, answer);
     if let RaftResponse::Vote { vote_granted, .. } = answer {
         response.topics[0].partitions[0].vote_granted = vote_granted;

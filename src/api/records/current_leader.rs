@@ -32,7 +32,8 @@ impl CurrentLeaders {
         }
     }
 
-    /// The leader's id and epoch, or -1 if unknown. The endpoint of a live leader is collected.
+    /// Returns the leader's id and epoch, or -1 for both if the partition is unknown. It also keeps the
+    /// endpoint of a live leader for `into_endpoints`.
     pub fn of(&mut self, partition: &TopicIdPartition) -> (i32, i32) {
         let (topic, index) = (
             &partition.topic_partition.topic,

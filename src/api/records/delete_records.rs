@@ -28,27 +28,11 @@ pub async fn handle(
 ) -> Result<Reply<DeleteRecordsResponse>, ApiError> {
     let timeout_ms = request.timeout_ms.max(0) as u64;
     let image = context.broker.metadata.image();
-    // If a partition is named twice, the last offset counts and it is answered once, as in Kafka.
-    let mut wanted: IndexMap<TopicPartition, i64> = IndexMap::new();
-    for topic in &request.topics {
-        let name: Arc<str> = Arc::from(&**topic.name);
-        for partition in &topic.partitions {
-            let topic = name.clone();
-            let partition_index = partition.partition_index;
-            wanted.insert(
-                TopicPartition {
-                    topic,
-                    partition: partition_index,
-                },
-                partition.offset,
-            );
-        }
-    }
     let is_known = |partition: &TopicPartition| {
         let topic = image.topics.by_name(&partition.topic);
         topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition))
     };
-    let mut wanted = Vec::from_iter(wanted);
+    let mut wanted = wanted_offsets(&request);
     let denied = context.take_unauthorized(
         AclOperation::Delete,
         ResourceType::Topic,
@@ -61,7 +45,7 @@ pub async fn handle(
     let mut answers = ResultsByTopic::default();
     if !known.is_empty() {
         let replicas = context.broker.replica_manager.clone();
-        // This rewrites the leader epoch checkpoints, so it must not run on a worker.
+        // This rewrites the leader epoch checkpoints, so it must not block an async worker thread.
         let deleted = threads::spawn_blocking(move || replicas.delete_records(known)).await;
         let deleted =
             deleted.map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))?;
@@ -82,6 +66,21 @@ pub async fn handle(
         answers.add(&partition, INVALID_LOW_WATERMARK, error);
     }
     Ok(Reply::Value(answers.into_response()))
+}
+
+/// If a partition is named twice, the last offset counts and it is answered once, as in Kafka.
+fn wanted_offsets(request: &DeleteRecordsRequest) -> Vec<(TopicPartition, i64)> {
+    let mut wanted: IndexMap<TopicPartition, i64> = IndexMap::new();
+    for topic in &request.topics {
+        let name: Arc<str> = Arc::from(&**topic.name);
+        for partition in &topic.partitions {
+            wanted.insert(
+                TopicPartition::new(name.clone(), partition.partition_index),
+                partition.offset,
+            );
+        }
+    }
+    Vec::from_iter(wanted)
 }
 
 /// The results by topic, in the order in which they were added.

@@ -7,6 +7,7 @@ use crate::api::pipeline::repeats::Repeats;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::controller::topic_admin::topic_name;
 use crate::log::{ProducerStateSummary, TopicPartition};
+use crate::metadata::MetadataImage;
 use crate::protocol::messages::describe_producers_request::TopicRequest;
 use crate::protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -24,24 +25,16 @@ pub async fn handle(
     let mut repeats = Repeats::new();
     let mut seen: HashSet<(&str, i32)> = HashSet::new();
     for topic in &request.topics {
-        let refusal = match topic_name::validate(&topic.name) {
-            Err(message) => Some(ApiError::new(ErrorCode::InvalidTopicException, message)),
-            Ok(()) if !context.is_authorized(AclOperation::Read, ResourceType::Topic, &topic.name) => {
-                Some(ErrorCode::TopicAuthorizationFailed.into())
-            }
-            Ok(()) if image.topics.by_name(&topic.name).is_none() => {
-                Some(ErrorCode::UnknownTopicOrPartition.into())
-            }
-            Ok(()) => None,
-        };
+        let checked = check_topic(context, &image, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition in &topic.partition_indexes {
-            let described = match &refusal {
-                Some(error) => refused(*partition, error),
-                None => describe(context, &topic.name, *partition).await,
+            let described = match &checked {
+                Err(error) => refused(*partition, error),
+                Ok(()) => describe(context, &topic.name, *partition).await,
             };
             // A request that names the same partitions too often fails, because its response would be huge.
-            if !seen.insert((&topic.name, *partition)) {
+            let is_repeat = !seen.insert((&topic.name, *partition));
+            if is_repeat {
                 repeats.add(described.active_producers.len())?;
             }
             partitions.push(described);
@@ -54,7 +47,18 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// A follower may answer, too.
+fn check_topic(context: &RequestContext, image: &MetadataImage, name: &str) -> Result<(), ApiError> {
+    topic_name::validate(name).map_err(|message| ApiError::new(ErrorCode::InvalidTopicException, message))?;
+    if !context.is_authorized(AclOperation::Read, ResourceType::Topic, name) {
+        return Err(ErrorCode::TopicAuthorizationFailed.into());
+    }
+    if image.topics.by_name(name).is_none() {
+        return Err(ErrorCode::UnknownTopicOrPartition.into());
+    }
+    Ok(())
+}
+
+/// This broker need not lead the partition: a follower answers too.
 async fn describe(context: &RequestContext, topic: &str, index: i32) -> PartitionResponse {
     let topic_partition = TopicPartition::new(topic, index);
     let mut response = PartitionResponse::default();

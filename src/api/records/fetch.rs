@@ -6,7 +6,7 @@
 //! | 5 | log start offset |
 //! | 7 | incremental sessions (KIP-227) |
 //! | 9 | current leader epoch (KIP-320) |
-//! | 10 | ZStandard (KIP-110): 4.x looks at no batch, and sends an older client what there is |
+//! | 10 | ZStandard (KIP-110); as in Kafka 4.x, older clients are sent such batches too |
 //! | 11 | rack, preferred read replica (KIP-392) |
 //! | 12 | compact forms, last fetched epoch and diverging epoch (KIP-595) |
 //! | 13 | topic ids (KIP-516) |
@@ -14,7 +14,11 @@
 //! | 16 | current leader's end point (KIP-951) |
 //! | 17, 18 | a follower's directory id and high watermark: for KRaft voters only |
 //!
-//! On the controller listener it reads the metadata log: `metadata_fetch`.
+//! A fetch has three steps: `open` finds its session and authorizes its partitions, `OpenFetch::read` waits
+//! for records, and `respond` applies the quotas and encodes the response. There are two entries to these
+//! steps. The router tries the faster `answer_by_hand` first, and calls `handle` if that declines.
+//!
+//! On the controller listener a fetch reads the metadata log instead: `metadata_fetch`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,7 +34,7 @@ use crate::api::pipeline::dispatch;
 use crate::api::quorum::metadata_fetch;
 use crate::api::reply::ResponseHead;
 use crate::api::row::Handling;
-use crate::api::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use crate::api::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
 use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_request::FetchRequest;
@@ -45,6 +49,7 @@ use crate::replica::{
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const READ_COMMITTED: i8 = 1;
+const FIRST_VERSION_WITH_CURRENT_LEADER: i16 = 16;
 
 pub async fn handle(
     context: &RequestContext,
@@ -52,60 +57,60 @@ pub async fn handle(
 ) -> Result<Reply<FetchResponse>, ApiError> {
     let version = context.api_version;
     if context.scope() == ListenerScope::Controller {
-        mark_sender(
-            context,
-            request.replica_id.0.max(request.replica_state.replica_id.0),
-        );
+        // The version decides which of the two fields holds the replica id. The other is -1.
+        let replica_id = request.replica_id.0.max(request.replica_state.replica_id.0);
+        mark_sender(context, replica_id);
         return metadata_fetch::handle(context, request).await;
     }
     let fields = FetchFields::of(version, &request, &context.broker.metadata.load().topics);
+    // The request is freed before the fetch waits for records.
     drop(request);
     let params = params(context, &fields);
-    let mut fetch = open(context, fields, &params)?;
-    if let Ok(fetch) = &mut fetch {
+    let mut opened = open(context, fields, &params)?;
+    if let Ok(fetch) = &mut opened {
         fetch.read().await;
     }
-    Ok(Reply::Encoded(respond(context, &params, &mut fetch, |body| {
-        body.encode(version)
-    })))
+    let parts = respond(context, &params, &mut opened, |response| response.encode(version));
+    Ok(Reply::Encoded(parts))
 }
 
-/// Like `handle`, for the usual request, which needs no generated type. It gives any other body back.
+/// Like `handle`, but reads the body with a hand-written parser instead of decoding a `FetchRequest`. If that
+/// parser does not cover the request, the body comes back as `Err`, and the router passes it to `handle`.
 pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
+    if context.scope() != ListenerScope::Broker {
+        return Err(body);
+    }
     let topics = &context.broker.metadata.load().topics;
-    let read_fields = || FetchFields::read(context.api_version, &body, topics);
-    let Some(fields) = (context.scope() == ListenerScope::Broker)
-        .then(read_fields)
-        .flatten()
-    else {
+    let Some(fields) = FetchFields::read(context.api_version, &body, topics) else {
         return Err(body);
     };
     Ok(Box::pin(async move {
         let params = params(context, &fields);
-        let opened = context
+        let authorized = context
             .check_authorizer_is_ready()
             .and_then(|()| open(context, fields, &params));
-        let mut fetch = match opened {
-            Ok(fetch) => fetch,
+        let mut opened = match authorized {
+            Ok(opened) => opened,
             Err(error) => return dispatch::fail::<FetchRequest, FetchResponse>(context, body, error),
         };
         drop(body);
-        if let Ok(fetch) = &mut fetch {
+        if let Ok(fetch) = &mut opened {
             fetch.read().await;
         }
         let head = ResponseHead::of(context);
-        Ok(Answer::Ready(respond(context, &params, &mut fetch, |body| {
-            body.encode_frame(&head)
-        })?))
+        let frame = respond(context, &params, &mut opened, |response| {
+            response.encode_frame(&head)
+        })?;
+        Ok(Answer::Ready(frame))
     }))
 }
 
-/// For fuzzers.
+/// Runs only the parser of `answer_by_hand`, for fuzzers.
 pub(in crate::api) fn read_by_hand(version: i16, body: &Bytes) {
     FetchFields::read(version, body, &Default::default());
 }
 
-/// The request metrics and the quotas look at this mark of the connection.
+/// Notes on the connection whether a follower is fetching, for the request metrics and the quotas.
 fn mark_sender(context: &RequestContext, replica_id: i32) {
     context
         .connection
@@ -113,7 +118,8 @@ fn mark_sender(context: &RequestContext, replica_id: i32) {
         .store(replica_id >= 0, Ordering::Relaxed);
 }
 
-/// An error of the session is no `ApiError`, because its response lists no partitions and may be throttled.
+/// An open fetch, or the error of its session. That error is kept apart from an `ApiError` of the whole
+/// request, because it goes through `respond`: its response lists no partitions, and may be throttled.
 type Opened<'a> = Result<OpenFetch<'a>, SessionError>;
 
 /// Finds the fetch session, and sets the partitions aside that the sender may not or cannot read.
@@ -138,18 +144,9 @@ fn open<'a>(
     };
     let mut opened = OpenFetch::open(&context.broker.replica_manager, request, params, sender);
     if let Ok(fetch) = &mut opened {
-        let access = FetchAccess::of(context, image, params);
-        // The partitions of a topic mostly follow each other, and then they share one decision.
-        let mut decided: Option<(Option<Arc<str>>, bool)> = None;
-        fetch.refuse(|partition| {
-            decided.take_if(|(topic, _)| *topic != partition.topic);
-            let decide = || (partition.topic.clone(), access.allows(partition.topic.as_deref()));
-            match decided.get_or_insert_with(decide).1 {
-                true => check_exists(partition, image),
-                false => Err(ReplicaError::TopicAuthorizationFailed),
-            }
-        });
-        // Kafka checks the level only when there is something to read. The session has advanced by then.
+        refuse_unreadable(fetch, FetchAccess::of(context, image, params), image);
+        // As in Kafka, the isolation level is checked only if there is something to read, and only after the
+        // session has advanced.
         if fetch.has_partitions() && !is_isolation_level(fields.isolation_level) {
             return Err(ErrorCode::UnknownServerError.into());
         }
@@ -157,56 +154,96 @@ fn open<'a>(
     Ok(opened)
 }
 
-/// Finishes the fetch, and returns what `encode` makes of its response.
+struct TopicDecision {
+    /// `None` stands for an unknown topic id.
+    topic: Option<Arc<str>>,
+    is_allowed: bool,
+}
+
+/// Refuses the partitions that are denied or do not exist.
+fn refuse_unreadable(fetch: &mut OpenFetch<'_>, access: FetchAccess<'_>, image: &MetadataImage) {
+    // The partitions of a topic mostly follow each other, so the decision on the last topic is reused.
+    let mut last_decision: Option<TopicDecision> = None;
+    fetch.refuse(|partition| {
+        let is_allowed = match &last_decision {
+            Some(last) if last.topic == partition.topic => last.is_allowed,
+            _ => {
+                let is_allowed = access.allows(partition.topic.as_deref());
+                let topic = partition.topic.clone();
+                last_decision = Some(TopicDecision { topic, is_allowed });
+                is_allowed
+            }
+        };
+        if !is_allowed {
+            return Err(ReplicaError::TopicAuthorizationFailed);
+        }
+        check_exists(partition, image)
+    });
+}
+
+/// Charges the quotas, finishes the fetch, and returns what `encode` makes of its response.
 fn respond<T>(
     context: &RequestContext,
     params: &FetchParams,
     opened: &mut Opened<'_>,
     encode: impl FnOnce(&FetchAnswerBody<'_>) -> T,
 ) -> T {
-    // The response is encoded as it would be, only so that its size can be charged to the quota.
-    let is_throttled = context.throttle_fetch(|| {
-        let (session_id, answers) = match opened {
-            Ok(fetch) => (fetch.session_id(), fetch.preview()),
-            Err(_) => (INVALID_SESSION_ID, Vec::new()),
-        };
-        with_body(context, session_id, false, answers.iter(), |it| {
-            it.encode(context.api_version)
-        })
-    });
-    let (error, session_id) = match opened {
+    let is_throttled = context.throttle_fetch(|| encode_preview(context, opened));
+    let fetch = match opened {
+        Ok(fetch) => fetch,
         // Kafka reports the error of the session only once the client is within its quotas.
-        Err(_) if is_throttled => (ErrorCode::None, INVALID_SESSION_ID),
-        Err(error) => (session_error(*error), INVALID_SESSION_ID),
-        // Only now is the session updated, because a throttled response is empty and must not count as sent.
-        Ok(fetch) => match fetch.finish(is_throttled, context.broker.clock.now_ms()) {
-            Err(error) => (session_error(error), fetch.session_id()),
-            Ok(()) => {
-                let is_from_follower = params.is_from_follower();
-                return with_body(
-                    context,
-                    fetch.session_id(),
-                    is_from_follower,
-                    fetch.answers(),
-                    encode,
-                );
-            }
-        },
+        Err(_) if is_throttled => return encode(&without_partitions(ErrorCode::None, INVALID_SESSION_ID)),
+        Err(error) => return encode(&without_partitions(session_error(*error), INVALID_SESSION_ID)),
     };
-    encode(&FetchAnswerBody {
+    // Only now is the session updated, because a throttled response is empty and must not count as sent.
+    let finished = fetch.finish(is_throttled, context.broker.clock.now_ms());
+    if let Err(error) = finished {
+        return encode(&without_partitions(session_error(error), fetch.session_id()));
+    }
+    with_body(
+        context,
+        fetch.session_id(),
+        params.is_from_follower(),
+        fetch.answers(),
+        encode,
+    )
+}
+
+/// Encodes the response as it would be without a throttle, only so that its size can be charged to the quota.
+fn encode_preview(context: &RequestContext, opened: &Opened<'_>) -> Vec<ResponsePart> {
+    let (session_id, answers) = match opened {
+        Ok(fetch) => (fetch.session_id(), fetch.preview()),
+        Err(_) => (INVALID_SESSION_ID, Vec::new()),
+    };
+    // A follower is exempt from client quotas, so its response is never previewed.
+    let is_from_follower = false;
+    with_body(
+        context,
+        session_id,
+        is_from_follower,
+        answers.iter(),
+        |response| response.encode(context.api_version),
+    )
+}
+
+fn without_partitions<'a>(error: ErrorCode, session_id: i32) -> FetchAnswerBody<'a> {
+    FetchAnswerBody {
         error,
         session_id,
         partitions: &[],
         node_endpoints: &[],
-    })
+    }
 }
 
 fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
     let replica_id = fields.replica_id;
-    // A negative id is a consumer's. A response larger than its quota allows would be throttled for ever.
-    let quota_bytes = match replica_id {
-        ..0 => context.broker.quotas.fetch_bytes_max(context.quota_client()),
-        _ => None,
+    // A follower sends its broker id, a consumer -1, and Kafka's debugging consumer -2.
+    let is_consumer = replica_id < 0;
+    let is_debugging_consumer = replica_id < FetchParams::ORDINARY_CONSUMER_ID;
+    // The quota limits the size of a response, because a larger one would be throttled for ever.
+    let quota_bytes = match is_consumer {
+        true => context.broker.quotas.fetch_bytes_max(context.quota_client()),
+        false => None,
     };
     let max_bytes = fields
         .max_bytes
@@ -226,9 +263,9 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
         max_bytes: max_bytes as usize,
         isolation,
         // From version 11 on a consumer can read from a follower. The debugging consumer always can.
-        allow_follower: context.api_version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
+        allow_follower: context.api_version >= 11 || is_debugging_consumer,
         // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
-        may_be_withheld: replica_id < 0 && !context.broker.quotas.is_empty(),
+        may_be_withheld: is_consumer && !context.broker.quotas.is_empty(),
         rack: fields.rack.clone(),
     }
 }
@@ -249,7 +286,8 @@ enum FetchAccess<'a> {
 }
 
 impl<'a> FetchAccess<'a> {
-    /// The session notes that its partitions were authorized under `image`, so newer ACLs must not decide.
+    /// The ACLs of `image` decide, even if newer ones have arrived meanwhile. The session has noted that
+    /// image, and will compare later ACLs with it to see whether they have changed.
     fn of(context: &'a RequestContext, image: &'a MetadataImage, params: &FetchParams) -> Self {
         if !params.is_from_follower() {
             Self::Consumer(context, image)
@@ -265,7 +303,7 @@ impl<'a> FetchAccess<'a> {
         }
     }
 
-    /// `None` stands for a topic id that is unknown.
+    /// `None` stands for an unknown topic id. A consumer passes with it, and `check_exists` then refuses it.
     fn allows(self, topic: Option<&str>) -> bool {
         match self {
             Self::Consumer(context, image) => topic.is_none_or(|topic| {
@@ -291,7 +329,7 @@ fn check_exists(partition: &SessionPartition, image: &MetadataImage) -> Result<(
 
 fn error_code(data: &FetchPartitionData, version: i16, is_from_follower: bool) -> ErrorCode {
     match data.error.as_ref().map_or(ErrorCode::None, replica_error) {
-        // A fetch meets this only at an offset that is in remote storage alone.
+        // A fetch gets OFFSET_NOT_AVAILABLE only for an offset that is in remote storage and no longer local.
         ErrorCode::OffsetNotAvailable if is_from_follower => ErrorCode::OffsetMovedToTieredStorage,
         ErrorCode::OffsetNotAvailable => ErrorCode::ReplicaNotAvailable,
         // Old clients treat an error code that they do not know as fatal.
@@ -300,7 +338,8 @@ fn error_code(data: &FetchPartitionData, version: i16, is_from_follower: bool) -
     }
 }
 
-/// Shows `encode` the response that holds these answers.
+/// Builds the response that holds `answers`, and passes it to `encode`. The response cannot be returned,
+/// because it borrows from locals.
 fn with_body<'a, T>(
     context: &RequestContext,
     session_id: i32,
@@ -309,6 +348,7 @@ fn with_body<'a, T>(
     encode: impl FnOnce(&FetchAnswerBody<'_>) -> T,
 ) -> T {
     let version = context.api_version;
+    // This collects the endpoints of the leaders that are looked up. Most responses need none.
     let mut leaders: Option<CurrentLeaders> = None;
     let mut partitions = SmallVec::<[_; 4]>::with_capacity(answers.size_hint().0);
     for answer in answers {
@@ -323,13 +363,10 @@ fn with_body<'a, T>(
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
         );
         let current_leader = match topic {
-            Some(topic) if moved && version >= 16 => {
+            Some(topic) if moved && version >= FIRST_VERSION_WITH_CURRENT_LEADER => {
                 let id = TopicIdPartition::new(*topic_id, topic.clone(), *partition);
-                Some(
-                    leaders
-                        .get_or_insert_with(|| CurrentLeaders::new(context))
-                        .of(&id),
-                )
+                let leaders = leaders.get_or_insert_with(|| CurrentLeaders::new(context));
+                Some(leaders.of(&id))
             }
             _ => None,
         };
@@ -343,8 +380,10 @@ fn with_body<'a, T>(
         });
     }
     // A follower gets the endpoints from the metadata.
-    let leaders = leaders.filter(|_| !is_from_follower);
-    let node_endpoints = leaders.map(CurrentLeaders::into_endpoints).unwrap_or_default();
+    let node_endpoints = match leaders {
+        Some(leaders) if !is_from_follower => leaders.into_endpoints(),
+        _ => Vec::new(),
+    };
     encode(&FetchAnswerBody {
         error: ErrorCode::None,
         session_id,

@@ -1,5 +1,9 @@
-//! What the Fetch handler needs of a request: read by hand from the usual bytes, or else taken from the
-//! generated type. A test compares the two for every version.
+//! The fields that the Fetch handler needs of a request, and two ways to get them.
+//!
+//! `FetchFields::read` is a fast, hand-written parser for the requests that clients usually send. Any other
+//! request is decoded into the generated `FetchRequest`, and `FetchFields::of` copies the fields from that. A
+//! test compares the two for every version. In each step of the hand-written parser, `None` means that it
+//! gives up and leaves the request to the generated decoder.
 
 use std::sync::Arc;
 
@@ -18,6 +22,9 @@ pub(super) const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
 pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_REPLICA_STATE: i16 = 15;
 const REPLICA_STATE_TAG: usize = 1;
+// The tagged fields of a partition.
+const REPLICA_DIRECTORY_ID_TAG: usize = 0;
+const HIGH_WATERMARK_TAG: usize = 1;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct FetchFields {
@@ -28,7 +35,7 @@ pub(super) struct FetchFields {
     pub max_bytes: i32,
     pub isolation_level: i8,
     pub session: FetchMetadata,
-    /// It holds no partition twice. Within a session, most requests name one partition or two.
+    /// No partition is listed twice. Within a session, most requests name one partition or two.
     pub requested: SmallVec<[(SessionPartition, FetchPartition); 2]>,
     pub forgotten: Vec<SessionPartition>,
     pub rack: Option<Arc<str>>,
@@ -55,7 +62,8 @@ impl<'a> NamedTopic<'a> {
         }
     }
 
-    /// Returns what makes the partitions of this topic. An unknown id gets no name.
+    /// Looks the topic up once, and returns a function from a partition index to that partition of the topic.
+    /// The partitions of an unknown topic id have no topic name.
     fn partitions(self, topics: &TopicsImage) -> impl Fn(i32) -> SessionPartition + use<> {
         let (topic_id, topic) = match self {
             Self::Id(id) => (id, topics.name_of(id)),
@@ -95,10 +103,11 @@ impl FetchFields {
             rack: rack(&request.rack_id),
         };
         if version >= FIRST_VERSION_WITH_SESSIONS {
-            (fields.session.session_id, fields.session.epoch) = (request.session_id, request.session_epoch);
+            fields.session.session_id = request.session_id;
+            fields.session.epoch = request.session_epoch;
         }
         for topic in &request.topics {
-            let partition = NamedTopic::of(version, &topic.topic, topic.topic_id).partitions(topics);
+            let partition_at = NamedTopic::of(version, &topic.topic, topic.topic_id).partitions(topics);
             fields.requested.extend(topic.partitions.iter().map(|asked| {
                 let request = FetchPartition {
                     fetch_offset: asked.fetch_offset,
@@ -107,24 +116,26 @@ impl FetchFields {
                     current_leader_epoch: known_epoch(asked.current_leader_epoch),
                     last_fetched_epoch: known_epoch(asked.last_fetched_epoch),
                 };
-                (partition(asked.partition), request)
+                (partition_at(asked.partition), request)
             }));
         }
         for topic in &request.forgotten_topics_data {
-            let partition = NamedTopic::of(version, &topic.topic, topic.topic_id).partitions(topics);
+            let partition_at = NamedTopic::of(version, &topic.topic, topic.topic_id).partitions(topics);
             fields
                 .forgotten
-                .extend(topic.partitions.iter().copied().map(partition));
+                .extend(topic.partitions.iter().copied().map(partition_at));
         }
         fields.remove_repeats();
         fields
     }
 
-    /// Returns `None` for a body that is malformed or unusual.
+    /// Reads the fields in their order on the wire. Returns `None` for a body that is malformed or unusual,
+    /// such as one with an unknown tagged field.
     pub(super) fn read(version: i16, body: &[u8], topics: &TopicsImage) -> Option<Self> {
         let reader = &mut MessageReader::new(body, ApiKey::Fetch.is_flexible(version));
         let has_replica_state = version >= FIRST_VERSION_WITH_REPLICA_STATE;
         let mut fields = Self {
+            // The replica state comes last, as a tagged field. Without it, the sender is a consumer (-1).
             replica_id: if has_replica_state { -1 } else { reader.i32()? },
             replica_epoch: -1,
             max_wait_ms: reader.i32()?,
@@ -138,42 +149,75 @@ impl FetchFields {
         };
         let has_session = version >= FIRST_VERSION_WITH_SESSIONS;
         if has_session {
-            (fields.session.session_id, fields.session.epoch) = (reader.i32()?, reader.i32()?);
+            fields.session.session_id = reader.i32()?;
+            fields.session.epoch = reader.i32()?;
         }
-        for _ in 0..reader.count()? {
-            let partition = NamedTopic::read(version, reader)?.partitions(topics);
-            for _ in 0..reader.count()? {
-                let (index, request) = (reader.i32()?, read_partition(version, reader)?);
-                fields.requested.push((partition(index), request));
-            }
-            reader.no_tags()?;
-        }
-        for _ in 0..if has_session { reader.count()? } else { 0 } {
-            let partition = NamedTopic::read(version, reader)?.partitions(topics);
-            for _ in 0..reader.count()? {
-                fields.forgotten.push(partition(reader.i32()?));
-            }
-            reader.no_tags()?;
+        fields.read_requested(version, reader, topics)?;
+        if has_session {
+            fields.read_forgotten(version, reader, topics)?;
         }
         if version >= 11 {
             fields.rack = rack(reader.string()?);
         }
+        // The replica state is the only tagged field of the request that this parser knows.
         reader.tags(|tag, state| {
-            (tag == REPLICA_STATE_TAG && has_replica_state).then_some(())?;
-            (fields.replica_id, fields.replica_epoch) = (state.i32()?, state.i64()?);
+            if tag != REPLICA_STATE_TAG || !has_replica_state {
+                return None;
+            }
+            fields.replica_id = state.i32()?;
+            fields.replica_epoch = state.i64()?;
             state.no_tags()
         })?;
         fields.remove_repeats();
         Some(fields)
     }
 
+    fn read_requested(
+        &mut self,
+        version: i16,
+        reader: &mut MessageReader<'_>,
+        topics: &TopicsImage,
+    ) -> Option<()> {
+        for _ in 0..reader.count()? {
+            let partition_at = NamedTopic::read(version, reader)?.partitions(topics);
+            for _ in 0..reader.count()? {
+                let index = reader.i32()?;
+                let request = read_partition(version, reader)?;
+                self.requested.push((partition_at(index), request));
+            }
+            reader.no_tags()?;
+        }
+        Some(())
+    }
+
+    fn read_forgotten(
+        &mut self,
+        version: i16,
+        reader: &mut MessageReader<'_>,
+        topics: &TopicsImage,
+    ) -> Option<()> {
+        for _ in 0..reader.count()? {
+            let partition_at = NamedTopic::read(version, reader)?.partitions(topics);
+            for _ in 0..reader.count()? {
+                self.forgotten.push(partition_at(reader.i32()?));
+            }
+            reader.no_tags()?;
+        }
+        Some(())
+    }
+
     /// If a partition is named twice, the last entry counts, in the place of the first.
     fn remove_repeats(&mut self) {
-        // Comparing a few partitions each with each is quicker than hashing them.
+        // The map below removes the repeats. A few partitions are first compared each with each, because that
+        // is quicker than hashing them, and usually shows that the map is not needed.
         const FEW: usize = 16;
         let all = &self.requested[..];
-        let is_repeated = |index: usize| all[..index].iter().any(|(other, _)| *other == all[index].0);
-        if all.len() > FEW || (1..all.len()).any(is_repeated) {
+        let repeats_an_earlier_one = |index: usize| {
+            let (partition, _) = &all[index];
+            all[..index].iter().any(|(earlier, _)| earlier == partition)
+        };
+        let may_have_repeats = all.len() > FEW || (1..all.len()).any(repeats_an_earlier_one);
+        if may_have_repeats {
             let distinct = IndexMap::<_, _>::from_iter(self.requested.drain(..));
             self.requested.extend(distinct);
         }
@@ -189,10 +233,10 @@ fn read_partition(version: i16, reader: &mut MessageReader<'_>) -> Option<FetchP
         log_start_offset: if version >= 5 { reader.i64()? } else { -1 },
         max_bytes: reader.i32()?,
     };
-    // These are a follower's directory id and high watermark, which only KRaft uses.
+    // Only KRaft uses these two fields, so their values are skipped.
     reader.tags(|tag, value| match (tag, version) {
-        (0, 17..) => value.uuid().map(drop),
-        (1, 18..) => value.i64().map(drop),
+        (REPLICA_DIRECTORY_ID_TAG, 17..) => value.uuid().map(drop),
+        (HIGH_WATERMARK_TAG, 18..) => value.i64().map(drop),
         _ => None,
     })?;
     Some(request)

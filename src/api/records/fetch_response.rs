@@ -1,5 +1,5 @@
-//! Encodes a Fetch response (key 1, versions 4-18) by hand. The generated encoder copies the records, and
-//! ours stay in their files.
+//! Encodes a Fetch response (key 1, versions 4-18) by hand. The generated encoder would copy the records into
+//! its buffer. This one leaves them in their segment files, from which they are sent.
 //!
 //! The response is a sequence of header bytes and file ranges. All header bytes share one buffer, so the
 //! number of allocations does not grow with the partitions. A test compares every version with the generated
@@ -20,6 +20,8 @@ use crate::replica::FetchPartitionData;
 const DIVERGING_EPOCH_TAG: usize = 0;
 const CURRENT_LEADER_TAG: usize = 1;
 const NODE_ENDPOINTS_TAG: usize = 0;
+/// The default id and epoch of a partition's current leader.
+const UNKNOWN_LEADER: (i32, i32) = (-1, -1);
 
 /// One partition of the response.
 #[derive(Debug, Clone)]
@@ -65,7 +67,11 @@ impl FetchAnswerBody<'_> {
         let mut encoder = FetchEncoder::new(head.api_version, self.partitions.len());
         head.begin(&mut encoder.out);
         encoder.body(self);
-        let file_bytes = self.partitions.iter().map(|it| it.data.records_size()).sum();
+        let file_bytes = self
+            .partitions
+            .iter()
+            .map(|partition| partition.data.records_size())
+            .sum();
         head.set_size(&mut encoder.out.bytes, file_bytes)?;
         let parts = encoder.into_parts();
         Ok(ResponseFrame { parts })
@@ -81,9 +87,11 @@ struct FetchEncoder<'a> {
 
 impl<'a> FetchEncoder<'a> {
     fn new(version: i16, partitions: usize) -> Self {
+        let estimated_bytes = 64 + partitions * 96;
+        let is_flexible = version >= 12;
         Self {
             version,
-            out: MessageWriter::new(64 + partitions * 96, version >= 12),
+            out: MessageWriter::new(estimated_bytes, is_flexible),
             records: SmallVec::new(),
         }
     }
@@ -145,7 +153,8 @@ impl<'a> FetchEncoder<'a> {
         }
     }
 
-    /// Kafka sends empty records, never null.
+    /// Writes only the length of the records, and notes where `into_parts` must insert them. As in Kafka, a
+    /// partition without records has the length 0, never null.
     fn records(&mut self, data: &'a FetchPartitionData) {
         self.out.length(data.records_size());
         if data.records.iter().any(|slice| slice.length > 0) {
@@ -159,7 +168,7 @@ impl<'a> FetchEncoder<'a> {
         }
         let diverging_epoch = answer.data.diverging_epoch;
         // A tagged field that holds its defaults is not sent.
-        let current_leader = answer.current_leader.filter(|leader| *leader != (-1, -1));
+        let current_leader = answer.current_leader.filter(|leader| *leader != UNKNOWN_LEADER);
         let tags = usize::from(diverging_epoch.is_some()) + usize::from(current_leader.is_some());
         self.out.unsigned_varint(tags);
         // Each tag is followed by the size of its struct: two numbers, and one byte for its own empty tags.
@@ -184,10 +193,10 @@ impl<'a> FetchEncoder<'a> {
             return;
         }
         if self.version < 16 || node_endpoints.is_empty() {
-            return self.out.unsigned_varint(0);
+            return self.out.no_tags();
         }
         // The field's size comes first, so it is encoded separately.
-        let mut endpoints = MessageWriter::new(0, true);
+        let mut endpoints = MessageWriter::new(0, self.out.is_flexible);
         endpoints.length(node_endpoints.len());
         for endpoint in node_endpoints {
             endpoints.bytes.put_i32(endpoint.node_id);
@@ -205,16 +214,19 @@ impl<'a> FetchEncoder<'a> {
         self.out.bytes.put_slice(&endpoints.bytes);
     }
 
+    /// Cuts the buffer wherever records belong, and puts their file ranges between the pieces.
     fn into_parts(self) -> Vec<ResponsePart> {
-        let (mut left, mut taken) = (self.out.finish(), 0);
+        let mut rest = self.out.finish();
+        // The position in the whole buffer at which `rest` begins.
+        let mut rest_start = 0;
         let mut parts = Vec::with_capacity(2 * self.records.len() + 1);
         for (position, slices) in self.records {
-            parts.push(ResponsePart::Bytes(left.split_to(position - taken)));
+            parts.push(ResponsePart::Bytes(rest.split_to(position - rest_start)));
             parts.extend(slices.iter().cloned().map(ResponsePart::File));
-            taken = position;
+            rest_start = position;
         }
-        if !left.is_empty() {
-            parts.push(ResponsePart::Bytes(left));
+        if !rest.is_empty() {
+            parts.push(ResponsePart::Bytes(rest));
         }
         parts
     }

@@ -27,9 +27,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::TopicName;
-use crate::protocol::messages::list_offsets_request::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use crate::protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
@@ -40,6 +38,8 @@ use crate::replica::{FetchIsolation, OffsetSpec};
 use crate::security::acl::{AclOperation, ResourceType};
 
 const SEARCHES_AT_ONCE_MAX: usize = 16;
+const FIRST_VERSION_WITH_LEADER_EPOCHS: i16 = 4;
+const FIRST_VERSION_WITH_NOT_AVAILABLE: i16 = 5;
 const CONSUMER_REPLICA_ID: i32 = -1;
 const DEBUGGING_REPLICA_ID: i32 = -2;
 const READ_COMMITTED: i8 = 1;
@@ -53,10 +53,10 @@ pub async fn handle(
     }
     let duplicates = duplicate_partitions(&request);
     // A partition that is named twice gets one INVALID_REQUEST, whether its topic is named once or twice.
-    let mut answered = HashSet::new();
+    let mut answered_duplicates = HashSet::new();
     let mut listed: IndexMap<TopicName, Vec<ListOffsetsPartitionResponse>> = IndexMap::new();
-    // Searches that may wait for remote storage run first, side by side. The loop answers the others one by
-    // one, and puts all into the order of the request.
+    // Searches that may wait for remote storage run first, side by side. The loop answers the other
+    // partitions one by one, and puts all answers into the order of the request.
     let mut searched = Box::pin(search_side_by_side(context, &request, &duplicates)).await;
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&**topic.name);
@@ -75,30 +75,37 @@ pub async fn handle(
                 topic: name.clone(),
                 partition: partition.partition_index,
             };
-            if let Some(answer) = searched.remove(&topic_partition) {
+            if duplicates.contains(&topic_partition) {
+                let is_first = answered_duplicates.insert(topic_partition);
+                if is_first {
+                    answers.push(without_offset(partition, ErrorCode::InvalidRequest));
+                }
+            } else if let Some(answer) = searched.remove(&topic_partition) {
                 answers.push(answer);
-            } else if !duplicates.contains(&topic_partition) {
+            } else {
                 answers.push(list_offset(context, &request, &topic_partition, partition).await);
-            } else if answered.insert(topic_partition) {
-                answers.push(without_offset(partition, ErrorCode::InvalidRequest));
             }
         }
     }
-    let mut response = ListOffsetsResponse::default();
-    // A topic without partitions is left out.
-    for (name, partitions) in listed
-        .into_iter()
-        .filter(|(_, partitions)| !partitions.is_empty())
-    {
-        let mut topic = ListOffsetsTopicResponse::default();
-        topic.name = name;
-        topic.partitions = partitions;
-        response.topics.push(topic);
-    }
-    Ok(Reply::Value(response))
+    Ok(Reply::Value(response(listed)))
 }
 
-/// Answers the searches by time of a broker with tiered storage, each of which may wait for the store.
+/// A topic without partitions is left out.
+fn response(listed: IndexMap<TopicName, Vec<ListOffsetsPartitionResponse>>) -> ListOffsetsResponse {
+    let mut response = ListOffsetsResponse::default();
+    for (name, partitions) in listed {
+        if !partitions.is_empty() {
+            let mut topic = ListOffsetsTopicResponse::default();
+            topic.name = name;
+            topic.partitions = partitions;
+            response.topics.push(topic);
+        }
+    }
+    response
+}
+
+/// On a broker with tiered storage, answers the searches by time, each of which may wait for remote storage.
+/// Denied topics and duplicate partitions are skipped: `handle` gives them their errors.
 async fn search_side_by_side(
     context: &RequestContext,
     request: &ListOffsetsRequest,
@@ -108,27 +115,24 @@ async fn search_side_by_side(
     if !context.broker.replica_manager.has_tiering() {
         return answers;
     }
-    // Versions before 10 have no timeout, and neither has a request whose timeout is not positive.
-    let timeout_ms = u32::try_from(request.timeout_ms)
-        .ok()
-        .filter(|ms| *ms > 0)
-        .unwrap_or(u32::MAX);
-    let deadline = Instant::now() + Duration::from_millis(timeout_ms.into());
+    let deadline = Instant::now() + search_timeout(request);
     for topic in &request.topics {
-        let is_search = |it: &&ListOffsetsPartition| it.timestamp >= 0 || it.timestamp == MAX_TIMESTAMP;
-        let mut searches = topic.partitions.iter().filter(is_search).peekable();
-        if searches.peek().is_none()
-            || !context.is_authorized(AclOperation::Describe, ResourceType::Topic, &topic.name)
-        {
+        let has_searches = topic.partitions.iter().any(is_search_by_time);
+        if !has_searches || !context.is_authorized(AclOperation::Describe, ResourceType::Topic, &topic.name) {
             continue;
         }
-        for partition in Vec::from_iter(searches) {
+        for partition in &topic.partitions {
+            if !is_search_by_time(partition) {
+                continue;
+            }
             let name = TopicPartition::new(topic.name.as_str(), partition.partition_index);
             if duplicates.contains(&name) {
                 continue;
             }
             if running.len() == SEARCHES_AT_ONCE_MAX {
-                answers.extend(running.next().await);
+                // One search must end before the next starts.
+                let finished = running.next().await;
+                answers.extend(finished);
             }
             running.push(async move {
                 let answer = timeout_at(deadline, list_offset(context, request, &name, partition)).await;
@@ -145,31 +149,37 @@ async fn search_side_by_side(
     answers
 }
 
+fn is_search_by_time(partition: &ListOffsetsPartition) -> bool {
+    partition.timestamp >= 0 || partition.timestamp == MAX_TIMESTAMP
+}
+
+/// Versions before 10 have no timeout, and neither has a request whose timeout is not positive.
+fn search_timeout(request: &ListOffsetsRequest) -> Duration {
+    const UNLIMITED: Duration = Duration::from_millis(u32::MAX as u64);
+    match request.timeout_ms {
+        ..=0 => UNLIMITED,
+        timeout_ms => Duration::from_millis(timeout_ms as u64),
+    }
+}
+
 fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<TopicPartition> {
-    let mut seen = HashSet::new();
-    let of_topic = |topic: &ListOffsetsTopic| {
+    let (mut seen, mut duplicates) = (HashSet::new(), HashSet::new());
+    for topic in &request.topics {
         let name: Arc<str> = Arc::from(&**topic.name);
-        let partitions: Vec<_> = topic
-            .partitions
-            .iter()
-            .map(|partition| partition.partition_index)
-            .collect();
-        partitions.into_iter().map(move |partition| TopicPartition {
-            topic: name.clone(),
-            partition,
-        })
-    };
-    request
-        .topics
-        .iter()
-        .flat_map(of_topic)
-        .filter(|partition| !seen.insert(partition.clone()))
-        .collect()
+        for partition in &topic.partitions {
+            let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
+            let is_repeat = !seen.insert(topic_partition.clone());
+            if is_repeat {
+                duplicates.insert(topic_partition);
+            }
+        }
+    }
+    duplicates
 }
 
 /// Returns `None` for a special timestamp that this version does not have.
 fn offset_spec(timestamp: i64, version: i16) -> Option<OffsetSpec> {
-    let (spec, since) = match timestamp {
+    let (spec, first_version) = match timestamp {
         0.. => (OffsetSpec::Timestamp(timestamp), 0),
         LATEST => (OffsetSpec::Latest, 1),
         EARLIEST => (OffsetSpec::Earliest, 1),
@@ -179,7 +189,7 @@ fn offset_spec(timestamp: i64, version: i16) -> Option<OffsetSpec> {
         EARLIEST_PENDING_UPLOAD => (OffsetSpec::EarliestPendingUpload, 11),
         _ => return None,
     };
-    (version >= since).then_some(spec)
+    (version >= first_version).then_some(spec)
 }
 
 async fn list_offset(
@@ -194,6 +204,7 @@ async fn list_offset(
     let isolation = match (request.replica_id.0, request.isolation_level) {
         (CONSUMER_REPLICA_ID, READ_COMMITTED) => Some(FetchIsolation::TxnCommitted),
         (CONSUMER_REPLICA_ID, _) => Some(FetchIsolation::HighWatermark),
+        // Followers and the debugging consumer see the log up to its end.
         _ => None,
     };
     // -1 means that the request names no epoch. Any other negative one counts as old (FENCED_LEADER_EPOCH).
@@ -212,14 +223,14 @@ async fn list_offset(
             let mut answer = without_offset(partition, ErrorCode::None);
             answer.timestamp = found.timestamp;
             answer.offset = found.offset;
-            if context.api_version >= 4 {
+            if context.api_version >= FIRST_VERSION_WITH_LEADER_EPOCHS {
                 answer.leader_epoch = found.leader_epoch.unwrap_or(-1);
             }
             answer
         }
         Ok(None) => without_offset(partition, ErrorCode::None),
         Err(error) => match replica_error(&error) {
-            ErrorCode::OffsetNotAvailable if context.api_version < 5 => {
+            ErrorCode::OffsetNotAvailable if context.api_version < FIRST_VERSION_WITH_NOT_AVAILABLE => {
                 without_offset(partition, ErrorCode::LeaderNotAvailable)
             }
             code => without_offset(partition, code),
@@ -258,6 +269,7 @@ impl ErrorResponse<ListOffsetsRequest> for ListOffsetsResponse {
 #[cfg(test)]
 mod list_offsets_test {
     use super::*;
+    use crate::protocol::messages::list_offsets_request::ListOffsetsTopic;
 
     #[test]
     fn special_time_stamp_below_its_version_or_unknown_is_refused() {

@@ -44,7 +44,7 @@ pub async fn handle(
 
 fn end_offset(context: &RequestContext, topic: &str, partition: &OffsetForLeaderPartition) -> EpochEndOffset {
     let topic_partition = TopicPartition::new(topic, partition.partition);
-    // Any other negative epoch counts as an old one (FENCED_LEADER_EPOCH).
+    // -1 means that the request names no epoch. Any other negative one counts as old (FENCED_LEADER_EPOCH).
     let current_leader_epoch =
         (partition.current_leader_epoch != -1).then_some(partition.current_leader_epoch);
     let found = context.broker.replica_manager.last_offset_for_leader_epoch(

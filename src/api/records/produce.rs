@@ -16,8 +16,8 @@
 //! start while this one waits for replicas, within the limits of `network/pending.rs`. With acks=0 there is
 //! no response, so an error closes the connection to make the client refresh its metadata.
 //!
-//! The first transactional batch for a partition is appended once its transaction coordinator has said that
-//! it may (`produce_transaction`).
+//! A transaction's first batch for a partition is appended only after the transaction coordinator has
+//! allowed the write (`produce_transaction`).
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -45,6 +45,12 @@ use crate::security::acl::{AclOperation, ResourceType};
 
 /// `AdminUtils.ADMIN_CLIENT_ID`: the one client that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
+/// Where a batch has its attributes, whose lowest three bits are the id of its codec.
+const ATTRIBUTES_OFFSET: usize = 21;
+const CODEC_MASK: i16 = 0x07;
+/// The highest id of a codec.
+const ZSTD: i16 = 4;
+const FIRST_VERSION_WITH_ZSTD: i16 = 7;
 
 pub async fn handle(
     context: &RequestContext,
@@ -64,7 +70,9 @@ pub async fn handle(
     })))
 }
 
-/// Like `handle`, for the usual request, which needs no generated type. It gives any other body back.
+/// Like `handle`, but faster: it reads the body with a hand-written parser instead of decoding a
+/// `ProduceRequest`. The router tries this first. If the parser does not cover the request, the body comes
+/// back as `Err`, and the router passes it to `handle`.
 pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
     let Some(fields) = ProduceFields::read(context.api_version, &body) else {
         return Err(body);
@@ -87,19 +95,21 @@ pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> R
     }))
 }
 
-/// For fuzzers.
+/// Runs only the parser of `answer_by_hand`, for fuzzers.
 pub(in crate::api) fn read_by_hand(version: i16, body: &Bytes) {
     ProduceFields::read(version, body);
 }
 
-/// How the first stage ends. The last two are for acks=0, and mean what they do in `Reply`.
+/// How the first stage, the append, ends.
 #[expect(
     clippy::large_enum_variant,
     reason = "a box would cost the usual request an allocation"
 )]
 enum FirstStage {
     Owed(OwedResponse),
+    /// A request with acks=0 has succeeded, and gets no response.
     Nothing,
+    /// A request with acks=0 has failed.
     CloseConnection,
 }
 
@@ -119,14 +129,18 @@ impl OwedResponse {
 
     fn frame(self) -> Result<ResponseFrame, EncodeError> {
         let head = self.head;
-        let encoded = self.layout.encode_success(&head, self.appended.results());
-        encoded.unwrap_or_else(|| head.encode(&self.response()))
+        if let Some(encoded) = self.layout.encode_success(&head, self.appended.results()) {
+            return encoded;
+        }
+        // Some partition has an error, which only the generated encoder can write.
+        head.encode(&self.response())
     }
 }
 
+/// Runs the first stage: checks the request, has its transaction verified, and appends the batches.
 async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<FirstStage, ApiError> {
     let acks = fields.acks;
-    let refuse = |error| {
+    let fail_request = |error| {
         if acks == 0 {
             Ok(FirstStage::CloseConnection)
         } else {
@@ -135,19 +149,19 @@ async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<F
     };
     let may_use = |id: &str| context.is_authorized(AclOperation::Write, ResourceType::TransactionalId, id);
     if let Err(error) = check_transactional(&fields, may_use) {
-        return refuse(error);
+        return fail_request(error);
     }
     let (mut layout, mut batches) = split_request(context, &mut fields, &context.broker.metadata.load());
     // A guard proves to a partition's log that the coordinator has verified the transaction.
     let mut guards = VerificationGuards::new();
     if batches.iter().any(|(_, batch)| is_transactional(batch)) {
-        // The box keeps the state of the verification out of all other requests.
         let verifying = produce_transaction::verify(context, fields.transactional_id.take(), &batches);
-        let refusals;
-        (guards, refusals) = match Box::pin(verifying).await {
+        // Without the box, this future would enlarge that of every produce, transactional or not.
+        let (new_guards, refusals) = match Box::pin(verifying).await {
             Ok(verified) => verified,
-            Err(error) => return refuse(error),
+            Err(error) => return fail_request(error),
         };
+        guards = new_guards;
         layout.refuse(&mut batches, refusals);
     }
     let timeout_ms = fields.timeout_ms.max(0) as u64;
@@ -167,6 +181,7 @@ async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<F
     }))
 }
 
+/// Ends a request with acks=0. The first error of any partition closes the connection.
 fn end_without_response(
     context: &RequestContext,
     layout: &ResponseLayout,
@@ -197,61 +212,98 @@ fn split_request(
     fields: &mut ProduceFields,
     image: &MetadataImage,
 ) -> (ResponseLayout, SentBatches) {
-    let version = context.api_version;
-    // The usual request has one partition, so it need not fill the two collections that find repeated ones.
-    let is_single = matches!(&fields.topics[..], [topic] if topic.partitions.len() == 1);
-    let (mut layout, mut batches) = (ResponseLayout::default(), SentBatches::new());
-    let mut batch_indexes: HashMap<(Uuid, i32), usize> = HashMap::new();
-    let mut refused: HashSet<(StrBytes, Uuid, i32)> = HashSet::new();
+    let mut layout = ResponseLayout::default();
+    let mut collector = BatchCollector {
+        context,
+        has_one_partition: matches!(&fields.topics[..], [topic] if topic.partitions.len() == 1),
+        batches: SentBatches::new(),
+        batch_positions: HashMap::new(),
+        refused: HashSet::new(),
+    };
     for topic in &mut fields.topics {
-        // `error` is for the partitions that are not found below.
-        let (known, error) = match writable_topic(context, image, topic) {
-            Ok(known) => (Some(known), ErrorCode::UnknownTopicOrPartition),
-            Err(error) => (None, error),
-        };
+        let writable = writable_topic(context, image, topic);
         let mut answered = AnsweredTopic::new(std::mem::take(&mut topic.name), topic.topic_id);
         for (index, records) in topic.partitions.drain(..) {
-            let Some(known) = known.filter(|topic| topic.partitions.contains_key(&index)) else {
-                // This broker may be about to learn of the partition. The producer's next batch must then not
-                // overtake this refused one.
-                if error != ErrorCode::TopicAuthorizationFailed
-                    && let Some(records) = &records
-                {
-                    let id = TopicIdPartition::new(answered.topic_id, answered.name.as_str(), index);
-                    context.broker.replica_manager.remember_early_batch(&id, records);
+            match writable {
+                Ok(known) if known.partitions.contains_key(&index) => {
+                    collector.add(&mut answered, known, index, records);
                 }
-                // An unknown partition that is named twice is answered once.
-                if is_single || refused.insert((answered.name.clone(), answered.topic_id, index)) {
-                    answered
-                        .outcomes
-                        .push(PartitionOutcome::Refused(index, error, None));
-                }
-                continue;
-            };
-            match check_records(version, records) {
-                Ok(records) => {
-                    // If a partition is named twice, Kafka appends the last records and answers once.
-                    if !is_single {
-                        match batch_indexes.entry((known.id, index)) {
-                            Entry::Occupied(first) => {
-                                batches[*first.get()].1 = records;
-                                continue;
-                            }
-                            Entry::Vacant(entry) => entry.insert(batches.len()),
-                        };
-                    }
-                    answered.outcomes.push(PartitionOutcome::Appended(index));
-                    let name: Arc<str> = known.name.clone();
-                    batches.push((TopicIdPartition::new(known.id, name, index), records));
-                }
-                Err((error, message)) => answered
-                    .outcomes
-                    .push(PartitionOutcome::Refused(index, error, message)),
+                Ok(_) => collector.refuse(&mut answered, index, records, ErrorCode::UnknownTopicOrPartition),
+                Err(error) => collector.refuse(&mut answered, index, records, error),
             }
         }
         layout.push(answered);
     }
-    (layout, batches)
+    (layout, collector.batches)
+}
+
+/// Collects the batches to append, and notes the outcome of each partition in its topic of the response.
+struct BatchCollector<'a> {
+    context: &'a RequestContext,
+    /// The usual request has one partition. It cannot name that twice, so the two collections that find
+    /// repeated partitions stay empty and allocate nothing.
+    has_one_partition: bool,
+    batches: SentBatches,
+    /// The position in `batches` for each topic id and partition index.
+    batch_positions: HashMap<(Uuid, i32), usize>,
+    /// The topic name, topic id and index of each partition that `refuse` has answered.
+    refused: HashSet<(StrBytes, Uuid, i32)>,
+}
+
+impl BatchCollector<'_> {
+    /// Takes the records for a partition that exists and that the client may write to.
+    fn add(&mut self, answered: &mut AnsweredTopic, topic: &TopicImage, index: i32, records: Option<Bytes>) {
+        let records = match check_records(self.context.api_version, records) {
+            Ok(records) => records,
+            Err((error, message)) => {
+                answered
+                    .outcomes
+                    .push(PartitionOutcome::Refused(index, error, message));
+                return;
+            }
+        };
+        if !self.has_one_partition {
+            match self.batch_positions.entry((topic.id, index)) {
+                // If a partition is named twice, Kafka appends the last records and answers once.
+                Entry::Occupied(position) => {
+                    let (_, earlier_records) = &mut self.batches[*position.get()];
+                    *earlier_records = records;
+                    return;
+                }
+                Entry::Vacant(position) => {
+                    position.insert(self.batches.len());
+                }
+            }
+        }
+        answered.outcomes.push(PartitionOutcome::Appended(index));
+        let name: Arc<str> = topic.name.clone();
+        self.batches
+            .push((TopicIdPartition::new(topic.id, name, index), records));
+    }
+
+    /// Refuses a partition that is unknown or denied. If the request names it twice, it is answered once.
+    fn refuse(&mut self, answered: &mut AnsweredTopic, index: i32, records: Option<Bytes>, error: ErrorCode) {
+        // This broker may be about to learn of an unknown partition. It remembers the refused batch, so that
+        // the producer's next batch cannot overtake the refused one once the partition is known.
+        if error != ErrorCode::TopicAuthorizationFailed
+            && let Some(records) = &records
+        {
+            let id = TopicIdPartition::new(answered.topic_id, answered.name.as_str(), index);
+            self.context
+                .broker
+                .replica_manager
+                .remember_early_batch(&id, records);
+        }
+        let is_first = self.has_one_partition
+            || self
+                .refused
+                .insert((answered.name.clone(), answered.topic_id, index));
+        if is_first {
+            answered
+                .outcomes
+                .push(PartitionOutcome::Refused(index, error, None));
+        }
+    }
 }
 
 fn writable_topic<'a>(
@@ -289,13 +341,14 @@ impl MalformedBatch {
     }
 }
 
+/// The error code and the message for one partition.
+type Refusal = (ErrorCode, Option<String>);
+
 impl From<MalformedBatch> for Refusal {
     fn from(_: MalformedBatch) -> Self {
         (ErrorCode::CorruptMessage, None)
     }
 }
-
-type Refusal = (ErrorCode, Option<String>);
 
 /// `ProduceRequest.validateRecords`: there must be exactly one batch, with magic 2 and a codec that the
 /// version allows. An incomplete batch after it is trimmed, as in Kafka.
@@ -308,7 +361,8 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
     if magic != 2 {
         return Err(INVALID_RECORD);
     }
-    if version < 7 {
+    // Later versions allow every codec, so the codec is read here only to keep zstd from the older ones.
+    if version < FIRST_VERSION_WITH_ZSTD {
         match attributes(&records) & CODEC_MASK {
             ..ZSTD => {}
             ZSTD => return Err((ErrorCode::UnsupportedCompressionType, None)),
@@ -316,16 +370,13 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
             _ => return Err((ErrorCode::UnknownServerError, None)),
         }
     }
-    if first_batch(&records[size..])?.is_some() {
+    let has_second_batch = first_batch(&records[size..])?.is_some();
+    if has_second_batch {
         return Err(INVALID_RECORD);
     }
     records.truncate(size);
     Ok(records)
 }
-
-const CODEC_MASK: i16 = 0x07;
-const ZSTD: i16 = 4;
-const ATTRIBUTES_OFFSET: usize = 21;
 
 /// The size and magic of the first batch, or `None` if it is incomplete (`ByteBufferLogInputStream`).
 fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, MalformedBatch> {
@@ -350,7 +401,7 @@ fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, MalformedBatch> {
     Ok((size <= records.len()).then_some((size, *magic)))
 }
 
-/// `first_batch` has checked that the batch is long enough.
+/// Call this only after `first_batch` has accepted the batch, which is then long enough.
 fn attributes(batch: &[u8]) -> i16 {
     match batch.get(ATTRIBUTES_OFFSET..ATTRIBUTES_OFFSET + 2) {
         Some(&[high, low]) => i16::from_be_bytes([high, low]),
@@ -363,8 +414,9 @@ fn is_transactional(batch: &[u8]) -> bool {
     attributes(batch) & TRANSACTIONAL != 0
 }
 
-/// Transactional records need a transactional id that the client may use. Kafka checks this first, on the
-/// first batch of every partition, so one unreadable batch fails the whole request.
+/// Transactional records need a transactional id that the client may use. As in Kafka, this is checked before
+/// anything else, on the first batch of each partition. So a malformed batch that is met here fails the whole
+/// request, and not only its partition.
 fn check_transactional(fields: &ProduceFields, may_use: impl Fn(&str) -> bool) -> Result<(), ApiError> {
     let partitions = fields.topics.iter().flat_map(|topic| &topic.partitions);
     for records in partitions.filter_map(|(_, records)| records.as_ref()) {

@@ -1,5 +1,8 @@
-//! What the Produce handler needs of a request: read by hand from the usual bytes, or else taken from the
-//! generated type. A test compares the two for every version.
+//! The fields that the Produce handler needs of a request, and two ways to get them.
+//!
+//! `ProduceFields::read` is a fast, hand-written parser for the requests that clients usually send. Any other
+//! request is decoded into the generated `ProduceRequest` and converted. A test compares the two for every
+//! version.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -20,12 +23,12 @@ pub(super) struct ProduceFields {
     pub topics: SmallVec<[SentTopic; 1]>,
 }
 
-/// It has either a name or an id, and the other is empty.
+/// A request names a topic either by name or by id, and the other field is empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct SentTopic {
     pub name: StrBytes,
     pub topic_id: Uuid,
-    /// The index and the records of each.
+    /// The index and the records of each partition.
     pub partitions: SmallVec<[(i32, Option<Bytes>); 1]>,
 }
 
@@ -37,7 +40,7 @@ impl From<ProduceRequest> for ProduceFields {
             partitions: topic
                 .partition_data
                 .into_iter()
-                .map(|it| (it.index, it.records))
+                .map(|partition| (partition.index, partition.records))
                 .collect(),
         });
         Self {
@@ -50,12 +53,12 @@ impl From<ProduceRequest> for ProduceFields {
 }
 
 impl ProduceFields {
-    /// Returns `None` for a body that is malformed or unusual.
+    /// Returns `None` for a body that is malformed or unusual, such as one with a tagged field.
     pub(super) fn read(version: i16, body: &Bytes) -> Option<Self> {
         let reader = &mut MessageReader::new(body, ApiKey::Produce.is_flexible(version));
-        let shared = |text: &str| StrBytes::from_utf8(body.slice_ref(text.as_bytes())).ok();
+        let slice_of_body = |text: &str| StrBytes::from_utf8(body.slice_ref(text.as_bytes())).ok();
         let mut fields = Self {
-            transactional_id: reader.nullable_string()?.and_then(shared),
+            transactional_id: reader.nullable_string()?.and_then(slice_of_body),
             acks: reader.i16()?,
             timeout_ms: reader.i32()?,
             topics: SmallVec::new(),
@@ -64,7 +67,7 @@ impl ProduceFields {
             let mut topic = SentTopic::default();
             match version >= FIRST_VERSION_WITH_TOPIC_IDS {
                 true => topic.topic_id = reader.uuid()?,
-                false => topic.name = shared(reader.string()?)?,
+                false => topic.name = slice_of_body(reader.string()?)?,
             }
             for _ in 0..reader.count()? {
                 let (index, records) = (reader.i32()?, reader.nullable_bytes()?);

@@ -1,5 +1,7 @@
-//! Makes the response to a Produce. One without errors is encoded by hand, and a test compares that with the
-//! generated encoder for every version.
+//! Makes the response to a Produce from the layout of its request and the results of the append.
+//!
+//! `ResponseLayout::response` builds the generated `ProduceResponse`. For speed, `encode_success` writes the
+//! bytes of a response without errors by hand instead. A test compares the two for every version.
 
 use std::collections::HashMap;
 
@@ -23,10 +25,18 @@ use crate::protocol::{ApiKey, ErrorCode, StrBytes};
 use crate::replica::waiting::delayed_produce::SentBatches;
 use crate::replica::{AppendResult, TopicIdPartition};
 
+const FIRST_VERSION_WITH_LOG_START: i16 = 5;
+/// This version adds an error message and the errors of single records (KIP-467).
+const FIRST_VERSION_WITH_ERROR_DETAILS: i16 = 8;
+/// This version adds the current leader and its endpoint (KIP-951).
+const FIRST_VERSION_WITH_LEADER: i16 = 10;
+
 /// What becomes of one partition of the request.
 pub(super) enum PartitionOutcome {
+    /// The index, error code and message of a partition that was refused before the append.
     Refused(i32, ErrorCode, Option<String>),
-    /// Its result is the next one in the results of the append.
+    /// The index of a partition whose batch goes to the append, where it may still fail. The append returns
+    /// one result for each such partition, in the same order.
     Appended(i32),
 }
 
@@ -60,8 +70,8 @@ impl ResponseLayout {
         }
     }
 
-    /// Removes the refused partitions from `batches`, which has one item for each
-    /// `PartitionOutcome::Appended`, in the same order.
+    /// Turns the outcome of each partition in `refusals` into `Refused`, and removes its batch from
+    /// `batches`. That list has one batch for each `Appended` outcome, in the same order.
     pub(super) fn refuse(&mut self, batches: &mut SentBatches, refusals: Refusals) {
         if refusals.is_empty() {
             return;
@@ -73,13 +83,13 @@ impl ResponseLayout {
             .map(|(partition, error, message)| (partition, (*error, message)))
             .collect();
         let mut kept = SentBatches::with_capacity(batches.len());
-        for (outcome, entry) in appended.zip(std::mem::take(batches)) {
-            let partition = &entry.0.topic_partition;
+        for (outcome, (id, records)) in appended.zip(std::mem::take(batches)) {
+            let partition = &id.topic_partition;
             match refusals.get(partition) {
                 Some((error, message)) => {
                     *outcome = PartitionOutcome::Refused(partition.partition, *error, (*message).clone());
                 }
-                None => kept.push(entry),
+                None => kept.push((id, records)),
             }
         }
         *batches = kept;
@@ -102,7 +112,8 @@ impl ResponseLayout {
         results: &[(TopicIdPartition, AppendResult)],
     ) -> Option<Result<ResponseFrame, EncodeError>> {
         let (version, mut results) = (head.api_version, results.iter());
-        let mut out = MessageWriter::new(32 + results.len() * 64, ApiKey::Produce.is_flexible(version));
+        let estimated_bytes = 32 + results.len() * 64;
+        let mut out = MessageWriter::new(estimated_bytes, ApiKey::Produce.is_flexible(version));
         head.begin(&mut out);
         out.length(self.topics.len());
         for topic in &self.topics {
@@ -115,14 +126,18 @@ impl ResponseLayout {
                 let PartitionOutcome::Appended(index) = outcome else {
                     return None;
                 };
-                let (_, result) = results.next().filter(|(_, result)| result.error.is_none())?;
+                let (_, result) = results.next()?;
+                if result.error.is_some() {
+                    return None;
+                }
                 write_success(&mut out, version, *index, result);
             }
             out.no_tags();
         }
         out.bytes.put_i32(0); // throttle time
         out.no_tags();
-        let sized = head.set_size(&mut out.bytes, 0);
+        let file_bytes = 0;
+        let sized = head.set_size(&mut out.bytes, file_bytes);
         Some(sized.map(|()| ResponseFrame::from_bytes(out.finish())))
     }
 
@@ -139,7 +154,7 @@ impl ResponseLayout {
             topic.name = TopicName(answered.name);
             topic.topic_id = answered.topic_id;
             for outcome in answered.outcomes {
-                topic.partition_responses.push(match outcome {
+                let partition = match outcome {
                     PartitionOutcome::Refused(index, error, message) => {
                         refused(version, index, error, message.as_deref())
                     }
@@ -148,11 +163,12 @@ impl ResponseLayout {
                         // This cannot happen: the append returns one result for each entry.
                         None => refused(version, index, ErrorCode::UnknownServerError, None),
                     },
-                });
+                };
+                topic.partition_responses.push(partition);
             }
             response.responses.push(topic);
         }
-        if version >= 10 {
+        if version >= FIRST_VERSION_WITH_LEADER {
             response.node_endpoints = node_endpoints(leaders);
         }
         response
@@ -164,10 +180,10 @@ fn write_success(out: &mut MessageWriter, version: i16, index: i32, result: &App
     out.bytes.put_i16(ErrorCode::None.code());
     out.bytes.put_i64(result.base_offset);
     out.bytes.put_i64(result.log_append_time_ms);
-    if version >= 5 {
+    if version >= FIRST_VERSION_WITH_LOG_START {
         out.bytes.put_i64(result.log_start_offset);
     }
-    if version >= 8 {
+    if version >= FIRST_VERSION_WITH_ERROR_DETAILS {
         // There are no errors of single records, and no message.
         out.length(0);
         out.null_string();
@@ -182,7 +198,7 @@ fn refused(version: i16, index: i32, error: ErrorCode, message: Option<&str>) ->
     partition.base_offset = -1;
     partition.log_append_time_ms = -1;
     partition.log_start_offset = -1;
-    if version >= 8 {
+    if version >= FIRST_VERSION_WITH_ERROR_DETAILS {
         partition.error_message = message.map(|message| StrBytes::from_string(message.to_owned()));
     }
     partition
@@ -201,17 +217,18 @@ fn appended(
     partition.base_offset = result.base_offset;
     partition.log_append_time_ms = result.log_append_time_ms;
     partition.log_start_offset = result.log_start_offset;
-    if version >= 8 {
+    if version >= FIRST_VERSION_WITH_ERROR_DETAILS {
         partition.error_message = result.error_message.map(StrBytes::from_string);
-        let of_wire = |error: crate::replica::RefusedRecord| {
+        let to_response = |error: crate::replica::RefusedRecord| {
             let mut record = BatchIndexAndErrorMessage::default();
             record.batch_index = error.batch_index;
             record.batch_index_error_message = error.message.map(StrBytes::from_string);
             record
         };
-        partition.record_errors = result.record_errors.into_iter().map(of_wire).collect();
+        partition.record_errors = result.record_errors.into_iter().map(to_response).collect();
     }
-    if version >= 10 && error == ErrorCode::NotLeaderOrFollower {
+    if version >= FIRST_VERSION_WITH_LEADER && error == ErrorCode::NotLeaderOrFollower {
+        // The lookup also keeps the leader's endpoint, for `node_endpoints`.
         let (leader_id, leader_epoch) = leaders.of(id);
         partition.current_leader.leader_id = BrokerId(leader_id);
         partition.current_leader.leader_epoch = leader_epoch;
@@ -220,7 +237,7 @@ fn appended(
 }
 
 fn node_endpoints(leaders: CurrentLeaders) -> Vec<NodeEndpoint> {
-    let of_wire = |endpoint: super::current_leader::LeaderEndpoint| {
+    let to_response = |endpoint: super::current_leader::LeaderEndpoint| {
         let mut node = NodeEndpoint::default();
         node.node_id = BrokerId(endpoint.node_id);
         node.host = endpoint.host;
@@ -228,7 +245,7 @@ fn node_endpoints(leaders: CurrentLeaders) -> Vec<NodeEndpoint> {
         node.rack = endpoint.rack;
         node
     };
-    leaders.into_endpoints().into_iter().map(of_wire).collect()
+    leaders.into_endpoints().into_iter().map(to_response).collect()
 }
 
 impl ErrorResponse<ProduceRequest> for ProduceResponse {

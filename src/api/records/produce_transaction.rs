@@ -14,9 +14,9 @@ use crate::replica::{TopicIdPartition, VerificationGuards};
 /// The partitions that must not be appended to, each with its error code and message.
 pub(super) type Refusals = Vec<(TopicPartition, ErrorCode, Option<String>)>;
 
-/// Verifies all transactional batches of a request. They must come from one producer. Returns the guards, by
-/// which the append proves that the coordinator was asked after the producer's last marker, and the refused
-/// partitions.
+/// Verifies all transactional batches of a request, which must come from one producer. Returns the guards and
+/// the refused partitions. With a guard, the append proves to a partition's log that the coordinator was
+/// asked after the producer's last transaction marker.
 pub(in crate::api) async fn verify(
     context: &RequestContext,
     transactional_id: Option<StrBytes>,
@@ -24,6 +24,7 @@ pub(in crate::api) async fn verify(
 ) -> Result<(VerificationGuards, Refusals), ApiError> {
     let (producer, partitions) = transactional_batches(entries)?;
     let (Some(producer), Some(transactional_id)) = (producer, transactional_id) else {
+        // There is nothing to verify, so there are no guards and no refusals.
         return Ok(Default::default());
     };
     let transaction = Transaction {
@@ -43,8 +44,8 @@ pub(in crate::api) async fn verify(
 }
 
 /// Notes the batches that were refused because this broker does not lead yet, so that the producer's next
-/// batch cannot overtake them. Batches that the coordinator has refused need no such note, because `verify`
-/// has kept their sequence numbers.
+/// batch cannot overtake them. Batches that the coordinator has refused need no such note, because the
+/// `transaction_verifier` has kept their sequence numbers.
 fn remember_early_batches(
     context: &RequestContext,
     entries: &[(TopicIdPartition, Bytes)],
@@ -117,6 +118,8 @@ fn error_for_producer(error: ErrorCode, operation: SupportedOperation) -> (Error
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator => not_verified(error),
+        // With epoch bumps, the verifier has already retried this error until its deadline, and the producer
+        // gets it unchanged.
         ErrorCode::ConcurrentTransactions if !operation.supports_epoch_bump() => not_verified(error),
         error => (error, None),
     }

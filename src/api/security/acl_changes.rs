@@ -5,7 +5,8 @@ use crate::controller::state::{ControllerResult, ControllerState, Inputs};
 use crate::protocol::ErrorCode;
 use crate::security::acl::{AclOperation, codes};
 
-/// Kafka fails to parse a request with such a code, and so closes the connection.
+/// Each entry has the codes of a resource type, a pattern type, an operation and a permission type. Kafka
+/// fails to parse a request in which one of them is UNKNOWN, and so closes the connection.
 pub(super) fn has_unknown_code(mut entries: impl Iterator<Item = [i8; 4]>) -> bool {
     entries.any(|entry| entry.contains(&codes::UNKNOWN))
 }
@@ -28,6 +29,7 @@ where
             "No Authorizer is configured.",
         ));
     }
+    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let caller = context.for_controller(0).without_deadline();
     let response = context.controller()?.submit(&caller, decide).await?;
     context.broker.wait_until_published().await;

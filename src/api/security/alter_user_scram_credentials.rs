@@ -13,6 +13,7 @@ pub async fn handle(
     request: AlterUserScramCredentialsRequest,
 ) -> Result<Reply<AlterUserScramCredentialsResponse>, ApiError> {
     context.authorize_cluster(AclOperation::Alter)?;
+    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let response = context
         .controller()?
         .submit(&context.for_controller(0).without_deadline(), move |state, _| {

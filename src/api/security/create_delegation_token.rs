@@ -53,7 +53,7 @@ pub async fn handle(
             .collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     };
-    // The request has no timeout, so the 0 is a placeholder.
+    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let (token, hmac) = context
         .controller()?
         .submit(&context.for_controller(0).without_deadline(), move |state, _| {

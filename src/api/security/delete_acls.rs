@@ -19,6 +19,7 @@ pub async fn handle(
             each.permission_type,
         ]
     });
+    // Kafka fails to parse a request with the code UNKNOWN, and so closes the connection.
     if acl_changes::has_unknown_code(codes) {
         return Ok(Reply::CloseConnection);
     }

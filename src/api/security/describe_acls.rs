@@ -23,15 +23,14 @@ pub async fn handle(
         operation: request.operation,
         permission_type: request.permission_type,
     };
-    // Kafka fails to parse such a request.
-    if [
+    let filter_codes = [
         filter.resource_type,
         filter.pattern_type,
         filter.operation,
         filter.permission_type,
-    ]
-    .contains(&codes::UNKNOWN)
-    {
+    ];
+    // Kafka fails to parse a request with the code UNKNOWN, and so closes the connection.
+    if filter_codes.contains(&codes::UNKNOWN) {
         return Ok(Reply::CloseConnection);
     }
     context.authorize_cluster(AclOperation::Describe)?;

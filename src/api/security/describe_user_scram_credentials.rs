@@ -19,27 +19,21 @@ pub async fn handle(
 ) -> Result<Reply<DescribeUserScramCredentialsResponse>, ApiError> {
     context.authorize(AclOperation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
     let image = context.broker.metadata.image();
-    let mut is_repeated: IndexMap<&str, bool> = IndexMap::new();
+    let mut times_named: IndexMap<&str, usize> = IndexMap::new();
     for user in request.users.iter().flatten() {
-        is_repeated
-            .entry(user.name.as_str())
-            .and_modify(|is_repeated| *is_repeated = true)
-            .or_default();
+        *times_named.entry(user.name.as_str()).or_default() += 1;
     }
-    // A request that names nobody asks for all users.
-    if is_repeated.is_empty() {
-        is_repeated.extend(
-            image
-                .scram
-                .by_mechanism_and_user
-                .keys()
-                .map(|(_, user)| (&**user, false)),
-        );
+    // A request that names nobody asks for all users, each once.
+    if times_named.is_empty() {
+        let all = image.scram.by_mechanism_and_user.keys();
+        times_named.extend(all.map(|(_, user)| (&**user, 1usize)));
     }
-    let mut results: Vec<_> = is_repeated
-        .into_iter()
-        .map(|(user, is_repeated)| describe(&image.scram, user, is_repeated))
-        .collect();
+    let mut results = Vec::with_capacity(times_named.len());
+    for (user, times) in times_named {
+        let is_repeated = times > 1;
+        results.push(describe(&image.scram, user, is_repeated));
+    }
+    // Kafka lists the users in the order of a Java `HashMap`.
     sort_as_java_hash_map(&mut results, |result| result.user.as_str());
     Ok(Reply::Value(
         DescribeUserScramCredentialsResponse::default().with_results(results),

@@ -10,6 +10,8 @@ pub async fn handle(
     context: &RequestContext,
     request: ExpireDelegationTokenRequest,
 ) -> Result<Reply<ExpireDelegationTokenResponse>, ApiError> {
+    // The first closure runs on the active controller and decides the new expiry time. The second one builds
+    // the response from that time.
     token_requests::change_expiry(
         context,
         request,

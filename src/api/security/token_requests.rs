@@ -8,18 +8,14 @@ use crate::protocol::{ErrorCode, Request};
 
 /// Only a client that has authenticated, and not by a token, may deal with tokens.
 pub(super) fn check_allowed(context: &RequestContext) -> Result<(), ApiError> {
-    let is_authenticated = match context
-        .broker
-        .config
-        .listener_security_protocol_map
-        .get(context.listener_name())
-    {
-        // The broker has checked the listener on which the client came.
-        _ if context.is_forwarded => true,
+    let protocols = &context.broker.config.listener_security_protocol_map;
+    let has_authenticated_here = match protocols.get(context.listener_name()) {
         Some(SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) => true,
         Some(SecurityProtocol::Ssl) => context.principal != Principal::anonymous(),
         Some(SecurityProtocol::Plaintext) | None => false,
     };
+    // For a forwarded request, the broker has checked the listener on which the client came.
+    let is_authenticated = context.is_forwarded || has_authenticated_here;
     match is_authenticated && !context.principal.is_token_authenticated {
         true => Ok(()),
         false => Err(ErrorCode::DelegationTokenRequestNotAllowed.into()),
@@ -42,7 +38,7 @@ pub(super) async fn change_expiry<R: Request + Send + 'static>(
         return Ok(Reply::Value(response));
     }
     let (caller, now_ms) = (context.principal.to_string(), context.now_ms);
-    // These requests have no timeout, so the 0 that stands for one is not used.
+    // These requests have no timeout, so `without_deadline` discards the 0 ms.
     let expiry_ms = context
         .controller()?
         .submit(&context.for_controller(0).without_deadline(), move |state, _| {
@@ -53,7 +49,8 @@ pub(super) async fn change_expiry<R: Request + Send + 'static>(
     Ok(Reply::Value(respond(expiry_ms)))
 }
 
-/// Kafka's handlers put -1 into the times of a refusal, but its controller leaves them at 0.
+/// The value for the timestamps of an error response. Kafka sends -1 with the errors that its request handler
+/// finds, which are these three, and 0 with those that its controller finds.
 pub(super) fn error_timestamp(error: &ApiError) -> i64 {
     match error.code {
         ErrorCode::DelegationTokenRequestNotAllowed

@@ -13,10 +13,10 @@ use crate::replica::{PartitionKey, TopicIdPartition};
 use crate::security::acl::{AclOperation, ResourceType};
 use crate::share::{Acknowledgement, Confirmation, GroupSettings, Session};
 
-/// Java counts it in UTF-16 units.
+/// The length is counted in UTF-16 units, as in Java.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
-/// Returns the group id and the member id.
+/// Authorizes and validates the sender of a request. Returns the group id and the member id.
 pub(super) fn check_member(
     context: &RequestContext,
     group_id: &Option<GroupId>,
@@ -38,16 +38,15 @@ pub(super) struct PartitionResolver<'a> {
     context: &'a RequestContext,
     image: &'a MetadataImage,
     /// The last topic id, and whether the client may read that topic.
-    decided: Option<(Uuid, bool)>,
+    last_topic: Option<(Uuid, bool)>,
 }
 
 impl<'a> PartitionResolver<'a> {
     pub(super) fn new(context: &'a RequestContext, image: &'a MetadataImage) -> Self {
-        let decided = None;
         Self {
             context,
             image,
-            decided,
+            last_topic: None,
         }
     }
 
@@ -57,13 +56,13 @@ impl<'a> PartitionResolver<'a> {
             .topics
             .by_id(topic_id)
             .ok_or(ErrorCode::UnknownTopicId)?;
-        let is_allowed = match self.decided {
-            Some((decided_id, is_allowed)) if decided_id == topic_id => is_allowed,
+        let is_allowed = match self.last_topic {
+            Some((last_id, is_allowed)) if last_id == topic_id => is_allowed,
             _ => self
                 .context
                 .is_authorized(AclOperation::Read, ResourceType::Topic, &topic.name),
         };
-        self.decided = Some((topic_id, is_allowed));
+        self.last_topic = Some((topic_id, is_allowed));
         if !is_allowed {
             Err(ErrorCode::TopicAuthorizationFailed)
         } else if !topic.partitions.contains_key(&index) {
@@ -100,7 +99,7 @@ pub(super) struct PendingAcknowledgements {
 
 impl PendingAcknowledgements {
     /// Checks the acknowledgements of each partition and applies them. `outcomes` then waits until they are
-    /// stored.
+    /// stored. Without `may_renew`, an acknowledgement of the type `Renew` counts as malformed.
     pub(super) fn apply(
         context: &RequestContext,
         (session, settings): (&Session, &GroupSettings),
@@ -109,20 +108,18 @@ impl PendingAcknowledgements {
     ) -> Self {
         let image = context.broker.metadata.load();
         let (mut resolver, mut pending) = (PartitionResolver::new(context, &image), Self::default());
-        let mut empty = Vec::new();
+        let mut without_acknowledgements = Vec::new();
         for (key, acknowledgements) in requested {
+            let partition_error = resolver.resolve(key).err();
             // An unknown topic id is reported first, then malformed acknowledgements, then the other errors.
-            let refusal = match resolver.resolve(key) {
-                Err(ErrorCode::UnknownTopicId) => Some(ErrorCode::UnknownTopicId),
-                _ if !Acknowledgement::are_well_formed(&acknowledgements, may_renew) => {
-                    Some(ErrorCode::InvalidRequest)
-                }
-                resolved => resolved.err(),
-            };
-            if let Some(code) = refusal {
+            let is_malformed = partition_error != Some(ErrorCode::UnknownTopicId)
+                && !Acknowledgement::are_well_formed(&acknowledgements, may_renew);
+            if is_malformed {
+                pending.decided.insert(key, ErrorCode::InvalidRequest.into());
+            } else if let Some(code) = partition_error {
                 pending.decided.insert(key, code.into());
             } else if acknowledgements.is_empty() {
-                empty.push((key, ErrorCode::None.into()));
+                without_acknowledgements.push((key, ErrorCode::None.into()));
             } else {
                 let partitions = &context.broker.share_partitions;
                 pending
@@ -131,9 +128,10 @@ impl PendingAcknowledgements {
                 pending.keys.push(key);
             }
         }
-        // Kafka lists the partitions without acknowledgements only beside one that has some.
+        // As in Kafka, partitions without acknowledgements get an outcome only if those of another partition
+        // were applied.
         if !pending.keys.is_empty() {
-            pending.decided.extend(empty);
+            pending.decided.extend(without_acknowledgements);
         }
         pending
     }
@@ -141,18 +139,22 @@ impl PendingAcknowledgements {
     pub(super) async fn outcomes(mut self, context: &RequestContext) -> BTreeMap<PartitionKey, Acknowledged> {
         let outcomes = context.broker.share_partitions.confirm(self.confirmations).await;
         for (key, outcome) in self.keys.into_iter().zip(outcomes) {
-            let failed = |error: ApiError| Acknowledged {
-                code: error.code,
-                message: Some(StrBytes::from_string(error.message_or_default().to_owned())),
+            let acknowledged = match outcome {
+                Ok(()) => Acknowledged::from(ErrorCode::None),
+                Err(error) => Acknowledged {
+                    code: error.code,
+                    message: Some(StrBytes::from_string(error.message_or_default().to_owned())),
+                },
             };
-            self.decided
-                .insert(key, outcome.map_or_else(failed, |()| ErrorCode::None.into()));
+            self.decided.insert(key, acknowledged);
         }
         self.decided
     }
 }
 
-/// The leader's id and epoch if the error says that this broker does not lead. Otherwise Kafka sends zeros.
+/// Returns the leader's id and epoch if `code` says that this broker does not lead, or -1 for both if the
+/// topic is unknown. `leaders` then collects the leader's endpoint for the response. For any other `code`
+/// both are 0, as in Kafka.
 pub(super) fn current_leader(
     context: &RequestContext,
     leaders: &mut CurrentLeaders,
@@ -166,7 +168,8 @@ pub(super) fn current_leader(
         return (0, 0);
     }
     let name = context.broker.metadata.load().topics.name_of(topic_id);
-    name.map_or((-1, -1), |name| {
-        leaders.of(&TopicIdPartition::new(topic_id, name, index))
-    })
+    match name {
+        Some(name) => leaders.of(&TopicIdPartition::new(topic_id, name, index)),
+        None => (-1, -1),
+    }
 }

@@ -1,16 +1,25 @@
 //! AlterShareGroupOffsets (key 91), version 0: sets the start offsets of an empty share group, and forgets
 //! what it has delivered (KIP-932). It creates the group if there is none.
 
+use std::collections::BTreeMap;
+
 use indexmap::IndexMap;
+use uuid::Uuid;
 
 use super::{check_share_version, error_fields};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::share::StateAnswer;
+use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use crate::protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use crate::protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use crate::security::acl::{AclOperation, ResourceType};
+
+/// A topic of the request, with its error if it is refused as a whole.
+type CheckedTopic<'a> = (&'a AlterShareGroupOffsetsRequestTopic, Option<ErrorCode>);
 
 pub async fn handle(
     context: &RequestContext,
@@ -19,7 +28,6 @@ pub async fn handle(
     check_share_version(context)?;
     context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     let image = context.broker.metadata.image();
-    // Kafka answers the topics that it refuses first.
     let (mut refused, mut accepted) = (Vec::new(), Vec::new());
     for topic in &request.topics {
         if !context.is_authorized(AclOperation::Read, ResourceType::Topic, &topic.topic_name) {
@@ -37,24 +45,36 @@ pub async fn handle(
             .map(|asked| (asked.partition_index, asked.start_offset));
         (topic.topic_name.0.clone(), partitions.collect())
     });
-    // The only broker of a cluster knows that no group's offsets were reset, until it serves this request.
-    // Its share partitions rely on that when they rewind after a loss of records, so they are told first.
+    // After a loss of records, a share partition moves its stored offsets back, and must not mistake reset
+    // offsets for outdated ones. The only broker of a cluster assumes that there was no reset unless it has
+    // noted one. So the note must come before the reset.
     context.broker.share_partitions.note_reset();
     let (coordinator, persister) = (&context.broker.group_coordinator, &context.broker.share_persister);
     let altered =
         coordinator.alter_share_group_offsets(persister, &request.group_id, start_offsets.collect());
     let results = altered.await?;
+    // Kafka answers the topics that it refuses first.
+    let topics = refused.into_iter().chain(accepted);
+    Ok(Reply::Value(response(&image, topics, &results)))
+}
 
+/// `results` has an entry for each partition of an accepted topic, unless that partition does not exist.
+fn response<'a>(
+    image: &MetadataImage,
+    checked: impl Iterator<Item = CheckedTopic<'a>>,
+    results: &BTreeMap<(Uuid, i32), Result<StateAnswer, ApiError>>,
+) -> AlterShareGroupOffsetsResponse {
+    let failed = |code: ErrorCode| error_fields::<()>(&Err(code.into()));
     let mut topics = IndexMap::new();
-    for (topic, refusal) in refused.into_iter().chain(accepted) {
+    for (topic, refusal) in checked {
         let topic_id = image.topics.id_of(&topic.topic_name).unwrap_or_default();
         for asked in &topic.partitions {
-            let result = results
-                .get(&(topic_id, asked.partition_index))
-                .filter(|_| refusal.is_none());
-            // A partition without a result gets its topic's refusal, or else does not exist.
-            let unknown = Err(refusal.unwrap_or(ErrorCode::UnknownTopicOrPartition).into());
-            let (error_code, message) = error_fields(result.unwrap_or(&unknown));
+            let result = results.get(&(topic_id, asked.partition_index));
+            let (error_code, message) = match (refusal, result) {
+                (Some(code), _) => failed(code),
+                (None, Some(result)) => error_fields(result),
+                (None, None) => failed(ErrorCode::UnknownTopicOrPartition),
+            };
             let answered = topics.entry(&topic.topic_name).or_insert_with(|| {
                 AlterShareGroupOffsetsResponseTopic::default()
                     .with_topic_name(topic.topic_name.clone())
@@ -67,8 +87,7 @@ pub async fn handle(
                 .push(partition.with_error_code(error_code).with_error_message(message));
         }
     }
-    let response = AlterShareGroupOffsetsResponse::default().with_responses(topics.into_values().collect());
-    Ok(Reply::Value(response))
+    AlterShareGroupOffsetsResponse::default().with_responses(topics.into_values().collect())
 }
 
 impl ErrorResponse<AlterShareGroupOffsetsRequest> for AlterShareGroupOffsetsResponse {

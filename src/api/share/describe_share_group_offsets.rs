@@ -3,7 +3,8 @@
 //! Version 1 adds the lag: the records from the start offset on that are not finished (KIP-1226). As in
 //! Kafka, a partition whose state is missing or cannot be read has the start offset -1 and no error.
 //!
-//! The console also asks here for a group's [records in flight](crate::common::in_flight).
+//! kavka's console adds a private tagged field to this request, to ask for a group's
+//! [records in flight](crate::common::in_flight).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -34,6 +35,8 @@ use crate::security::acl::{AclOperation, ResourceType};
 
 /// The time for reading the state of all groups of a request.
 const STATE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The value of a lag, or of a count of finished records, that is not known.
+const UNKNOWN_COUNT: i32 = -1;
 
 pub async fn handle(
     context: &RequestContext,
@@ -47,9 +50,12 @@ pub async fn handle(
             groups.push(failed(&group_id, ErrorCode::GroupAuthorizationFailed));
             continue;
         }
-        // A request fails if its repeats make the response too large. Only asking again for all topics of a
-        // group counts, because nothing else lets the response outgrow the request.
-        let is_repeated = topics.is_none() && !seen.insert(group_id.clone());
+        // Asking for all topics of one group again and again would let a small request cause a huge response.
+        // `repeats` counts the partitions of such answers, and fails the request beyond a limit.
+        let mut is_repeated = false;
+        if topics.is_none() {
+            is_repeated = !seen.insert(group_id.clone());
+        }
         let describer = GroupDescriber {
             context,
             group_id: &group_id,
@@ -73,10 +79,17 @@ pub async fn handle(
         });
     }
     let mut response = DescribeShareGroupOffsetsResponse::default().with_groups(groups);
-    // A group without an error is one that the client may describe.
+    if request.unknown_tagged_fields.contains_key(&IN_FLIGHT_TAG) {
+        add_records_in_flight(context, &mut response);
+    }
+    Ok(Reply::Value(response))
+}
+
+/// Adds nothing unless the response has exactly one group, and that group has no error. So the client is
+/// known to be allowed to describe it.
+fn add_records_in_flight(context: &RequestContext, response: &mut DescribeShareGroupOffsetsResponse) {
     if let [group] = response.groups.as_slice()
         && group.error_code == ErrorCode::None.code()
-        && request.unknown_tagged_fields.contains_key(&IN_FLIGHT_TAG)
     {
         let is_visible =
             |topic: &str| context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, topic);
@@ -84,13 +97,12 @@ pub async fn handle(
             .broker
             .share_partitions
             .in_flight(&group.group_id, is_visible);
-        // These types have no map, so they always serialize.
+        // `in_flight` contains no map, whose keys JSON could refuse, so this cannot fail.
         let answer = serde_json::to_vec(&in_flight).unwrap_or_default();
         response
             .unknown_tagged_fields
             .insert(IN_FLIGHT_TAG, answer.into());
     }
-    Ok(Reply::Value(response))
 }
 
 struct GroupDescriber<'a> {
@@ -136,13 +148,8 @@ impl GroupDescriber<'_> {
                 continue;
             };
             // Kafka throws an exception for an empty group id, no partitions, or a negative partition.
-            if self.group_id.is_empty()
-                || topic
-                    .partitions
-                    .iter()
-                    .min()
-                    .is_none_or(|partition| *partition < 0)
-            {
+            let has_negative = topic.partitions.iter().any(|partition| *partition < 0);
+            if self.group_id.is_empty() || topic.partitions.is_empty() || has_negative {
                 return Err(ErrorCode::UnknownServerError.into());
             }
             let (_, partitions) = existing
@@ -160,6 +167,7 @@ impl GroupDescriber<'_> {
         Ok(topics)
     }
 
+    /// Looks up all partitions side by side. `topics` has the name and the partitions for each topic id.
     async fn existing_topics(
         &self,
         topics: BTreeMap<Uuid, (StrBytes, BTreeSet<i32>)>,
@@ -167,10 +175,12 @@ impl GroupDescriber<'_> {
         let mut lookups = Vec::new();
         for (topic_id, (name, partitions)) in &topics {
             for partition in partitions {
-                // The box is made when the lookup starts, so those that wait for their turn are small.
+                // `join_all` runs a limited number at a time. The large future is made only when its lookup
+                // starts, so the waiting ones take little memory.
                 lookups.push(async move { Box::pin(self.partition(*topic_id, name, *partition)).await });
             }
         }
+        // The results are in the order of the lookups, so each topic takes the next ones.
         let mut described = join_all(lookups).await.into_iter();
         let topics = topics
             .into_iter()
@@ -196,8 +206,8 @@ impl GroupDescriber<'_> {
         let summary = summary.await.unwrap_or_default();
         let described = DescribedPartition::default().with_partition_index(partition);
         // The lag stays unknown unless the state has a start offset and a count of finished records.
-        let mut lag = -1;
-        if summary.start_offset != NO_OFFSET && summary.delivery_complete_count != -1 {
+        let mut lag = i64::from(UNKNOWN_COUNT);
+        if summary.start_offset != NO_OFFSET && summary.delivery_complete_count != UNKNOWN_COUNT {
             let end = broker
                 .latest_offsets
                 .of(TopicPartition::new(name, partition))
@@ -218,6 +228,7 @@ impl GroupDescriber<'_> {
     }
 }
 
+/// Gives each partition of `topic` no start offset, and the error of `result` if it has one.
 fn without_state(topic: AskedTopic, result: Result<(), ApiError>) -> DescribedTopic {
     let (error_code, message) = error_fields(&result);
     let partitions = topic

@@ -14,7 +14,8 @@ pub async fn handle(
     request: InitializeShareGroupStateRequest,
 ) -> Result<Reply<InitializeShareGroupStateResponse>, ApiError> {
     state_operations::authorize(context)?;
-    // Unlike in the other four requests, a topic without partitions is only skipped.
+    // A topic without partitions is only skipped here. In the other requests for share group state, it makes
+    // the whole response empty.
     let results = state_operations::execute_each(context, &request.group_id, operations(&request)).await;
     Ok(Reply::Value(response(results)))
 }

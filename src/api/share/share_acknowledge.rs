@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::acknowledgements::{PendingAcknowledgements, check_member, current_leader};
+use super::acknowledgements::{Acknowledged, PendingAcknowledgements, check_member, current_leader};
 use crate::api::records::current_leader::CurrentLeaders;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
@@ -12,20 +12,21 @@ use crate::protocol::messages::share_acknowledge_response::{
     NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use crate::protocol::messages::{BrokerId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
-use crate::share::{Acknowledgement, FINAL_EPOCH, INITIAL_EPOCH};
+use crate::replica::PartitionKey;
+use crate::share::{Acknowledgement, FINAL_EPOCH, GroupSettings, INITIAL_EPOCH};
 
 pub(crate) async fn handle(
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Result<Reply<ShareAcknowledgeResponse>, ApiError> {
-    // This authorizes the request, and returns the group id and the member id.
     let member = check_member(context, &request.group_id, &request.member_id)?;
     if request.share_session_epoch == INITIAL_EPOCH {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
     let service = &context.broker.share_partitions;
     let session = service.resume_session(&member, request.share_session_epoch)?;
-    let settings = service.settings_of(&member.0);
+    let (group_id, _) = &member;
+    let settings = service.settings_of(group_id);
     let mut requested = BTreeMap::new();
     for topic in request.topics {
         for partition in topic.partitions {
@@ -48,7 +49,14 @@ pub(crate) async fn handle(
         service.close_session(&session);
     }
     let outcomes = pending.outcomes(context).await;
+    Ok(response(context, &settings, outcomes).into())
+}
 
+fn response(
+    context: &RequestContext,
+    settings: &GroupSettings,
+    outcomes: BTreeMap<PartitionKey, Acknowledged>,
+) -> ShareAcknowledgeResponse {
     let mut response = ShareAcknowledgeResponse::default();
     if context.api_version >= 2 {
         response.acquisition_lock_timeout_ms = settings.rules.lock_duration_ms;
@@ -61,13 +69,10 @@ pub(crate) async fn handle(
             .with_error_message(outcome.message);
         let leader = &mut partition.current_leader;
         (leader.leader_id, leader.leader_epoch) = current_leader(context, &mut leaders, key, outcome.code);
-        match response
-            .responses
-            .last_mut()
-            .filter(|topic| topic.topic_id == topic_id)
-        {
-            Some(topic) => topic.partitions.push(partition),
-            None => {
+        // The outcomes are sorted, so those of one topic follow each other.
+        match response.responses.last_mut() {
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
+            _ => {
                 let topic = ShareAcknowledgeTopicResponse::default().with_topic_id(topic_id);
                 response.responses.push(topic.with_partitions(vec![partition]));
             }
@@ -78,7 +83,7 @@ pub(crate) async fn handle(
         let node = node.with_host(endpoint.host).with_port(endpoint.port);
         response.node_endpoints.push(node.with_rack(endpoint.rack));
     }
-    Ok(response.into())
+    response
 }
 
 impl ErrorResponse<ShareAcknowledgeRequest> for ShareAcknowledgeResponse {

@@ -1,9 +1,10 @@
-//! ShareFetch (key 78), versions 1-2.
+//! ShareFetch (key 78), versions 1-2: a member of a share group acknowledges records and acquires new ones.
 //!
 //! Version 2 adds the acquire mode `record_limit` (KIP-1206) and the renewal of locks (KIP-1222).
 //!
 //! The acknowledgements of a request are stored while it fetches, and the response waits for both. A
-//! throttled response has no records. Kafka leaves them locked then, and kavka makes them available again.
+//! throttled response has no records. Kafka leaves the fetched records locked then. kavka makes them
+//! available again: dropping a `PartitionAnswer` whose delivery was not sent releases its records.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -12,8 +13,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::acknowledgements::{PartitionResolver, PendingAcknowledgements, check_member, current_leader};
-use super::share_fetch_response::{PartitionAnswer, ShareFetchBody};
+use super::acknowledgements::{
+    Acknowledged, PartitionResolver, PendingAcknowledgements, check_member, current_leader,
+};
+use super::share_fetch_response::{ListedPartition, PartitionAnswer, ShareFetchBody};
 use crate::api::records::current_leader::CurrentLeaders;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
 use crate::protocol::messages::{ShareFetchRequest, ShareFetchResponse};
@@ -23,8 +26,10 @@ use crate::share::{
     Acknowledgement, Delivery, FINAL_EPOCH, FetchLimits, GroupSettings, INITIAL_EPOCH, Session,
 };
 
+// The values of `share_acquire_mode`.
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
+
 /// At the limit of sessions, a new one waits at least this long for another to end. A request can arrive
 /// before the broker has seen the client's old connection close, which ends the old session.
 const SESSION_WAIT_MIN: Duration = Duration::from_millis(100);
@@ -35,7 +40,6 @@ pub(crate) async fn handle(
     context: &RequestContext,
     mut request: ShareFetchRequest,
 ) -> Result<Reply<ShareFetchResponse>, ApiError> {
-    // This is the group id and the member id.
     let member = check_member(context, &request.group_id, &request.member_id)?;
     let limits_asked = [
         request.max_bytes,
@@ -49,9 +53,10 @@ pub(crate) async fn handle(
     }
     let requested = take_partitions(&mut request);
     let has_acknowledgements = requested.values().any(|batches| !batches.is_empty());
-    let session = find_session(context, &mut request, &member, has_acknowledgements).await?;
+    let session = open_or_resume_session(context, &mut request, &member, has_acknowledgements).await?;
     let service = &context.broker.share_partitions;
-    let settings = service.settings_of(&member.0);
+    let (group_id, _) = &member;
+    let settings = service.settings_of(group_id);
     let partitions = update_partitions(context, &request, &session, requested.keys().copied());
     let pending = match has_acknowledgements {
         true => {
@@ -65,25 +70,13 @@ pub(crate) async fn handle(
     } else if !request.is_renew_ack {
         answers = fetch(context, &request, (&session, &settings), partitions).await?;
     }
-    let mut stored = pin!(pending.outcomes(context));
-    // The locks of the fetched records run while the acknowledgements wait for a share coordinator. After a
-    // third of their time the answers are dropped, which releases the records for other members.
-    let patience = Duration::from_millis(settings.rules.lock_duration_ms.max(0) as u64 / 3);
-    let outcomes = match tokio::time::timeout(patience, &mut stored).await {
-        Ok(outcomes) => outcomes,
-        Err(_) => {
-            answers.clear();
-            stored.await
-        }
-    };
-
-    if context.throttle_fetch(|| encode(context, &settings, &answers)) {
+    let outcomes = await_acknowledgements(context, &settings, pending, &mut answers).await;
+    let is_throttled = context.throttle_fetch(|| encode(context, &settings, &answers));
+    if is_throttled {
         answers.clear();
     }
-    // A partition without records is listed only if it is new in the session, has an error or just had one.
-    // `must_list` also notes the error in the session, so it comes first and is called for each partition.
-    answers
-        .retain(|key, answer| session.must_list(*key, answer.error.is_error()) || answer.delivery.is_some());
+    remove_unchanged(&session, &mut answers);
+    // The outcome of an acknowledgement is always listed, if need be in an answer without records.
     for (key, outcome) in outcomes {
         let answer = answers
             .entry(key)
@@ -100,6 +93,36 @@ pub(crate) async fn handle(
     Ok(Reply::Encoded(response))
 }
 
+/// Waits until the acknowledgements are stored, and returns their outcomes. Meanwhile the locks of the
+/// fetched records run out. So after a third of the lock duration this clears `answers`, which releases the
+/// records for other members, and goes on waiting.
+async fn await_acknowledgements(
+    context: &RequestContext,
+    settings: &GroupSettings,
+    pending: PendingAcknowledgements,
+    answers: &mut Answers,
+) -> BTreeMap<PartitionKey, Acknowledged> {
+    let mut stored = pin!(pending.outcomes(context));
+    let patience = Duration::from_millis(settings.rules.lock_duration_ms.max(0) as u64 / 3);
+    match tokio::time::timeout(patience, &mut stored).await {
+        Ok(outcomes) => outcomes,
+        Err(_) => {
+            answers.clear();
+            stored.await
+        }
+    }
+}
+
+/// Keeps a partition without records only if it is new in the session, has an error or had one last time.
+/// For that, the session also notes of each partition whether it has an error now.
+fn remove_unchanged(session: &Session, answers: &mut Answers) {
+    answers.retain(|key, answer| {
+        let must_list = session.must_list(*key, answer.error.is_error());
+        must_list || answer.delivery.is_some()
+    });
+}
+
+/// Takes the partitions out of the request, each with its acknowledgements.
 fn take_partitions(request: &mut ShareFetchRequest) -> BTreeMap<PartitionKey, Vec<Acknowledgement>> {
     let mut requested = BTreeMap::new();
     for topic in std::mem::take(&mut request.topics) {
@@ -122,7 +145,8 @@ fn max_wait(request: &ShareFetchRequest) -> Duration {
     Duration::from_millis(request.max_wait_ms.max(0) as u64)
 }
 
-async fn find_session(
+/// The time spent waiting for a new session is deducted from the request's `max_wait_ms`.
+async fn open_or_resume_session(
     context: &RequestContext,
     request: &mut ShareFetchRequest,
     member: &(StrBytes, StrBytes),
@@ -134,7 +158,6 @@ async fn find_session(
         INITIAL_EPOCH => {
             let (began, wait) = (Instant::now(), max_wait(request));
             let session = open_session(context, member, began + wait.max(SESSION_WAIT_MIN)).await;
-            // The wait for the session is deducted from that for records.
             request.max_wait_ms = wait.as_millis().saturating_sub(began.elapsed().as_millis()) as i32;
             session
         }
@@ -142,20 +165,23 @@ async fn find_session(
     }
 }
 
-/// Closes a session unless it is taken out first.
-struct Unclaimed<'a>(&'a RequestContext, Option<Arc<Session>>);
+/// Closes the session when it is dropped, unless the session was taken out first.
+struct Unclaimed<'a> {
+    context: &'a RequestContext,
+    session: Option<Arc<Session>>,
+}
 
 impl Drop for Unclaimed<'_> {
     fn drop(&mut self) {
-        if let Some(session) = &self.1 {
-            self.0.broker.share_partitions.close_session(session);
+        if let Some(session) = &self.session {
+            self.context.broker.share_partitions.close_session(session);
         }
     }
 }
 
-/// A large request has a task of its own, which runs on for a moment after its connection has closed. Nothing
-/// would end a session that it opens then. So this yields once: a cancelled task is dropped there, and
-/// `Unclaimed` closes the session.
+/// A session ends when its connection closes. But a large request has a task of its own, which is cancelled
+/// only at its next await, so it may open a session after the close. Nothing would end that session. So this
+/// yields once: a cancelled task is dropped there, and `Unclaimed` closes the session.
 async fn open_session(
     context: &RequestContext,
     member: &(StrBytes, StrBytes),
@@ -165,12 +191,16 @@ async fn open_session(
     let session = service
         .open_session(member, context.connection.id, deadline)
         .await?;
-    let mut unclaimed = Unclaimed(context, Some(session.clone()));
+    let mut unclaimed = Unclaimed {
+        context,
+        session: Some(session.clone()),
+    };
     tokio::task::yield_now().await;
-    unclaimed.1.take();
+    unclaimed.session.take();
     Ok(session)
 }
 
+/// Adds partitions to the session and removes the forgotten ones. Returns those that this request fetches.
 fn update_partitions(
     context: &RequestContext,
     request: &ShareFetchRequest,
@@ -179,11 +209,13 @@ fn update_partitions(
 ) -> Vec<PartitionKey> {
     let image = context.broker.metadata.load();
     // A request that opens a session has nothing to forget.
-    let topics = request
-        .forgotten_topics_data
+    let forgotten_topics: &[_] = match request.share_session_epoch {
+        INITIAL_EPOCH => &[],
+        _ => request.forgotten_topics_data.as_slice(),
+    };
+    let forgotten = forgotten_topics
         .iter()
-        .filter(|_| request.share_session_epoch != INITIAL_EPOCH);
-    let forgotten = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
     let exists = |(topic_id, index): PartitionKey| image.topics.partition(topic_id, index).is_some();
     session.change_partitions(added, forgotten, exists)
 }
@@ -201,7 +233,9 @@ async fn fetch(
         for key in partitions {
             match resolver.resolve(key) {
                 Ok(id) => known.push(id),
-                Err(code) => drop(answers.insert(key, PartitionAnswer::of(Err(code)))),
+                Err(code) => {
+                    answers.insert(key, PartitionAnswer::of(Err(code)));
+                }
             }
         }
     }
@@ -240,13 +274,21 @@ fn limits(context: &RequestContext, request: &ShareFetchRequest) -> Result<Fetch
 
 fn encode(context: &RequestContext, settings: &GroupSettings, answers: &Answers) -> Vec<ResponsePart> {
     let mut leaders = CurrentLeaders::new(context);
-    let with_leader = |(key, answer): (&PartitionKey, &PartitionAnswer)| {
-        current_leader(context, &mut leaders, *key, answer.error)
-    };
-    let current_leaders = Vec::from_iter(answers.iter().map(with_leader));
+    let mut partitions = Vec::with_capacity(answers.len());
+    for (&(topic_id, index), answer) in answers {
+        let (leader_id, leader_epoch) =
+            current_leader(context, &mut leaders, (topic_id, index), answer.error);
+        partitions.push(ListedPartition {
+            topic_id,
+            index,
+            answer,
+            leader_id,
+            leader_epoch,
+        });
+    }
     let body = ShareFetchBody {
         lock_duration_ms: settings.rules.lock_duration_ms,
-        partitions: answers.iter().zip(current_leaders).collect(),
+        partitions,
         node_endpoints: leaders.into_endpoints(),
     };
     body.encode()

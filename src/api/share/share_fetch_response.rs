@@ -2,13 +2,16 @@
 //! same fields.
 
 use bytes::{BufMut, BytesMut};
+use uuid::Uuid;
 
 use super::acknowledgements::Acknowledged;
 use crate::api::ResponsePart;
 use crate::api::records::current_leader::LeaderEndpoint;
 use crate::protocol::ErrorCode;
-use crate::replica::PartitionKey;
 use crate::share::{Delivery, RecordsPart};
+
+/// A guess at the bytes of one partition without its records, and at those of the top-level fields.
+const ESTIMATED_BYTES: usize = 64;
 
 pub(super) struct PartitionAnswer {
     pub error: ErrorCode,
@@ -28,20 +31,25 @@ impl PartitionAnswer {
     }
 }
 
-/// `((partition, answer), (leader id, leader epoch))`, where the partition is a topic id and an index.
-type Entry<'a> = ((&'a PartitionKey, &'a PartitionAnswer), (i32, i32));
+pub(super) struct ListedPartition<'a> {
+    pub topic_id: Uuid,
+    pub index: i32,
+    pub answer: &'a PartitionAnswer,
+    pub leader_id: i32,
+    pub leader_epoch: i32,
+}
 
 pub(super) struct ShareFetchBody<'a> {
     pub lock_duration_ms: i32,
     /// They are sorted by topic.
-    pub partitions: Vec<Entry<'a>>,
+    pub partitions: Vec<ListedPartition<'a>>,
     pub node_endpoints: Vec<LeaderEndpoint>,
 }
 
 impl ShareFetchBody<'_> {
     pub(super) fn encode(&self) -> Vec<ResponsePart> {
         let mut out = ShareFetchEncoder {
-            buffer: BytesMut::with_capacity(64 + 64 * self.partitions.len()),
+            buffer: BytesMut::with_capacity(ESTIMATED_BYTES + ESTIMATED_BYTES * self.partitions.len()),
             parts: Vec::new(),
         };
         // The throttle time is filled in later.
@@ -49,16 +57,17 @@ impl ShareFetchBody<'_> {
         out.buffer.put_i16(ErrorCode::None.code());
         out.string(None); // error message
         out.buffer.put_i32(self.lock_duration_ms);
-        let topic_id_of = |(((topic_id, _), _), _): &Entry<'_>| *topic_id;
         let topics = || {
             self.partitions
-                .chunk_by(|one, other| topic_id_of(one) == topic_id_of(other))
+                .chunk_by(|one, other| one.topic_id == other.topic_id)
         };
         out.length(topics().count());
         for partitions in topics() {
-            out.buffer.put_slice(topic_id_of(&partitions[0]).as_bytes());
+            out.buffer.put_slice(partitions[0].topic_id.as_bytes());
             out.length(partitions.len());
-            partitions.iter().for_each(|entry| out.partition(entry));
+            for listed in partitions {
+                out.partition(listed);
+            }
             out.no_tags();
         }
         out.length(self.node_endpoints.len());
@@ -76,20 +85,22 @@ impl ShareFetchBody<'_> {
 }
 
 struct ShareFetchEncoder {
+    /// The bytes that follow the last of the finished `parts`.
     buffer: BytesMut,
     parts: Vec<ResponsePart>,
 }
 
 impl ShareFetchEncoder {
-    fn partition(&mut self, (((_, index), answer), (leader_id, leader_epoch)): &Entry<'_>) {
-        self.buffer.put_i32(*index);
+    fn partition(&mut self, listed: &ListedPartition<'_>) {
+        let answer = listed.answer;
+        self.buffer.put_i32(listed.index);
         self.buffer.put_i16(answer.error.code());
         self.string(None); // error message
         self.buffer.put_i16(answer.acknowledged.code.code());
         self.string(answer.acknowledged.message.as_deref());
         // The current leader is a struct, with tagged fields of its own.
-        self.buffer.put_i32(*leader_id);
-        self.buffer.put_i32(*leader_epoch);
+        self.buffer.put_i32(listed.leader_id);
+        self.buffer.put_i32(listed.leader_epoch);
         self.no_tags();
         let delivery = answer.delivery.as_ref();
         self.length(delivery.map_or(0, |delivery| delivery.bytes));
@@ -106,7 +117,7 @@ impl ShareFetchEncoder {
         self.length(acquired.len());
         for range in acquired {
             self.buffer.put_i64(range.offsets.start);
-            self.buffer.put_i64(range.offsets.end - 1);
+            self.buffer.put_i64(range.offsets.end - 1); // last offset, inclusive
             self.buffer.put_i16(range.delivery_count);
             self.no_tags();
         }

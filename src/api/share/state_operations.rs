@@ -17,7 +17,7 @@ pub(super) type Operations = Vec<(Uuid, Vec<(i32, StateOperation)>)>;
 pub(super) type Results = IndexMap<Uuid, IndexMap<i32, Result<StateAnswer, ApiError>>>;
 
 /// Turns [`Results`] into the topics of a response. Each of the five responses has its own types for a topic
-/// and a partition. The function `$with_answer` adds what a partition without an error has besides.
+/// and a partition. The function `$with_answer` fills in the further fields of a partition without an error.
 macro_rules! response_topics {
     ($results:expr, $topic:ty, $partition:ty $(, $with_answer:ident)?) => {
         Vec::from_iter($results.into_iter().map(|(topic_id, partitions)| {
@@ -44,8 +44,8 @@ pub(super) fn authorize(context: &RequestContext) -> Result<(), ApiError> {
     context.authorize(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
 }
 
-/// Authorizes the request and runs its operations. Kafka gives an empty response if the group id is empty, or
-/// a topic has no partitions.
+/// Authorizes the request and runs its operations with `execute_each`. As in Kafka, the whole response is
+/// empty if any topic has no partitions.
 pub(super) async fn execute(
     context: &RequestContext,
     group_id: &StrBytes,
@@ -58,8 +58,9 @@ pub(super) async fn execute(
     }
 }
 
-/// Runs the operations side by side. Unlike `execute`, it does not authorize, and only skips a topic without
-/// partitions.
+/// Runs the operations side by side, for a request that is authorized already. As in Kafka, the response is
+/// empty if the group id is. InitializeShareGroupState calls this directly, because in that request a topic
+/// without partitions is only skipped.
 pub(super) async fn execute_each(
     context: &RequestContext,
     group_id: &StrBytes,
@@ -78,11 +79,9 @@ pub(super) async fn execute_each(
             };
             let coordinator = &context.broker.share_coordinator;
             executions.push(async move {
-                (
-                    topic_id,
-                    partition,
-                    Box::pin(coordinator.execute(key, operation)).await,
-                )
+                // The large future is made only when it starts, so the waiting ones take little memory.
+                let result = Box::pin(coordinator.execute(key, operation)).await;
+                (topic_id, partition, result)
             });
         }
     }

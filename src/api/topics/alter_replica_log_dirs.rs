@@ -16,7 +16,7 @@ use crate::protocol::messages::alter_replica_log_dirs_response::{
 };
 use crate::protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::AlterLogDirError;
+use crate::replica::{AlterLogDirError, ReplicaManager};
 use crate::security::acl::AclOperation;
 
 pub async fn handle(
@@ -29,19 +29,7 @@ pub async fn handle(
     // The call blocks: it creates folders and may wait for the log cleaner.
     let altered = threads::spawn_blocking(move || {
         let alter = |(topic_partition, dir): (TopicPartition, PathBuf)| {
-            // A topic whose name is too long for a move gets that error below, even at a cordoned directory.
-            if LogManager::can_be_moved(&topic_partition) && is_cordoned(replicas.log_manager(), &dir) {
-                tracing::warn!(partition = %topic_partition, dir = %dir.display(), "a move to a cordoned log directory is refused");
-                return (topic_partition, ErrorCode::InvalidReplicaAssignment);
-            }
-            let outcome = replicas.alter_replica_log_dir(&topic_partition, &dir);
-            // Tools name the directory before they assign the replica, so one that is missing is no fault.
-            if let Err(error) = &outcome
-                && !matches!(error, AlterLogDirError::ReplicaNotAvailable { .. })
-            {
-                tracing::warn!(partition = %topic_partition, dir = %dir.display(), %error, "unable to alter log dirs");
-            }
-            let code = outcome.map_or_else(|error| code_of(&error), |()| ErrorCode::None);
+            let code = start_move(&replicas, &topic_partition, &dir);
             (topic_partition, code)
         };
         requested.into_iter().map(alter).collect::<Vec<_>>()
@@ -50,6 +38,23 @@ pub async fn handle(
         .await
         .map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))?;
     Ok(Reply::Value(response_of(altered)))
+}
+
+fn start_move(replicas: &ReplicaManager, topic_partition: &TopicPartition, dir: &Path) -> ErrorCode {
+    // If the topic's name is too long for a move, that error takes precedence over a cordoned directory.
+    let is_name_short_enough = LogManager::can_be_moved(topic_partition);
+    if is_name_short_enough && is_cordoned(replicas.log_manager(), dir) {
+        tracing::warn!(partition = %topic_partition, dir = %dir.display(), "a move to a cordoned log directory is refused");
+        return ErrorCode::InvalidReplicaAssignment;
+    }
+    let Err(error) = replicas.alter_replica_log_dir(topic_partition, dir) else {
+        return ErrorCode::None;
+    };
+    // Tools name the directory before they assign the replica, so a missing replica is worth no warning.
+    if !matches!(error, AlterLogDirError::ReplicaNotAvailable { .. }) {
+        tracing::warn!(partition = %topic_partition, dir = %dir.display(), %error, "unable to alter log dirs");
+    }
+    code_of(&error)
 }
 
 /// False for a directory that is offline, so that the move fails with the error for that.

@@ -27,6 +27,14 @@ const TOPICS_IN_FLIGHT_MAX: usize = 10_000;
 /// Clients ask several times a second, so a failure is logged at most once in this time.
 const WARNING_INTERVAL_MS: i64 = 10_000;
 
+#[derive(Clone, Copy)]
+enum CreatedFor {
+    /// A topic that could not be created is tried again as soon as a client asks for it.
+    AnyClient,
+    /// A topic that could not be created is tried again only after this pause.
+    StreamsGroup { failure_pause_ms: i64 },
+}
+
 /// Creates topics with the permissions and the quota of the client.
 pub fn create(context: &RequestContext, names: Vec<String>) {
     // `__remote_log_metadata` is left to tiered storage. With the defaults of other topics, it would lose its
@@ -36,7 +44,7 @@ pub fn create(context: &RequestContext, names: Vec<String>) {
         .iter()
         .filter(|name| !(has_tiering && *name == REMOTE_LOG_METADATA_TOPIC))
         .map(|name| creatable_topic(&context.broker.config, name));
-    start(&context.broker, topics, None, |request| {
+    start(&context.broker, topics, CreatedFor::AnyClient, |request| {
         forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
     });
 }
@@ -46,29 +54,26 @@ pub fn create(context: &RequestContext, names: Vec<String>) {
 /// the reason.
 pub(in crate::api) fn create_whole(
     context: &RequestContext,
-    mut topics: Vec<CreatableTopic>,
+    topics: Vec<CreatableTopic>,
     failure_pause_ms: i64,
 ) -> Vec<(String, String)> {
-    let (broker, mut failed) = (&context.broker, Vec::new());
+    let broker = &context.broker;
     let now_ms = broker.clock.monotonic_ms();
-    topics.retain(|topic| {
-        match broker
-            .auto_topic_creation
-            .failures
-            .lock()
-            .get(topic.name.as_str())
-        {
+    let (mut paused, mut to_create) = (Vec::new(), Vec::new());
+    for topic in topics {
+        let failures = broker.auto_topic_creation.failures.lock();
+        match failures.get(topic.name.as_str()) {
             Some((reason, until_ms)) if now_ms < *until_ms => {
-                failed.push((topic.name.to_string(), reason.clone()));
-                false
+                paused.push((topic.name.to_string(), reason.clone()));
             }
-            _ => true,
+            _ => to_create.push(topic),
         }
-    });
-    start(broker, topics, Some(failure_pause_ms), |request| {
+    }
+    let created_for = CreatedFor::StreamsGroup { failure_pause_ms };
+    start(broker, to_create, created_for, |request| {
         forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
     });
-    failed
+    paused
 }
 
 /// Creates the topic of a coordinator, for which a client needs no permission.
@@ -77,7 +82,7 @@ pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
     start(
         broker,
         [creatable_topic(&broker.config, name)],
-        None,
+        CreatedFor::AnyClient,
         |request| async move {
             let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
             channel.send(timeout, |_| request).await.map_err(ApiError::from)
@@ -85,23 +90,18 @@ pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
     );
 }
 
-/// Starts to create those of `topics` that are not being created yet. Their names must be valid. Only the
-/// topics of streams groups have a `failure_pause_ms`.
+/// Starts to create those of `topics` that are not being created yet. Their names must be valid.
 fn start<Response>(
     broker: &Arc<Broker>,
     topics: impl IntoIterator<Item = CreatableTopic>,
-    failure_pause_ms: Option<i64>,
+    created_for: CreatedFor,
     send: impl FnOnce(CreateTopicsRequest) -> Response,
 ) where
     Response: Future<Output = Result<CreateTopicsResponse, ApiError>> + Send + 'static,
 {
-    let topics = topics.into_iter().filter(|topic| {
-        let mut in_flight = broker.auto_topic_creation.in_flight.lock();
-        in_flight.len() < TOPICS_IN_FLIGHT_MAX && in_flight.insert(topic.name.to_string())
-    });
     let request = CreateTopicsRequest::default()
         .with_timeout_ms(broker.config.request_timeout_ms)
-        .with_topics(topics.collect());
+        .with_topics(mark_in_flight(&broker.auto_topic_creation, topics));
     let names: Vec<String> = request
         .topics
         .iter()
@@ -114,43 +114,79 @@ fn start<Response>(
     let broker = broker.clone();
     tokio::spawn(async move {
         let failures = failures_in(response.await, &names);
-        let (creation, now_ms) = (&broker.auto_topic_creation, broker.clock.monotonic_ms());
-        if let Some(failure_pause_ms) = failure_pause_ms {
-            creation.remember(&failures, now_ms, failure_pause_ms);
-        }
-        for name in &names {
-            if is_internal(name) {
-                let failure = failures.iter().find(|(topic, _)| topic == name);
-                note_internal_creation(&broker, name, failure.map(|(_, error)| error));
-            }
-            creation.in_flight.lock().remove(name);
-        }
-        let mut next_warning_ms = creation.next_warning_ms.lock();
-        if let Some((topic, error)) = failures.into_iter().next()
-            && now_ms >= *next_warning_ms
-        {
-            *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
-            let advice = match error.code {
-                // The topics of a streams group bring their own settings, so the advice is not for them.
-                ErrorCode::InvalidReplicationFactor if failure_pause_ms.is_none() => {
-                    format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
-                }
-                ErrorCode::TopicAuthorizationFailed if is_internal(&topic) => {
-                    format!(" {MISSING_PERMISSION_ADVICE}")
-                }
-                _ => String::new(),
-            };
-            tracing::warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
-        }
+        finish(&broker, &names, &failures, created_for);
     });
 }
 
-/// Keeps the failure for the broker's report, or forgets the last one.
+/// Returns the topics that it has marked: those that were not in flight yet, as far as there is room.
+fn mark_in_flight(
+    creation: &AutoTopicCreation,
+    topics: impl IntoIterator<Item = CreatableTopic>,
+) -> Vec<CreatableTopic> {
+    let mut marked = Vec::new();
+    for topic in topics {
+        let mut in_flight = creation.in_flight.lock();
+        if in_flight.len() >= TOPICS_IN_FLIGHT_MAX {
+            continue;
+        }
+        let is_new = in_flight.insert(topic.name.to_string());
+        if is_new {
+            marked.push(topic);
+        }
+    }
+    marked
+}
+
+/// Records how the creation of the topics `names` has ended. They are then no longer in flight.
+fn finish(broker: &Broker, names: &[String], failures: &[(String, ApiError)], created_for: CreatedFor) {
+    let (creation, now_ms) = (&broker.auto_topic_creation, broker.clock.monotonic_ms());
+    if let CreatedFor::StreamsGroup { failure_pause_ms } = created_for {
+        creation.remember(failures, now_ms, failure_pause_ms);
+    }
+    for name in names {
+        if is_internal(name) {
+            let failure = failures.iter().find(|(topic, _)| topic == name);
+            note_internal_creation(broker, name, failure.map(|(_, error)| error));
+        }
+        creation.in_flight.lock().remove(name);
+    }
+    let mut next_warning_ms = creation.next_warning_ms.lock();
+    if let Some((topic, error)) = failures.first()
+        && now_ms >= *next_warning_ms
+    {
+        *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
+        let is_of_streams_group = matches!(created_for, CreatedFor::StreamsGroup { .. });
+        warn_of_failure(topic, error, is_of_streams_group);
+    }
+}
+
+fn warn_of_failure(topic: &str, error: &ApiError, is_of_streams_group: bool) {
+    let advice = match error.code {
+        // The topics of a streams group bring their own settings, so the advice is not for them.
+        ErrorCode::InvalidReplicationFactor if !is_of_streams_group => {
+            format!(" Start more brokers or lower {}.", replication_factor_key(topic))
+        }
+        ErrorCode::TopicAuthorizationFailed if is_internal(topic) => format!(" {MISSING_PERMISSION_ADVICE}"),
+        _ => String::new(),
+    };
+    tracing::warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
+}
+
+/// Keeps the failure of an internal topic for the broker's report of its troubles. A success removes the
+/// earlier failure.
 fn note_internal_creation(broker: &Broker, topic: &str, error: Option<&ApiError>) {
     let mut known = broker.auto_topic_creation.internal_failures.lock();
     let earlier = known.remove(topic);
     let Some(error) = error else { return };
-    let config = &broker.config;
+    let settings = replication_settings(&broker.config, topic);
+    let broker_count = broker.metadata.load().cluster.brokers.len();
+    let now_ms = broker.clock.monotonic_ms();
+    let failure = FailedCreation::new(settings, broker_count, error.message_or_default(), now_ms);
+    known.insert(topic.to_owned(), failure.after(earlier.as_ref()));
+}
+
+/// Returns the key and value of the topic's replication factor, and then of its minimum ISR if it has one.
+fn replication_settings(config: &KafkaConfig, topic: &str) -> Vec<(String, i32)> {
     let factor = creatable_topic(config, topic).replication_factor;
     let mut settings = vec![(replication_factor_key(topic).to_owned(), i32::from(factor))];
     let min_isr = match topic {
@@ -164,13 +200,10 @@ fn note_internal_creation(broker: &Broker, topic: &str, error: Option<&ApiError>
         )),
         _ => None,
     };
-    settings.extend(min_isr.map(|(key, value)| (key.to_owned(), value)));
-    let (brokers, now_ms) = (
-        broker.metadata.load().cluster.brokers.len(),
-        broker.clock.monotonic_ms(),
-    );
-    let failure = FailedCreation::new(settings, brokers, error.message_or_default(), now_ms);
-    known.insert(topic.to_owned(), failure.after(earlier.as_ref()));
+    if let Some((key, value)) = min_isr {
+        settings.push((key.to_owned(), value));
+    }
+    settings
 }
 
 fn failures_in(

@@ -60,6 +60,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Clients are told that a random live broker is the controller, because each one forwards (KIP-590).
+    /// Unlike the other methods, this one does not check that the broker has the listener.
     pub fn random_alive_broker_id(self) -> Option<i32> {
         let alive: Vec<i32> = self
             .image

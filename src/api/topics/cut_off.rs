@@ -1,10 +1,12 @@
 //! Sends clients away from a broker that they can reach, but the other nodes cannot.
 //!
-//! Such a broker never learns that its coordinators have moved. It cannot finish a transaction, so an error
-//! that means "try here again" would hold the producer for as long as the cut lasts. And its offsets grow
-//! stale, so a consumer that rewinds to them would process committed input twice. Before the coordinator
-//! answers a request for stable offsets, it makes its in-sync followers prove that it still leads. The
-//! timeouts here limit the harm in all other cases.
+//! Such a broker never learns that its coordinators have moved to other brokers. That does harm in two ways:
+//!
+//! - It cannot finish a transaction, so an error that means "try here again" would hold the producer for as
+//!   long as the cut lasts. `redirect` replaces such an error.
+//! - Its committed offsets grow stale, so a consumer that rewinds to them would process committed input
+//!   twice. A request for stable offsets is safe, because the coordinator first has its in-sync followers
+//!   confirm that it still leads. For the other requests, `may_have_lost_group` limits the harm.
 
 use std::time::Duration;
 

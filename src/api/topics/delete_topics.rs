@@ -33,9 +33,10 @@ async fn take_denied(
     if context.has_cluster_permission(AclOperation::Delete) {
         return denied;
     }
-    // The image must know the id of every topic that the client can have heard of.
+    // The client may name a topic that has just been created, so this node's metadata must catch up first.
     context.broker.wait_until_logs_match().await;
     let image = context.broker.metadata.image();
+    // Versions before 6 send only names. They are moved to `topics`, so that there is one list to check.
     let named = request
         .topic_names
         .drain(..)
@@ -45,10 +46,12 @@ async fn take_denied(
     // Repeated topics stay in the request, because the controller's error for them takes precedence.
     let repeated = duplicates(request.topics.iter().map(key));
     request.topics.retain(|topic| {
-        let Some((name, error)) = denial(context, &image, topic).filter(|_| !repeated.contains(&key(topic)))
-        else {
+        let Some(DeletionDenial { name, error }) = denial(context, &image, topic) else {
             return true;
         };
+        if repeated.contains(&key(topic)) {
+            return true;
+        }
         denied.push(
             DeletableTopicResult::default()
                 .with_name(name)
@@ -61,29 +64,43 @@ async fn take_denied(
     denied
 }
 
-/// Returns the error, with the name of the topic if the client may know it.
+struct DeletionDenial {
+    /// The topic's name, if the client may know it.
+    name: Option<TopicName>,
+    error: ErrorCode,
+}
+
+/// Returns `None` if the topic may be passed on to the controller.
 fn denial(
     context: &RequestContext,
     image: &MetadataImage,
     topic: &DeleteTopicState,
-) -> Option<(Option<TopicName>, ErrorCode)> {
+) -> Option<DeletionDenial> {
+    let deny = |name, error| Some(DeletionDenial { name, error });
     let may = |operation, name: &str| context.is_authorized(operation, ResourceType::Topic, name);
-    match (&topic.name, topic.topic_id.is_nil()) {
-        (Some(name), true) => {
-            let error = match (may(AclOperation::Describe, name), may(AclOperation::Delete, name)) {
-                (true, true) => return None,
-                (true, false) if image.topics.by_name(name).is_none() => ErrorCode::UnknownTopicOrPartition,
-                _ => ErrorCode::TopicAuthorizationFailed,
+    let has_id = !topic.topic_id.is_nil();
+    match &topic.name {
+        Some(name) if !has_id => {
+            let may_describe = may(AclOperation::Describe, name);
+            let may_delete = may(AclOperation::Delete, name);
+            if may_describe && may_delete {
+                return None;
+            }
+            // Only a client that may describe the topic learns that it does not exist.
+            let error = if may_describe && image.topics.by_name(name).is_none() {
+                ErrorCode::UnknownTopicOrPartition
+            } else {
+                ErrorCode::TopicAuthorizationFailed
             };
-            Some((Some(name.clone()), error))
+            deny(Some(name.clone()), error)
         }
-        (None, false) => match image.topics.name_of(topic.topic_id) {
+        None if has_id => match image.topics.name_of(topic.topic_id) {
             Some(name) if may(AclOperation::Delete, &name) => None,
             Some(name) => {
                 let shown = may(AclOperation::Describe, &name).then(|| TopicName(name.to_string().into()));
-                Some((shown, ErrorCode::TopicAuthorizationFailed))
+                deny(shown, ErrorCode::TopicAuthorizationFailed)
             }
-            None => Some((None, ErrorCode::UnknownTopicId)),
+            None => deny(None, ErrorCode::UnknownTopicId),
         },
         // The controller refuses an entry with both a name and an id, or with neither.
         _ => None,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::cluster_view::{ClusterView, broker_ids};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::controller::topic_admin::topic_name;
-use crate::metadata::{PartitionRegistration, TopicImage};
+use crate::metadata::{NO_LEADER, PartitionRegistration, TopicImage};
 use crate::protocol::internal_topics::is_internal;
 use crate::protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;
 use crate::protocol::messages::describe_topic_partitions_response::{
@@ -31,13 +31,12 @@ pub async fn handle(
     };
     // A request for all topics leaves out those that are denied, and their denial is not logged.
     let is_all = request.topics.is_empty();
-    let (topics, denied): (BTreeSet<_>, BTreeSet<_>) =
-        wanted_topics(view, &request)?
-            .into_iter()
-            .partition(|name| match is_all {
-                true => context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, name),
-                false => context.is_authorized(AclOperation::Describe, ResourceType::Topic, name),
-            });
+    let may_describe = |name: &StrBytes| match is_all {
+        true => context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, name),
+        false => context.is_authorized(AclOperation::Describe, ResourceType::Topic, name),
+    };
+    let wanted = wanted_topics(view, &request)?;
+    let (topics, denied): (BTreeSet<_>, BTreeSet<_>) = wanted.into_iter().partition(may_describe);
     let limit = context
         .broker
         .config
@@ -65,6 +64,7 @@ fn wanted_topics(
     view: ClusterView<'_>,
     request: &DescribeTopicPartitionsRequest,
 ) -> Result<BTreeSet<StrBytes>, ApiError> {
+    // Without a cursor, this is the empty string, which sorts before every name.
     let from = request
         .cursor
         .as_ref()
@@ -101,6 +101,8 @@ fn wanted_topics(
     Ok(topics)
 }
 
+/// Describes at most `limit` partitions of `topics`, from the cursor on. `is_all` says that the request named
+/// no topics, so that it gets no error for an unknown one.
 fn page(
     view: ClusterView<'_>,
     topics: BTreeSet<StrBytes>,
@@ -115,22 +117,23 @@ fn page(
             response.next_cursor = Some(cursor_at(name, 0));
             break;
         }
-        let first = cursor
-            .filter(|cursor| cursor.topic_name.0 == name)
-            .map_or(0, |cursor| cursor.partition_index as usize);
-        match view.image.topics.by_name(&name) {
-            Some(image) => {
-                let end = image.partitions.len().min(first.saturating_add(left));
-                let topic = existing(view, image, first, end);
-                left -= topic.partitions.len();
-                response.topics.push(topic);
-                if end < image.partitions.len() {
-                    response.next_cursor = Some(cursor_at(name, end as i32));
-                    break;
-                }
+        let Some(image) = view.image.topics.by_name(&name) else {
+            if !is_all {
+                response.topics.push(missing(name));
             }
-            None if is_all => {}
-            None => response.topics.push(missing(name)),
+            continue;
+        };
+        let first = match cursor {
+            Some(cursor) if cursor.topic_name.0 == name => cursor.partition_index as usize,
+            _ => 0,
+        };
+        let end = image.partitions.len().min(first.saturating_add(left));
+        let topic = existing(view, image, first, end);
+        left -= topic.partitions.len();
+        response.topics.push(topic);
+        if end < image.partitions.len() {
+            response.next_cursor = Some(cursor_at(name, end as i32));
+            break;
         }
     }
     response
@@ -179,7 +182,10 @@ fn partition(
 ) -> DescribeTopicPartitionsResponsePartition {
     let mut partition = DescribeTopicPartitionsResponsePartition::default();
     partition.partition_index = index;
-    partition.leader_id = BrokerId(view.node(registration.leader).map_or(-1, |node| node.broker.id));
+    partition.leader_id = BrokerId(
+        view.node(registration.leader)
+            .map_or(NO_LEADER, |node| node.broker.id),
+    );
     partition.leader_epoch = registration.leader_epoch;
     partition.replica_nodes = broker_ids(&registration.replicas);
     partition.isr_nodes = broker_ids(&registration.isr);

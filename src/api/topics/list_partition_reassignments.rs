@@ -19,6 +19,7 @@ pub async fn handle(
             ListPartitionReassignmentsResponse::default().with_error_message(None),
         ));
     }
+    // The request's timeout is ignored, as in Kafka.
     let caller = context.for_controller(0).without_deadline();
     let response = context
         .controller()?

@@ -2,6 +2,7 @@
 //!
 //! - In version 0 an empty list means all topics, and an unavailable replica is an error of its partition.
 //! - Version 4 lets the client forbid auto-creation, 5 adds offline replicas, and 7 adds leader epochs.
+//! - Version 6 adds LISTENER_NOT_FOUND, for a leader that lacks this listener.
 //! - Version 8 adds authorized operations (KIP-430), 10 adds topic ids, and 12 finds topics by id (KIP-516).
 //!
 //! A topic that is being auto-created gets UNKNOWN_TOPIC_OR_PARTITION until this broker knows it.
@@ -38,22 +39,18 @@ pub async fn handle(
     let creates_topics = context.broker.config.auto_create_topics_enable
         && (request.allow_auto_topic_creation || context.api_version < 4);
     let (mut missing, mut denied) = (Vec::new(), Vec::new());
-    // This also collects each denial for the response.
-    let mut is_allowed = |denial: Option<MetadataResponseTopic>| {
-        let is_allowed = denial.is_none();
-        denied.extend(denial);
-        is_allowed
-    };
     let mut topics = match wanted {
         Wanted::All => all_topics(context.api_version, view, |name| {
             context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, name)
         }),
         Wanted::Ids(mut ids) => {
-            ids.retain(|id| is_allowed(denial_by_id(context, view, *id)));
+            denied = take_denied(&mut ids, |id| denial_by_id(context, view, *id));
             topics_by_id(context.api_version, view, ids)
         }
         Wanted::Names(mut names) => {
-            names.retain(|name| is_allowed(denial_by_name(context, view, name, creates_topics)));
+            denied = take_denied(&mut names, |name| {
+                denial_by_name(context, view, name, creates_topics)
+            });
             topics_by_name(context.api_version, view, names, &mut missing)
         }
     };
@@ -80,7 +77,23 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// A denial does not reveal the name of the topic.
+/// Removes the topics that have a denial from `wanted`, and returns the denials for the response.
+fn take_denied<T: Ord>(
+    wanted: &mut BTreeSet<T>,
+    denial_of: impl Fn(&T) -> Option<MetadataResponseTopic>,
+) -> Vec<MetadataResponseTopic> {
+    let mut denied = Vec::new();
+    wanted.retain(|topic| {
+        let Some(denial) = denial_of(topic) else {
+            return true;
+        };
+        denied.push(denial);
+        false
+    });
+    denied
+}
+
+/// Returns `None` for a topic that is allowed or unknown. A denial does not reveal the name of the topic.
 fn denial_by_id(context: &RequestContext, view: ClusterView<'_>, id: Uuid) -> Option<MetadataResponseTopic> {
     let topic = view.image.topics.by_id(id)?;
     let error = context
@@ -106,8 +119,8 @@ fn denial_by_name(
         context.has_cluster_permission(AclOperation::Create)
             || context.is_authorized(AclOperation::Create, ResourceType::Topic, name)
     };
-    let is_denied =
-        !may_describe || creates_topics && view.image.topics.by_name(name).is_none() && !may_create();
+    let would_create = creates_topics && view.image.topics.by_name(name).is_none();
+    let is_denied = !may_describe || (would_create && !may_create());
     is_denied.then(|| {
         MetadataResponseTopic::default()
             .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
@@ -191,7 +204,8 @@ fn topics_by_id(api_version: i16, view: ClusterView<'_>, ids: BTreeSet<Uuid>) ->
     ids.into_iter().map(topic).collect()
 }
 
-/// Adds the unknown topics that have valid names to `missing`.
+/// Returns an entry for each name. The valid names of unknown topics also go into `missing`, so that the
+/// caller can have those topics created.
 fn topics_by_name(
     api_version: i16,
     view: ClusterView<'_>,
@@ -255,15 +269,13 @@ fn partition(
     partition.replica_nodes = visible(&registration.replicas);
     partition.isr_nodes = visible(&registration.isr);
     partition.offline_replicas = view.offline_replicas(registration);
-    // `view.node` is `None` if there is no leader, or if the leader lacks this listener. The lists are
-    // shorter than the registration's only in version 0.
-    let error = match view.node(registration.leader) {
-        Some(_)
-            if partition.replica_nodes.len() < registration.replicas.len()
-                || partition.isr_nodes.len() < registration.isr.len() =>
-        {
-            ErrorCode::ReplicaNotAvailable
-        }
+    // Only version 0 hides replicas.
+    let hides_replicas = partition.replica_nodes.len() < registration.replicas.len()
+        || partition.isr_nodes.len() < registration.isr.len();
+    // This is `None` if there is no leader, or if the leader lacks this listener.
+    let leader = view.node(registration.leader);
+    let error = match leader {
+        Some(_) if hides_replicas => ErrorCode::ReplicaNotAvailable,
         Some(_) => ErrorCode::None,
         None if view.image.cluster.broker(registration.leader).is_some() && api_version >= 6 => {
             ErrorCode::ListenerNotFound
@@ -271,10 +283,7 @@ fn partition(
         None => ErrorCode::LeaderNotAvailable,
     };
     partition.error_code = error.code();
-    partition.leader_id = BrokerId(match view.node(registration.leader) {
-        Some(node) => node.broker.id,
-        None => NO_ID,
-    });
+    partition.leader_id = BrokerId(leader.map_or(NO_ID, |node| node.broker.id));
     partition
 }
 

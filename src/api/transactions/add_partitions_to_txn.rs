@@ -104,20 +104,11 @@ async fn add(
     let transaction = Transaction::new(&requested.transactional_id, producer_id, epoch);
     let coordinator = &context.broker.transaction_coordinator;
     if requested.verify_only {
-        return Ok(
-            match coordinator.verify_partitions(transaction, partitions).await {
-                Ok(verified) => {
-                    let verified: HashMap<TopicPartition, ErrorCode> = verified.into_iter().collect();
-                    results(&requested.topics, |topic, index| {
-                        let found = verified.get(&TopicPartition::new(topic, index));
-                        found.copied().unwrap_or(ErrorCode::UnknownServerError)
-                    })
-                }
-                Err(error) => results(&requested.topics, |_, _| error),
-            },
-        );
+        let verified = coordinator.verify_partitions(transaction, partitions).await;
+        return Ok(verification_results(&requested.topics, verified));
     }
-    // A broker adds partitions only for a producer of transaction version 2, which sends no such request.
+    // A producer of transaction version 2 never sends this request. The partition's leader sends it on the
+    // producer's behalf, and that is the only case in which a broker adds partitions.
     let client_version = match is_client {
         true => TransactionVersion::V0,
         false => TransactionVersion::V2,
@@ -137,6 +128,21 @@ async fn add(
     Ok(results(&requested.topics, |_, _| error))
 }
 
+fn verification_results(
+    topics: &[AddPartitionsToTxnTopic],
+    verified: Result<Vec<(TopicPartition, ErrorCode)>, ErrorCode>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let verified: HashMap<TopicPartition, ErrorCode> = match verified {
+        Ok(verified) => verified.into_iter().collect(),
+        Err(error) => return results(topics, |_, _| error),
+    };
+    results(topics, |topic, index| {
+        let found = verified.get(&TopicPartition::new(topic, index));
+        found.copied().unwrap_or(ErrorCode::UnknownServerError)
+    })
+}
+
+/// Returns the error of a partition that is denied or does not exist.
 fn refusal(
     context: &RequestContext,
     image: &MetadataImage,

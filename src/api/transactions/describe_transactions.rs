@@ -22,11 +22,12 @@ pub async fn handle(
     for transactional_id in request.transactional_ids {
         let coordinator = &context.broker.transaction_coordinator;
         let is_first = seen.insert(transactional_id.0.clone());
-        let found = match context.authorize(
+        let authorized = context.authorize(
             AclOperation::Describe,
             ResourceType::TransactionalId,
             &transactional_id,
-        ) {
+        );
+        let found = match authorized {
             Ok(()) => coordinator.describe(transactional_id.0.clone()).await,
             Err(error) => Err(error.code),
         };
@@ -39,6 +40,7 @@ pub async fn handle(
         });
         // A request may name one id many times. It fails if the repeats would make the response too large.
         if !is_first {
+            // Each topic counts as one entry of the response, and so does each of its partitions.
             let topics = described.topics.iter();
             repeats.add(topics.map(|topic| 1 + topic.partitions.len()).sum())?;
         }

@@ -15,6 +15,8 @@ use crate::security::acl::{AclOperation, ResourceType};
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
+const FIRST_EPOCH: i16 = 0;
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
 pub async fn handle(
     context: &RequestContext,
@@ -31,7 +33,7 @@ pub async fn handle(
         // As in Kafka, a producer without a transactional id always gets a new id.
         let id = context.broker.producer_ids.generate().await;
         let id = id.ok_or(ApiError::from(ErrorCode::CoordinatorLoadInProgress))?;
-        return Ok(Reply::Value(response(id, 0)));
+        return Ok(Reply::Value(response(id, FIRST_EPOCH)));
     };
     let coordinator = &context.broker.transaction_coordinator;
     let timeout_ms = request.transaction_timeout_ms;
@@ -43,7 +45,7 @@ pub async fn handle(
             producer.producer_id,
             producer.producer_epoch,
         ))),
-        Err(ErrorCode::ProducerFenced) if context.api_version < 4 => {
+        Err(ErrorCode::ProducerFenced) if context.api_version < FIRST_VERSION_WITH_PRODUCER_FENCED => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
         // A broker that has lost touch with the controller sends the producer to look for another

@@ -53,6 +53,7 @@ pub async fn handle(
 struct TransactionFilter {
     /// The valid states of the filter. A filter with only unknown states matches nothing.
     states: Vec<StrBytes>,
+    /// True if the request names any state, valid or not.
     is_by_state: bool,
     /// An empty set matches every producer.
     producer_ids: HashSet<i64>,

@@ -17,6 +17,8 @@ use crate::record::NO_SEQUENCE;
 use crate::security::acl::{AclOperation, ResourceType};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
+/// An older producer gets ILLEGAL_GENERATION in place of STALE_MEMBER_EPOCH or GROUP_ID_NOT_FOUND.
+const FIRST_VERSION_WITH_MEMBER_EPOCHS: i16 = 6;
 
 pub async fn handle(
     context: &RequestContext,
@@ -42,7 +44,10 @@ pub async fn handle(
         .await
         .map_err(|error| cut_off::redirect(context, error));
     answer.finish(&asked, committed.map(|committed| committed.topics));
-    Ok(Reply::Value(in_version(context.api_version, response(answer))))
+    Ok(Reply::Value(adapt_for_old_producers(
+        context.api_version,
+        response(answer),
+    )))
 }
 
 fn response(answer: CommitResults<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
@@ -77,14 +82,17 @@ async fn commit(
     if let Some(error) = verified.errors.remove(&partition) {
         return Err(coordinator_error(error));
     }
+    // The guard proves to the log that the transaction was verified.
     let guard = verified.guards.remove(&partition);
-    let knows_member_epochs = context.api_version >= 6;
+    let knows_member_epochs = context.api_version >= FIRST_VERSION_WITH_MEMBER_EPOCHS;
     broker
         .group_coordinator
         .commit_transactional_offsets(request, guard, knows_member_epochs)
         .await
 }
 
+/// Tells the verifier what the producer supports: from version 4 the error TRANSACTION_ABORTABLE, and from 5
+/// also that the broker adds the partition to the transaction.
 fn supported_operation(api_version: i16) -> SupportedOperation {
     match api_version {
         ..=3 => SupportedOperation::DefaultError,
@@ -94,7 +102,10 @@ fn supported_operation(api_version: i16) -> SupportedOperation {
 }
 
 /// Producers before Kafka 2.0 can crash on COORDINATOR_LOAD_IN_PROGRESS.
-fn in_version(api_version: i16, mut response: TxnOffsetCommitResponse) -> TxnOffsetCommitResponse {
+fn adapt_for_old_producers(
+    api_version: i16,
+    mut response: TxnOffsetCommitResponse,
+) -> TxnOffsetCommitResponse {
     if api_version < 2 {
         let topics = response.topics.iter_mut();
         for partition in topics.flat_map(|topic| &mut topic.partitions) {

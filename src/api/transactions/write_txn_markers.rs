@@ -30,11 +30,7 @@ pub async fn handle(
     let mut remaining = &request.markers[..];
     while !remaining.is_empty() {
         // Markers wait for replication together, but those of one producer must keep their order.
-        let mut producers = HashSet::new();
-        let repeated = remaining
-            .iter()
-            .position(|marker| !producers.insert(marker.producer_id.0));
-        let (markers, rest) = remaining.split_at(repeated.unwrap_or(remaining.len()));
+        let (markers, rest) = split_at_repeated_producer(remaining);
         let writer = &context.broker.markers;
         let writes = markers
             .iter()
@@ -48,6 +44,19 @@ pub async fn handle(
         remaining = rest;
     }
     Ok(Reply::Value(answer.value))
+}
+
+/// Splits before the first marker whose producer has occurred already. So the first part has at most one
+/// marker of each producer.
+fn split_at_repeated_producer(markers: &[WritableTxnMarker]) -> (&[WritableTxnMarker], &[WritableTxnMarker]) {
+    let mut producers = HashSet::new();
+    for (index, marker) in markers.iter().enumerate() {
+        let is_new = producers.insert(marker.producer_id.0);
+        if !is_new {
+            return markers.split_at(index);
+        }
+    }
+    (markers, &[])
 }
 
 fn end_of(marker: &WritableTxnMarker) -> TransactionEnd {
@@ -72,7 +81,8 @@ fn partitions_of(marker: &WritableTxnMarker) -> Vec<TopicPartition> {
     partitions
 }
 
-/// Builds a response in which each producer, topic and partition appears once. The maps hold their indexes.
+/// Builds a response in which each producer, topic and partition appears once. The maps give the position
+/// of each in its list in `value`.
 #[derive(Default)]
 struct MarkerResults {
     value: WriteTxnMarkersResponse,

@@ -25,7 +25,8 @@ use crate::security::sasl::{EnabledMechanism, SaslServer};
 
 /// The longest real login, GSSAPI after two ApiVersions requests, takes six frames.
 const FRAMES_MAX: usize = 16;
-/// A larger request in place of a token gets no error response, because decoding multiplies its size.
+/// Another request in place of a token gets an error response, but only up to this size. The response needs
+/// the decoded request, which takes many times as much memory.
 const REFUSED_REQUEST_BYTES_MAX: usize = 16 * 1024;
 
 /// The result of a successful login.
@@ -80,7 +81,8 @@ enum LoginState {
     Initial,
     Handshake,
     Tokens(TokenExchange),
-    /// Kafka accepts the handshake and fails at the next frame, with this reason.
+    /// A re-authentication has asked for another mechanism. As in Kafka, the handshake is accepted, and the
+    /// login fails at the next frame with this reason.
     WrongMechanism(String),
 }
 
@@ -123,20 +125,22 @@ impl SaslAuthenticator {
             LoginState::Tokens(tokens) if tokens.are_bare => tokens.handle_bare(&frame, now_ms),
             LoginState::Tokens(tokens) => tokens.handle_request(frame, now_ms),
             LoginState::WrongMechanism(reason) => Err(LoginFailure::silent(reason.clone())),
-            LoginState::Initial | LoginState::Handshake => {
-                let mut body = frame.clone();
-                let head = RequestHead::decode(&mut body)?;
-                match head.api_key {
-                    ApiKey::ApiVersions if matches!(self.state, LoginState::Initial) => {
-                        Ok(LoginStep::ApiVersions(frame))
-                    }
-                    ApiKey::SaslHandshake => self.handle_handshake(&head, body),
-                    key => Err(LoginFailure::silent(format!(
-                        "{} The client may not be configured for SASL.",
-                        unexpected_request(key, "handshake")
-                    ))),
-                }
+            LoginState::Initial | LoginState::Handshake => self.handle_before_tokens(frame),
+        }
+    }
+
+    fn handle_before_tokens(&mut self, frame: Bytes) -> Result<LoginStep, LoginFailure> {
+        let mut body = frame.clone();
+        let head = RequestHead::decode(&mut body)?;
+        match head.api_key {
+            ApiKey::ApiVersions if matches!(self.state, LoginState::Initial) => {
+                Ok(LoginStep::ApiVersions(frame))
             }
+            ApiKey::SaslHandshake => self.handle_handshake(&head, body),
+            key => Err(LoginFailure::silent(format!(
+                "{} The client may not be configured for SASL.",
+                unexpected_request(key, "handshake")
+            ))),
         }
     }
 
@@ -180,6 +184,7 @@ struct TokenExchange {
     exchange: Box<dyn ServerExchange>,
     /// After version 0 of SaslHandshake, tokens travel without a Kafka request around them.
     are_bare: bool,
+    /// True once the client has sent a SaslAuthenticate whose response can carry the session's lifetime.
     can_reauthenticate: bool,
     previous_principal: Option<Principal>,
 }
@@ -194,7 +199,8 @@ impl TokenExchange {
         frame.put_slice(&token);
         let frame = ResponseFrame::from_bytes(frame.freeze());
         Ok(match session {
-            // The other mechanisms end with a token even if it is empty, but GSSAPI ends with the client's.
+            // GSSAPI ends with a token of the client, so nothing is sent. The other mechanisms end with a
+            // token of the server, which is sent even if it is empty.
             Some(session) if self.mechanism.name == "GSSAPI" => {
                 LoginStep::Done(ResponseFrame::default(), session)
             }
@@ -214,7 +220,8 @@ impl TokenExchange {
             return Err(failure);
         }
         let request: SaslAuthenticateRequest = decode(&head, body)?;
-        self.can_reauthenticate |= head.api_version > 0;
+        let response_has_lifetime = head.api_version > 0;
+        self.can_reauthenticate |= response_has_lifetime;
         let (token, session) = self
             .evaluate(&request.auth_bytes, now_ms)
             .map_err(|error| self.refusal(&head, error))?;
@@ -222,7 +229,8 @@ impl TokenExchange {
         let Some(session) = session else {
             return Ok(LoginStep::Respond(encode(&head, &response)?));
         };
-        if head.api_version > 0 {
+        if response_has_lifetime {
+            // On the wire, 0 means that the session never expires.
             response.session_lifetime_ms = session.lifetime_ms.unwrap_or(0);
         }
         Ok(LoginStep::Done(encode(&head, &response)?, session))
@@ -234,14 +242,12 @@ impl TokenExchange {
         let (reason, message) = match error {
             SaslError::Refused(message) => (message.clone(), message),
             SaslError::Invalid(cause) => {
+                let phase = match self.previous_principal {
+                    Some(_) => "re-authentication",
+                    None => "authentication",
+                };
                 let message = format!(
-                    "Authentication failed during {}authentication due to invalid credentials with SASL \
-                     mechanism {}",
-                    if self.previous_principal.is_some() {
-                        "re-"
-                    } else {
-                        ""
-                    },
+                    "Authentication failed during {phase} due to invalid credentials with SASL mechanism {}",
                     self.mechanism.name
                 );
                 (format!("{message}: {cause}"), message)
@@ -258,14 +264,23 @@ impl TokenExchange {
 
     /// Returns the token for the client, with the session if it is the last one.
     fn evaluate(&mut self, token: &[u8], now_ms: i64) -> Result<(Vec<u8>, Option<SaslSession>), SaslError> {
-        let (token, principal, expires_ms) = match self.exchange.step(token, now_ms)? {
-            ServerStep::Challenge(token) => return Ok((token, None)),
+        match self.exchange.step(token, now_ms)? {
+            ServerStep::Challenge(token) => Ok((token, None)),
             ServerStep::Done {
                 token,
                 principal,
                 expires_ms,
-            } => (token, principal, expires_ms),
-        };
+            } => Ok((token, Some(self.session_of(principal, expires_ms, now_ms)?))),
+        }
+    }
+
+    /// `expires_ms` is the time at which the client's credential expires, if it does.
+    fn session_of(
+        &self,
+        principal: Principal,
+        expires_ms: Option<i64>,
+        now_ms: i64,
+    ) -> Result<SaslSession, SaslError> {
         if let Some(previous) = &self.previous_principal
             && (&previous.principal_type, &previous.name) != (&principal.principal_type, &principal.name)
         {
@@ -276,16 +291,16 @@ impl TokenExchange {
         }
         // The session ends with its credential or after `connections.max.reauth.ms`, whichever comes first.
         let credential_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms).max(0));
-        let session = SaslSession {
+        let lifetime_ms = match (credential_ms, self.mechanism.max_reauth_ms) {
+            (Some(credential_ms), Some(max_ms)) => Some(credential_ms.min(max_ms)),
+            (credential_ms, max_ms) => credential_ms.or(max_ms),
+        };
+        Ok(SaslSession {
             principal,
             mechanism_name: self.mechanism.name.clone(),
-            lifetime_ms: credential_ms
-                .into_iter()
-                .chain(self.mechanism.max_reauth_ms)
-                .min(),
+            lifetime_ms,
             can_reauthenticate: self.can_reauthenticate,
-        };
-        Ok((token, Some(session)))
+        })
     }
 }
 

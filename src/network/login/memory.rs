@@ -15,7 +15,8 @@ const UNIT_BYTES: usize = 4096;
 /// SCRAM keeps and repeats the client's nonce, so a received byte is in memory up to this many times.
 const COPIES: usize = 4;
 const BYTES_MAX: usize = 64 << 20;
-/// Logins up to this size are equals. Otherwise silent clients would outlast everyone with a JWT or a ticket.
+/// Logins up to this size count as equally large. Otherwise a login with a JWT or a Kerberos ticket would be
+/// evicted before any client that connects and sends nothing.
 const ORDINARY_BYTES_MAX: usize = 16 * 1024;
 
 /// The lowest rank is evicted first.
@@ -24,6 +25,7 @@ struct LoginRank {
     /// The bytes beyond `ORDINARY_BYTES_MAX` decide first, and then the id, which is lowest for the oldest.
     excess_bytes: Reverse<usize>,
     id: u64,
+    /// The memory of the login. It never decides the order, because the ids differ.
     units: usize,
 }
 
@@ -32,6 +34,7 @@ pub(super) struct LoginMemory(Mutex<UnfinishedLogins>);
 
 #[derive(Default)]
 struct UnfinishedLogins {
+    /// Each login with the signal that evicts it.
     by_rank: BTreeMap<LoginRank, Arc<Notify>>,
     units: usize,
     next_id: u64,
@@ -55,13 +58,14 @@ impl LoginMemory {
             received_bytes: 0,
             evicted: Arc::default(),
         };
-        logins.insert(share.rank(), share.evicted.clone());
+        logins.insert_and_evict(share.rank(), share.evicted.clone());
         share
     }
 }
 
 impl UnfinishedLogins {
-    fn insert(&mut self, rank: LoginRank, evicted: Arc<Notify>) {
+    /// Adds a login, and then evicts logins, possibly this one, until the rest are within the limit.
+    fn insert_and_evict(&mut self, rank: LoginRank, evicted: Arc<Notify>) {
         self.units += rank.units;
         self.by_rank.insert(rank, evicted);
         while self.units > BYTES_MAX / UNIT_BYTES
@@ -81,10 +85,11 @@ impl UnfinishedLogins {
 
 impl LoginShare<'_> {
     fn rank(&self) -> LoginRank {
+        let received_bytes_per_unit = UNIT_BYTES / COPIES;
         LoginRank {
             excess_bytes: Reverse(self.received_bytes.saturating_sub(ORDINARY_BYTES_MAX)),
             id: self.id,
-            units: 1 + self.received_bytes / (UNIT_BYTES / COPIES),
+            units: 1 + self.received_bytes / received_bytes_per_unit,
         }
     }
 
@@ -93,7 +98,7 @@ impl LoginShare<'_> {
         let mut logins = self.memory.0.lock();
         if let Some(evicted) = logins.remove(self.rank()) {
             self.received_bytes += size;
-            logins.insert(self.rank(), evicted);
+            logins.insert_and_evict(self.rank(), evicted);
         }
         logins.by_rank.contains_key(&self.rank())
     }

@@ -40,42 +40,42 @@ impl LoginCounters {
     pub fn count(&self, event: LoginEvent) {
         self.0[event as usize].fetch_add(1, Ordering::Relaxed);
     }
+
+    fn total(&self, event: LoginEvent) -> f64 {
+        self.0[event as usize].load(Ordering::Relaxed) as f64
+    }
 }
 
 pub fn collect_metrics(listeners: &[Arc<ListenerLogin>], tls: &NodeTls, page: &mut Page) {
-    let counts = |event: LoginEvent| {
-        listeners
-            .iter()
-            .map(move |login| login.counters.0[event as usize].load(Ordering::Relaxed) as f64)
-    };
-    let handshakes = tls.open_listeners();
+    let tls_listeners = tls.open_listeners();
     for (event, name) in NAMES {
-        let of_logins = listeners
-            .iter()
-            .map(|login| &*login.listener_name)
-            .zip(counts(event));
-        let of_handshakes = handshakes.iter().filter_map(|listener| {
+        // The counts of SASL logins and of TLS handshakes are added up for each listener.
+        let mut totals = BTreeMap::new();
+        for login in listeners {
+            *totals.entry(labels_of(&login.listener_name)).or_insert(0.0) += login.counters.total(event);
+        }
+        for listener in tls_listeners.iter() {
             let counter = match event {
                 LoginEvent::Authenticated => &listener.authenticated,
                 LoginEvent::AuthenticationFailed => &listener.refused,
-                _ => return None,
+                _ => continue,
             };
-            Some((&*listener.name, counter.load(Ordering::Relaxed) as f64))
-        });
-        let mut totals = BTreeMap::new();
-        for (listener, count) in of_logins.chain(of_handshakes) {
-            *totals
-                .entry([("listener", listener), ("networkProcessor", "0")])
-                .or_insert(0.0) += count;
+            *totals.entry(labels_of(&listener.name)).or_insert(0.0) += counter.load(Ordering::Relaxed) as f64;
         }
         page.gauge(
             ("kafka.server", "socket-server-metrics", name),
             totals.iter().map(|(labels, count)| (&labels[..], *count)),
         );
     }
-    let expired = counts(LoginEvent::SessionExpired).reduce(|sum, count| sum + count);
-    page.gauge(
-        ("kafka.network", "SocketServer", "ExpiredConnectionsKilledCount"),
-        expired.map(|count| (&[][..], count)),
-    );
+    if !listeners.is_empty() {
+        let expired = listeners
+            .iter()
+            .map(|login| login.counters.total(LoginEvent::SessionExpired));
+        let mbean = ("kafka.network", "SocketServer", "ExpiredConnectionsKilledCount");
+        page.value(mbean, expired.sum());
+    }
+}
+
+fn labels_of(listener: &str) -> [(&str, &str); 2] {
+    [("listener", listener), ("networkProcessor", "0")]
 }

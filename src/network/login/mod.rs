@@ -28,7 +28,8 @@ use crate::protocol::{ApiKey, ErrorCode};
 use crate::security::sasl::SaslServer;
 
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
-/// As in Kafka, an earlier SaslHandshake is an ordinary request, which gets ILLEGAL_SASL_STATE.
+/// The least time between two re-authentications. As in Kafka, a SaslHandshake that comes sooner is handled
+/// as an ordinary request, which gets ILLEGAL_SASL_STATE.
 const REAUTHENTICATION_INTERVAL_MIN_MS: i64 = 1000;
 /// Logins must leave most of the blocking pool to the disks.
 const BLOCKING_STEPS_MAX: usize = 8;
@@ -64,19 +65,24 @@ impl ListenerLogin {
         }
     }
 
+    /// Gives `frame` to the authenticator. A step that may block runs on the blocking pool, so the
+    /// authenticator is moved in and returned.
     async fn step(
         &self,
         mut authenticator: SaslAuthenticator,
         frame: Bytes,
     ) -> Result<(LoginStep, SaslAuthenticator), LoginEnd> {
         let (may_block, clock) = (authenticator.may_block(), self.clock.clone());
-        let step = move || Ok((authenticator.step(frame, clock.now_ms())?, authenticator));
+        let step = move || {
+            let outcome = authenticator.step(frame, clock.now_ms())?;
+            Ok((outcome, authenticator))
+        };
         if !may_block {
             return step();
         }
-        let turn = self.blocking_steps.clone().acquire_owned().await;
+        let permit = self.blocking_steps.clone().acquire_owned().await;
         let task = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             step()
         });
         task.await.map_err(|_| ConnectionEnd::Panicked)?
@@ -94,11 +100,13 @@ pub(super) struct ExpiringSession {
     listener: Arc<ListenerLogin>,
     session: SaslSession,
     expires_ms: i64,
+    /// The earliest time of the next re-authentication.
     renewable_from_ms: i64,
 }
 
 impl ExpiringSession {
-    /// True if the request begins a re-authentication. Any other request fails once the session has expired.
+    /// True if the request begins a re-authentication. Any other request fails once the session has expired,
+    /// and the metrics count that.
     pub fn is_renewed_by(&self, request: &[u8]) -> Result<bool, ConnectionEnd> {
         let now_ms = self.listener.clock.monotonic_ms();
         if request.starts_with(&ApiKey::SaslHandshake.code().to_be_bytes())
@@ -150,16 +158,18 @@ impl ServedConnection {
         // which closes its connection.
         let mut share = listener.memory.admit();
         let (evicted, mut shutdown) = (share.evicted.clone(), self.shutdown.clone());
+        // The time at which this re-authentication began, or `None` in the first login.
         let renewed_ms = handshake.is_some().then(|| listener.clock.monotonic_ms());
         let login = async {
             match self.exchange_frames(&listener, &mut share, handshake).await {
                 Ok(session) => self.begin_session(&listener, session, renewed_ms),
                 Err(LoginEnd::Closed(end)) => Err(end),
                 Err(LoginEnd::Failed(failure)) => {
-                    listener.counters.count(match renewed_ms {
+                    let event = match renewed_ms {
                         Some(_) => LoginEvent::ReauthenticationFailed,
                         None => LoginEvent::AuthenticationFailed,
-                    });
+                    };
+                    listener.counters.count(event);
                     sleep(listener.failure_delay).await;
                     Err(self.refuse_login(failure).await)
                 }
@@ -194,12 +204,8 @@ impl ServedConnection {
             (step, authenticator) = listener.step(authenticator, frame).await?;
             match step {
                 LoginStep::ApiVersions(request) => {
-                    let router = self
-                        .handler
-                        .router()
-                        .ok_or_else(|| LoginFailure::silent("no API is served"))?;
-                    let answer = router.api_versions_before_login(&self.context, request);
-                    let (response, is_valid) = answer.map_err(LoginFailure::from)?;
+                    let (response, is_valid) = self.api_versions_response(request)?;
+                    // Only after an invalid ApiVersions may the client send another one.
                     if is_valid {
                         authenticator.versions_sent();
                     }
@@ -212,6 +218,15 @@ impl ServedConnection {
                 }
             }
         }
+    }
+
+    /// Returns the response, and whether the request was valid.
+    fn api_versions_response(&self, request: Bytes) -> Result<(ResponseFrame, bool), LoginFailure> {
+        let Some(router) = self.handler.router() else {
+            return Err(LoginFailure::silent("no API is served"));
+        };
+        let answer = router.api_versions_before_login(&self.context, request);
+        answer.map_err(LoginFailure::from)
     }
 
     async fn read_login_frame(
@@ -230,6 +245,7 @@ impl ServedConnection {
         if !share.add_frame(size) {
             return Err(ConnectionEnd::Evicted.into());
         }
+        // The frame counts against the memory for logins, and not against `queued.max.request.bytes`.
         self.reader.begin_unreserved(size);
         let frame = self.reader.next(&self.stream, &mut self.request_bytes).await;
         self.request_bytes.release();
@@ -252,29 +268,33 @@ impl ServedConnection {
         session: SaslSession,
         renewed_ms: Option<i64>,
     ) -> Result<(), ConnectionEnd> {
-        // The first login replaces the connection's principal. A re-authentication does so only if the client
-        // changes between a password and a token.
+        // The first login replaces the connection's principal. A re-authentication keeps the user's name, so
+        // the principal then differs only if the client changes between a password and a delegation token.
         if self.context.principal != session.principal {
             let in_use =
                 || ConnectionEnd::Login("a request of the previous session is still running".to_owned());
             Arc::get_mut(&mut self.context).ok_or_else(in_use)?.principal = session.principal.clone();
         }
-        listener.counters.count(match renewed_ms {
-            Some(_) => LoginEvent::Reauthenticated,
-            None => LoginEvent::Authenticated,
-        });
-        if renewed_ms.is_none() && !session.can_reauthenticate {
-            listener
-                .counters
-                .count(LoginEvent::AuthenticatedWithoutReauthentication);
+        let counters = &listener.counters;
+        if renewed_ms.is_some() {
+            counters.count(LoginEvent::Reauthenticated);
+        } else {
+            counters.count(LoginEvent::Authenticated);
+            if !session.can_reauthenticate {
+                counters.count(LoginEvent::AuthenticatedWithoutReauthentication);
+            }
         }
+        let renewable_from_ms = match renewed_ms {
+            Some(at_ms) => at_ms + REAUTHENTICATION_INTERVAL_MIN_MS,
+            // The first re-authentication may come at any time.
+            None => i64::MIN,
+        };
         self.session = session.lifetime_ms.map(|lifetime_ms| {
             Box::new(ExpiringSession {
                 listener: listener.clone(),
                 session,
                 expires_ms: listener.clock.monotonic_ms().saturating_add(lifetime_ms),
-                renewable_from_ms: renewed_ms
-                    .map_or(i64::MIN, |at_ms| at_ms + REAUTHENTICATION_INTERVAL_MIN_MS),
+                renewable_from_ms,
             })
         });
         Ok(())
@@ -292,7 +312,7 @@ impl ServedConnection {
             }
         };
         if let Some(response) = response {
-            // The failure is logged even if the client has gone.
+            // An error of this write is ignored, so that the log shows the failed login in its place.
             let _ = self.write_login_frame(response).await;
         }
         // The reason may quote the client, who must not be able to forge log lines.

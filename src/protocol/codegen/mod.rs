@@ -33,22 +33,26 @@ pub const GENERATED_RPCS: &[&str] = &[
 pub fn snake(name: &str) -> String {
     let mut out = String::new();
     let chars: Vec<char> = name.chars().collect();
-    for (index, &c) in chars.iter().enumerate() {
-        let previous = index.checked_sub(1).map(|before| chars[before]);
-        let next_is_lower = chars.get(index + 1).is_some_and(|next| next.is_lowercase());
-        // A word begins at a capital after a non-capital (`Topic|Data`), at the last capital of a run before
-        // a small letter (`K|Raft`), and at a digit after a small letter (`Crc|32`).
-        let starts_word = c.is_uppercase() && previous.is_some_and(|p| !p.is_uppercase() || next_is_lower)
-            || c.is_ascii_digit() && previous.is_some_and(|p| p.is_lowercase());
-        if starts_word && !out.is_empty() {
+    for (index, &letter) in chars.iter().enumerate() {
+        if index > 0 && starts_word(chars[index - 1], letter, chars.get(index + 1).copied()) {
             out.push('_');
         }
-        out.extend(c.to_lowercase());
+        out.extend(letter.to_lowercase());
     }
     match out.as_str() {
         "type" => "_type".into(),
         "match" => "_match".into(),
         _ => out,
+    }
+}
+
+/// A word begins at a capital after a non-capital (`Topic|Data`), at the last capital of a run before a small
+/// letter (`K|Raft`), and at a digit after a small letter (`Crc|32`).
+fn starts_word(previous: char, letter: char, next: Option<char>) -> bool {
+    if letter.is_uppercase() {
+        !previous.is_uppercase() || next.is_some_and(char::is_lowercase)
+    } else {
+        letter.is_ascii_digit() && previous.is_lowercase()
     }
 }
 

@@ -53,7 +53,7 @@ impl Versions {
     }
 
     pub fn covers(self, other: Versions) -> bool {
-        other.is_empty() || self.min <= other.min && other.max <= self.max
+        other.is_empty() || (self.min <= other.min && other.max <= self.max)
     }
 }
 
@@ -95,12 +95,14 @@ pub struct MessageSchema {
     pub versions: Versions,
     pub flexible: Versions,
     pub listeners: Vec<String>,
+    /// The part of Kafka that defines the message, such as `group-coordinator`. It may be empty.
     pub module: String,
     pub latest_version_unstable: bool,
     /// The message itself first, then its structs in order of appearance.
     pub structs: Vec<Struct>,
 }
 
+const SPACES_PER_LEVEL: usize = 2;
 const PRIMITIVES: &[&str] = &[
     "bool", "int8", "int16", "uint16", "int32", "uint32", "int64", "float64", "string", "bytes", "records",
     "uuid",
@@ -144,6 +146,7 @@ fn parse_field(line: &str) -> SchemaField {
     for word in words {
         match word.split_once('=') {
             None if word == "ignorable" => field.ignorable = true,
+            // The generated code makes no use of these two options.
             None if word == "mapkey" || word == "zerocopy" => {}
             Some(("nullable", versions)) => field.nullable = Versions::parse(versions),
             // "None" means that there is no default. A default of null is written "null".
@@ -152,6 +155,7 @@ fn parse_field(line: &str) -> SchemaField {
             Some(("entity", name)) => field.entity = Some(name.into()),
             // The only field-level override is in the request header, which is not generated.
             Some(("flexible", "none")) => {}
+            // `tag=1@12+` means the tag 1, in the versions from 12 on.
             Some(("tag", tag)) => {
                 let Some((number, versions)) = tag.split_once('@') else {
                     panic!("tag without versions: `{line}`")
@@ -206,13 +210,14 @@ fn parse_head(line: &str) -> MessageSchema {
 
 pub fn parse(text: &str) -> Vec<MessageSchema> {
     let mut messages: Vec<MessageSchema> = Vec::new();
-    // For each depth of indentation, the index of the struct that owns its fields. Depth 1 is the message.
+    // The structs that are open at the current line, from the outermost in, as indexes into `structs`. A
+    // field that is indented by one level belongs to the first, which is the message itself (index 0).
     let mut owners: Vec<usize> = Vec::new();
     for line in text.lines() {
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
-        let depth = (line.len() - line.trim_start().len()) / 2;
+        let depth = (line.len() - line.trim_start().len()) / SPACES_PER_LEVEL;
         if depth == 0 {
             messages.push(parse_head(line));
             owners = vec![0];
@@ -222,32 +227,38 @@ pub fn parse(text: &str) -> Vec<MessageSchema> {
             panic!("field before any message: `{line}`")
         };
         owners.truncate(depth);
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let opened = if words[0] == "struct" {
-            Some(words[1].to_string())
-        } else {
-            let field = parse_field(line);
-            let opened = struct_name(&field.kind).map(String::from);
-            let owner = *owners
-                .last()
-                .unwrap_or_else(|| panic!("bad indentation: `{line}`"));
-            message.structs[owner].fields.push(field);
-            opened
-        };
-        // Fields of the next depth, if any follow, belong to this struct.
-        if let Some(name) = opened {
-            let index = match message.structs.iter().position(|known| known.name == name) {
-                Some(index) => index,
-                None => {
-                    message.structs.push(Struct {
-                        name,
-                        fields: Vec::new(),
-                    });
-                    message.structs.len() - 1
-                }
-            };
-            owners.push(index);
+        // Fields of the next depth, if any follow, belong to the struct that this line names.
+        if let Some(name) = parse_indented_line(line, message, &owners) {
+            owners.push(find_or_add_struct(message, name));
         }
     }
     messages
+}
+
+/// Reads `struct NAME`, or else adds a field to the last of `owners`. Returns the name of the struct that the
+/// line declares or has as its type, if any.
+fn parse_indented_line(line: &str, message: &mut MessageSchema, owners: &[usize]) -> Option<String> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    if let ["struct", name, ..] = words[..] {
+        return Some(name.to_string());
+    }
+    let field = parse_field(line);
+    let name = struct_name(&field.kind).map(String::from);
+    let Some(&owner) = owners.last() else {
+        panic!("bad indentation: `{line}`")
+    };
+    message.structs[owner].fields.push(field);
+    name
+}
+
+/// Returns the index of the struct in `message.structs`.
+fn find_or_add_struct(message: &mut MessageSchema, name: String) -> usize {
+    if let Some(index) = message.structs.iter().position(|known| known.name == name) {
+        return index;
+    }
+    message.structs.push(Struct {
+        name,
+        fields: Vec::new(),
+    });
+    message.structs.len() - 1
 }

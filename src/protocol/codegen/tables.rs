@@ -26,28 +26,29 @@ fn kind(message: &str, ty: &Type) -> String {
     match ty {
         Type::Struct(name) => format!("Kind::Struct(&{})", static_name(message, name)),
         Type::Array(element) => format!("Kind::Array(&{})", kind(message, element)),
-        Type::Primitive(name) => format!(
-            "Kind::{}",
-            match name.as_str() {
-                "bool" => "Bool",
-                "int8" => "Int8",
-                "int16" => "Int16",
-                "uint16" => "Int16",
-                "int32" => "Int32",
-                "uint32" => "Int32",
-                "int64" => "Int64",
-                "float64" => "Float64",
-                "uuid" => "Uuid",
-                "string" => "String",
-                "bytes" => "Bytes",
-                "records" => "Records",
-                _ => panic!("unknown type {name}"),
-            }
-        ),
+        Type::Primitive(name) => format!("Kind::{}", primitive_kind(name)),
     }
 }
 
-fn layout(out: &mut String, message: &MessageSchema) {
+/// A layout only needs the size of a number, so an unsigned one has the kind of the signed one.
+fn primitive_kind(name: &str) -> &'static str {
+    match name {
+        "bool" => "Bool",
+        "int8" => "Int8",
+        "int16" | "uint16" => "Int16",
+        "int32" | "uint32" => "Int32",
+        "int64" => "Int64",
+        "float64" => "Float64",
+        "uuid" => "Uuid",
+        "string" => "String",
+        "bytes" => "Bytes",
+        "records" => "Records",
+        _ => panic!("unknown type {name}"),
+    }
+}
+
+/// Emits a static with the fields of the message, and one for each of its structs.
+fn emit_fields(out: &mut String, message: &MessageSchema) {
     for part in &message.structs {
         let fields: Vec<_> = part
             .fields
@@ -77,6 +78,7 @@ fn layout(out: &mut String, message: &MessageSchema) {
     }
 }
 
+/// Returns `i16::MAX`, which no version reaches, if the message has no flexible version.
 fn first_flexible(message: &MessageSchema) -> i16 {
     match message.flexible.is_empty() {
         true => i16::MAX,
@@ -84,6 +86,7 @@ fn first_flexible(message: &MessageSchema) -> i16 {
     }
 }
 
+/// The expression for the `Layout` of a message. It refers to the static that `emit_fields` has emitted.
 fn layout_value(message: &MessageSchema) -> String {
     format!(
         "Layout {{ name: \"{}\", versions: ({}, {}), first_flexible_version: {}, fields: &{} }}",
@@ -95,19 +98,21 @@ fn layout_value(message: &MessageSchema) -> String {
     )
 }
 
-/// The layouts of all messages, and a function that finds a request's layout by its API key.
+/// Generates the layouts of all messages, and the functions `request` and `response`, which find an RPC's
+/// layout by its API key. The layouts of the records go into a module that only tests compile.
 pub fn layouts(rpcs: &[MessageSchema], records: &[MessageSchema]) -> String {
     let mut out = String::new();
     for message in rpcs {
-        layout(&mut out, message);
+        emit_fields(&mut out, message);
     }
-    for (function, wanted) in [("request", "request"), ("response", "response")] {
+    // Each generated function has the name of the kind of message that it finds.
+    for function in ["request", "response"] {
         line!(out, "/// The layout of the {function} with this API key.");
         line!(
             out,
             "pub fn {function}(api_key: i16) -> Option<Layout> {{\nSome(match api_key {{"
         );
-        for message in rpcs.iter().filter(|message| message.kind == wanted) {
+        for message in rpcs.iter().filter(|message| message.kind == function) {
             line!(out, "{} => {},", message.key.unwrap_or(-1), layout_value(message));
         }
         line!(out, "_ => return None,\n}})\n}}");
@@ -117,7 +122,7 @@ pub fn layouts(rpcs: &[MessageSchema], records: &[MessageSchema]) -> String {
         "#[cfg(test)]\npub mod records {{\nuse super::{{Field, Kind, Layout}};"
     );
     for message in records {
-        layout(&mut out, message);
+        emit_fields(&mut out, message);
     }
     line!(out, "pub fn all() -> Vec<Layout> {{ vec![");
     for message in records {
@@ -161,42 +166,63 @@ pub fn api_keys(rpcs: &[MessageSchema]) -> String {
     out
 }
 
-/// The `ErrorCode` enum with names and default messages. The columns of `table` are, from 0: the code, the
-/// name, whether it is retriable, whether it refreshes metadata, and the default message.
+/// A line of the table of error codes.
+struct ErrorCodeRow<'a> {
+    code: &'a str,
+    name: &'a str,
+    retriable: &'a str,
+    message: &'a str,
+}
+
+fn parse_error_code(line: &str) -> ErrorCodeRow<'_> {
+    let columns: Vec<&str> = line.split('\t').collect();
+    let (code, name, retriable, message) = match columns[..] {
+        [code, name, retriable, _refreshes_metadata, message, ..] => (code, name, retriable, message),
+        [code, name, retriable, ..] => (code, name, retriable, ""),
+        _ => panic!("error code cut short: `{line}`"),
+    };
+    ErrorCodeRow {
+        code,
+        name,
+        retriable,
+        message: if message.is_empty() { name } else { message },
+    }
+}
+
+/// Turns `OFFSET_OUT_OF_RANGE` into `OffsetOutOfRange`.
+fn camel(name: &str) -> String {
+    name.split('_')
+        .map(|word| {
+            let (first, rest) = word.split_at(1);
+            format!("{first}{}", rest.to_lowercase())
+        })
+        .collect()
+}
+
+/// The `ErrorCode` enum with names and default messages.
 pub fn error_codes(table: &str) -> String {
-    let rows: Vec<Vec<&str>> = table
+    let rows: Vec<ErrorCodeRow<'_>> = table
         .lines()
         .filter(|line| !line.starts_with('#') && !line.is_empty())
-        .map(|line| line.split('\t').collect())
+        .map(parse_error_code)
         .collect();
-    let camel = |name: &str| -> String {
-        name.split('_')
-            .map(|word| {
-                let (first, rest) = word.split_at(1);
-                format!("{first}{}", rest.to_lowercase())
-            })
-            .collect()
-    };
     let mut out = String::new();
     line!(
         out,
         "/// Every error code of Kafka 4.4.\n#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]\n#[repr(i16)]\npub enum ErrorCode {{"
     );
     for row in &rows {
-        line!(out, "{} = {},", camel(row[1]), row[0]);
+        line!(out, "{} = {},", camel(row.name), row.code);
     }
     line!(out, "}}\nstatic TABLE: [ErrorCodeInfo; {}] = [", rows.len());
     for row in &rows {
         line!(
             out,
             "ErrorCodeInfo {{ code: ErrorCode::{}, name: \"{}\", retriable: {}, message: {:?} }},",
-            camel(row[1]),
-            row[1],
-            row[2],
-            row.get(4)
-                .copied()
-                .filter(|message| !message.is_empty())
-                .unwrap_or(row[1])
+            camel(row.name),
+            row.name,
+            row.retriable,
+            row.message
         );
     }
     line!(out, "];");
@@ -221,29 +247,35 @@ pub fn message_tests(rpcs: &[MessageSchema], records: &[MessageSchema]) -> Strin
     line!(out, "] }}\nfn round_trips() -> Vec<(Layout, RoundTrip)> {{ vec![");
     for message in rpcs.iter().filter(|message| message.kind != "header") {
         let ty = format!("crate::protocol::messages::{}", message.name);
+        // The tests are in another module than the statics, so they need the path.
         let layout = layout_value(message).replace("fields: &", "fields: &layout::");
         line!(out, "({layout}, round_trip::<{ty}>),");
     }
-    // No type is generated for QuorumStateData. The families must be those of `record_module` in `types.rs`.
+    // No type is generated for QuorumStateData.
     for message in records.iter().filter(|message| message.name != "QuorumStateData") {
-        let family = match (
-            message.kind.as_str(),
-            message.module.as_str(),
-            message.name.as_str(),
-        ) {
-            ("metadata", "metadata", _) => "metadata",
-            (_, "group-coordinator", _) => "group",
-            (_, "transaction-coordinator", _) => "transaction",
-            (_, "share-coordinator", _) => "share",
-            (_, _, "ConsumerProtocolAssignment" | "ConsumerProtocolSubscription") => "consumer_protocol",
-            (_, _, "DefaultPrincipalData") => "principal",
-            (_, _, "AbortedTxn") | (_, "storage", _) => "storage",
-            _ => "control",
-        };
+        let family = family_of(message);
         let ty = format!("crate::protocol::records::{family}::{}", snake(&message.name));
         let layout = layout_value(message).replace("fields: &", "fields: &layout::records::");
         line!(out, "({layout}, round_trip::<{ty}::{}>),", message.name);
     }
     line!(out, "] }}");
     out
+}
+
+/// The record's module under `protocol::records`. It must agree with `record_module` in `types.rs`.
+fn family_of(message: &MessageSchema) -> &'static str {
+    match (
+        message.kind.as_str(),
+        message.module.as_str(),
+        message.name.as_str(),
+    ) {
+        ("metadata", "metadata", _) => "metadata",
+        (_, "group-coordinator", _) => "group",
+        (_, "transaction-coordinator", _) => "transaction",
+        (_, "share-coordinator", _) => "share",
+        (_, _, "ConsumerProtocolAssignment" | "ConsumerProtocolSubscription") => "consumer_protocol",
+        (_, _, "DefaultPrincipalData") => "principal",
+        (_, _, "AbortedTxn") | (_, "storage", _) => "storage",
+        _ => "control",
+    }
 }

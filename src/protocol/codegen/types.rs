@@ -1,13 +1,18 @@
 //! Emits the structs with their encoding and decoding, and the enums over records.
 //!
 //! In the emitted code, `v` is the version, `w` the sink, `r` the reader and `m` the message being read.
-//! `t` reads one tagged field, and a flag like `t3` says whether the field with the tag 3 is written.
+//! `t` reads one tagged field, and a flag like `t3` says whether the field with the tag 3 is written. The
+//! functions and macros that it calls come from `protocol::prelude`.
+//!
+//! The `emit_` functions append to `out`. The methods of `MessageField` return Rust expressions as text.
 
 use super::schema::{MessageSchema, SchemaField, Struct, Type, Versions};
 use super::{GENERATED_RPCS, snake};
 use std::fmt::Write as _;
 
 const PRELUDE: &str = "#[allow(unused_imports)] use crate::protocol::prelude::*;\n";
+/// The first flexible version of a message that has none.
+const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 /// A field with an entity type gets kafka-protocol's newtype in an RPC, and a plain value in a record.
 #[derive(Clone, Copy, PartialEq)]
@@ -52,7 +57,7 @@ fn bare_type(kind: &Type, entity: Option<&str>, style: Style) -> String {
 
 /// A field whose versions are narrowed to `valid`, which are those of its message.
 struct MessageField<'a> {
-    field: &'a SchemaField,
+    schema: &'a SchemaField,
     name: String,
     rust_type: String,
     /// The Rust type is an `Option`, because some version allows null.
@@ -70,7 +75,7 @@ impl<'a> MessageField<'a> {
         let optional = !field.nullable.intersect(versions).is_empty();
         let bare = bare_type(&field.kind, field.entity.as_deref(), style);
         Some(MessageField {
-            field,
+            schema: field,
             name: snake(&field.name),
             rust_type: if optional { format!("Option<{bare}>") } else { bare },
             optional,
@@ -81,25 +86,25 @@ impl<'a> MessageField<'a> {
 
     /// The Rust condition under which version `v` has this field.
     fn present(&self) -> String {
-        condition(self.field.versions, self.valid)
+        condition(self.schema.versions, self.valid)
     }
 
     /// The Rust condition under which version `v` allows null.
     fn nullable(&self) -> String {
-        condition(self.field.nullable, self.valid.intersect(self.field.versions))
+        condition(self.schema.nullable, self.valid.intersect(self.schema.versions))
     }
 
     fn default_is_null(&self) -> bool {
-        self.field.default.as_deref() == Some("null")
+        self.schema.default.as_deref() == Some("null")
     }
 
     /// The default without the `Option` that a nullable field has around it.
     fn bare_default(&self) -> String {
-        let Type::Primitive(name) = &self.field.kind else {
+        let Type::Primitive(name) = &self.schema.kind else {
             return "Default::default()".into();
         };
-        let rust = primitive(name, self.field.entity.as_deref(), self.style);
-        match (rust, self.field.default.as_deref()) {
+        let rust = primitive(name, self.schema.entity.as_deref(), self.style);
+        match (rust, self.schema.default.as_deref()) {
             (_, None) | (_, Some("\"\"")) => "Default::default()".into(),
             ("bool", Some(value)) => value.to_lowercase(),
             ("StrBytes", Some(value)) => format!("StrBytes::from_static_str({value})"),
@@ -127,7 +132,7 @@ impl<'a> MessageField<'a> {
                 format!("self.{name} != {}", self.default())
             };
         }
-        match &self.field.kind {
+        match &self.schema.kind {
             Type::Array(_) => format!("!self.{name}.is_empty()"),
             Type::Primitive(kind) if matches!(kind.as_str(), "string" | "bytes" | "records") => {
                 format!("!self.{name}.is_empty()")
@@ -138,6 +143,7 @@ impl<'a> MessageField<'a> {
             },
             Type::Primitive(kind) if kind == "uuid" => format!("!self.{name}.is_nil()"),
             Type::Struct(kind) => format!("self.{name} != {kind}::default()"),
+            // The rest are numbers. Without a default in the schema, theirs is 0.
             Type::Primitive(_) => match (self.rust_type.as_str(), self.bare_default().as_str()) {
                 ("BrokerId" | "ProducerId", "Default::default()") => format!("self.{name}.0 != 0"),
                 ("f64", "Default::default()") => format!("self.{name} != 0.0"),
@@ -148,12 +154,13 @@ impl<'a> MessageField<'a> {
     }
 
     /// Null has an encoding of its own where a struct is a tagged field.
-    fn is_tagged_struct(&self) -> bool {
-        self.optional && self.field.tag.is_some() && matches!(self.field.kind, Type::Struct(_))
+    fn is_nullable_tagged_struct(&self) -> bool {
+        self.optional && self.schema.tag.is_some() && matches!(self.schema.kind, Type::Struct(_))
     }
 
+    /// `flexible` is the expression that says whether lengths are compact, here and in `read`.
     fn write(&self, flexible: &str) -> String {
-        if self.is_tagged_struct() {
+        if self.is_nullable_tagged_struct() {
             format!("write_tagged_struct(&self.{}, w, v)", self.name)
         } else if self.optional {
             format!(
@@ -167,7 +174,7 @@ impl<'a> MessageField<'a> {
     }
 
     fn read(&self, reader: &str, flexible: &str) -> String {
-        if self.is_tagged_struct() {
+        if self.is_nullable_tagged_struct() {
             format!("read_tagged_struct({reader}, v)?")
         } else if self.optional {
             format!("read_nullable({}, {reader}, v, {flexible})?", self.nullable())
@@ -194,13 +201,13 @@ fn condition(versions: Versions, valid: Versions) -> String {
     }
 }
 
-/// Emits a struct with its `Default`, and for an RPC its `with_` methods. `tagged` is as for `wire`.
-fn definition(out: &mut String, name: &str, fields: &[MessageField], tagged: bool, style: Style) {
+/// Emits a struct with its `Default`. `has_tags` is true if some version of its message has tagged fields.
+fn emit_definition(out: &mut String, name: &str, fields: &[MessageField], has_tags: bool) {
     line!(out, "#[derive(Debug, Clone, PartialEq)]\npub struct {name} {{");
     for field in fields {
         line!(out, "pub {}: {},", field.name, field.rust_type);
     }
-    if tagged {
+    if has_tags {
         line!(out, "pub unknown_tagged_fields: BTreeMap<i32, Bytes>,");
     }
     line!(
@@ -210,71 +217,58 @@ fn definition(out: &mut String, name: &str, fields: &[MessageField], tagged: boo
     for field in fields {
         line!(out, "{}: {},", field.name, field.default());
     }
-    if tagged {
+    if has_tags {
         line!(out, "unknown_tagged_fields: BTreeMap::new(),");
     }
     line!(out, "}}\n}}\n}}");
-    if style == Style::Rpc {
-        line!(out, "impl {name} {{");
-        for field in fields {
-            let (name, bare) = (&field.name, field.name.trim_start_matches('_'));
-            line!(
-                out,
-                "pub fn with_{bare}(mut self, value: {}) -> Self {{ self.{name} = value; self }}",
-                field.rust_type
-            );
-        }
-        line!(out, "}}");
-    }
 }
 
-/// Emits `impl Wire` for a struct. `tagged` is true if some version of its message has tagged fields.
-fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
-    let in_order = || fields.iter().filter(|field| field.field.tag.is_none());
+fn emit_with_methods(out: &mut String, name: &str, fields: &[MessageField]) {
+    line!(out, "impl {name} {{");
+    for field in fields {
+        let (name, bare) = (&field.name, field.name.trim_start_matches('_'));
+        line!(
+            out,
+            "pub fn with_{bare}(mut self, value: {}) -> Self {{ self.{name} = value; self }}",
+            field.rust_type
+        );
+    }
+    line!(out, "}}");
+}
+
+/// Emits `impl Wire`, the encoding and decoding of a struct.
+fn emit_wire(out: &mut String, name: &str, fields: &[MessageField], has_tags: bool) {
     let mut with_tag: Vec<(u32, &MessageField)> = fields
         .iter()
-        .filter_map(|field| Some((field.field.tag?, field)))
+        .filter_map(|field| Some((field.schema.tag?, field)))
         .collect();
     with_tag.sort_by_key(|(tag, _)| *tag);
-
     line!(out, "impl Wire for {name} {{");
+    emit_write(out, name, fields, &with_tag, has_tags);
+    emit_read(out, fields, &with_tag, has_tags);
+    line!(out, "struct_nulls!();\n}}");
+}
+
+fn emit_write(
+    out: &mut String,
+    name: &str,
+    fields: &[MessageField],
+    with_tag: &[(u32, &MessageField)],
+    has_tags: bool,
+) {
     line!(
         out,
         "fn write(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()> {{"
     );
-    for field in in_order() {
-        write_in_order(out, name, field);
+    for field in fields.iter().filter(|field| field.schema.tag.is_none()) {
+        emit_untagged_write(out, name, field);
     }
-    if tagged {
-        line!(out, "if flexible {{");
-        for (tag, field) in &with_tag {
-            line!(
-                out,
-                "let t{tag} = ({}) && {};",
-                field.present(),
-                field.differs_from_default()
-            );
-        }
-        let count: String = with_tag
-            .iter()
-            .map(|(tag, _)| format!("t{tag} as usize + "))
-            .collect();
-        line!(
-            out,
-            "let mut tags = TagWriter::begin(w, &self.unknown_tagged_fields, {count}0);"
-        );
-        for (tag, field) in &with_tag {
-            line!(
-                out,
-                "if t{tag} {{ tags.field({tag}, &|w| {})?; }}",
-                field.write("true")
-            );
-        }
-        line!(out, "tags.end();\n}}");
+    if has_tags {
+        emit_tagged_writes(out, with_tag);
     }
     // Setting a field in a version that lacks it is an error, for tagged fields too.
-    for (_, field) in &with_tag {
-        if !field.field.ignorable && field.present() != "true" {
+    for (_, field) in with_tag {
+        if !field.schema.ignorable && field.present() != "true" {
             let (present, differs) = (field.present(), field.differs_from_default());
             line!(
                 out,
@@ -284,17 +278,66 @@ fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
         }
     }
     line!(out, "Ok(())\n}}");
-    wire_read(out, fields, &with_tag, tagged);
 }
 
-/// Emits `read`, and closes the `impl` that `wire` has opened.
-fn wire_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &MessageField)], tagged: bool) {
+/// A tagged field is written only if the version has it and its value is not the default.
+fn emit_tagged_writes(out: &mut String, with_tag: &[(u32, &MessageField)]) {
+    line!(out, "if flexible {{");
+    for (tag, field) in with_tag {
+        line!(
+            out,
+            "let t{tag} = ({}) && {};",
+            field.present(),
+            field.differs_from_default()
+        );
+    }
+    // The number of fields to write, such as `t0 as usize + t3 as usize + 0`.
+    let mut count = String::new();
+    for (tag, _) in with_tag {
+        count += &format!("t{tag} as usize + ");
+    }
+    count += "0";
+    line!(
+        out,
+        "let mut tags = TagWriter::begin(w, &self.unknown_tagged_fields, {count});"
+    );
+    for (tag, field) in with_tag {
+        line!(
+            out,
+            "if t{tag} {{ tags.field({tag}, &|w| {})?; }}",
+            field.write("true")
+        );
+    }
+    line!(out, "tags.end();\n}}");
+}
+
+fn emit_untagged_write(out: &mut String, owner: &str, field: &MessageField) {
+    let write = field.write("flexible");
+    match field.present().as_str() {
+        "true" => {
+            line!(out, "{write}?;");
+        }
+        present => {
+            line!(out, "if {present} {{ {write}?; }}");
+            if !field.schema.ignorable {
+                let differs = field.differs_from_default();
+                line!(
+                    out,
+                    "else if {differs} {{ return Err(not_in_version(\"{owner}.{}\", v)); }}",
+                    field.name
+                );
+            }
+        }
+    }
+}
+
+fn emit_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &MessageField)], has_tags: bool) {
     line!(
         out,
         "fn read(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Self> {{"
     );
     line!(out, "let mut m = Self::default();");
-    for field in fields.iter().filter(|field| field.field.tag.is_none()) {
+    for field in fields.iter().filter(|field| field.schema.tag.is_none()) {
         let read = format!("m.{} = {};", field.name, field.read("r", "flexible"));
         match field.present().as_str() {
             "true" => {
@@ -305,7 +348,7 @@ fn wire_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &Messa
             }
         }
     }
-    if tagged {
+    if has_tags {
         line!(
             out,
             "if flexible {{\nfor _ in 0..r.tag_count()? {{\nlet (tag, mut t) = r.tag()?;\nmatch tag {{"
@@ -327,52 +370,38 @@ fn wire_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &Messa
             "_ => {{ m.unknown_tagged_fields.insert(tag as i32, t.rest()); }}\n}}\n}}\n}}"
         );
     }
-    line!(out, "Ok(m)\n}}\nstruct_nulls!();\n}}");
+    line!(out, "Ok(m)\n}}");
 }
 
-/// Emits the writing of a field that has no tag.
-fn write_in_order(out: &mut String, owner: &str, field: &MessageField) {
-    let write = field.write("flexible");
-    match field.present().as_str() {
-        "true" => {
-            line!(out, "{write}?;");
-        }
-        present => {
-            line!(out, "if {present} {{ {write}?; }}");
-            if !field.field.ignorable {
-                let differs = field.differs_from_default();
-                line!(
-                    out,
-                    "else if {differs} {{ return Err(not_in_version(\"{owner}.{}\", v)); }}",
-                    field.name
-                );
-            }
-        }
-    }
-}
-
-fn structs(out: &mut String, message: &MessageSchema, style: Style) {
-    let tagged = !message.flexible.intersect(message.versions).is_empty();
+fn emit_structs(out: &mut String, message: &MessageSchema, style: Style) {
+    let has_tags = !message.flexible.intersect(message.versions).is_empty();
     for Struct { name, fields } in &message.structs {
-        let seen: Vec<MessageField> = fields
+        let fields: Vec<MessageField> = fields
             .iter()
             .filter_map(|field| MessageField::new(field, message.versions, style))
             .collect();
-        definition(out, name, &seen, tagged, style);
-        wire(out, name, &seen, tagged);
+        emit_definition(out, name, &fields, has_tags);
+        if style == Style::Rpc {
+            emit_with_methods(out, name, &fields);
+        }
+        emit_wire(out, name, &fields, has_tags);
     }
-    let first_flexible = if tagged { message.flexible.min } else { i16::MAX };
+    let first_flexible = if has_tags {
+        message.flexible.min
+    } else {
+        NEVER_FLEXIBLE
+    };
     let Versions { min, max } = message.versions;
     line!(out, "message!({}, {min}, {max}, {first_flexible});", message.name);
 }
 
-fn module(out: &mut String, message: &MessageSchema, style: Style) {
+fn emit_module(out: &mut String, message: &MessageSchema, style: Style) {
     let name = snake(&message.name);
     line!(
         out,
         "#[allow(unused_variables, unused_mut, clippy::all)]\npub mod {name} {{\n{PRELUDE}"
     );
-    structs(out, message, style);
+    emit_structs(out, message, style);
     line!(out, "}}\npub use {name}::{};", message.name);
 }
 
@@ -381,40 +410,44 @@ pub fn messages(rpcs: &[MessageSchema]) -> String {
     let mut out = String::new();
     for request in rpcs.iter().filter(|message| message.kind == "request") {
         let name = request.name.trim_end_matches("Request");
-        if !GENERATED_RPCS.contains(&name) {
-            for full in [format!("{name}Request"), format!("{name}Response")] {
+        let response_name = format!("{name}Response");
+        if GENERATED_RPCS.contains(&name) {
+            let Some(response) = rpcs.iter().find(|message| message.name == response_name) else {
+                panic!("{response_name} is missing")
+            };
+            emit_rpc(&mut out, name, request, response);
+        } else {
+            for full in [format!("{name}Request"), response_name] {
                 line!(
                     out,
                     "pub use kafka_protocol::messages::{{{}, {full}}};",
                     snake(&full)
                 );
             }
-            continue;
         }
-        let response_name = format!("{name}Response");
-        let Some(response) = rpcs.iter().find(|message| message.name == response_name) else {
-            panic!("{response_name} is missing")
-        };
-        module(&mut out, request, Style::Rpc);
-        module(&mut out, response, Style::Rpc);
-        let first_flexible = |message: &MessageSchema| match message.flexible.is_empty() {
-            true => i16::MAX,
-            false => message.flexible.min,
-        };
-        // An ApiVersions response never has a flexible header, because the client does not know the version
-        // yet (KIP-511).
-        let response_flexible = match name {
-            "ApiVersions" => i16::MAX,
-            _ => first_flexible(response),
-        };
-        line!(
-            out,
-            "rpc!({name}Request, {name}Response, {}, {}, {response_flexible});",
-            request.key.unwrap_or(-1),
-            first_flexible(request)
-        );
     }
     out
+}
+
+fn emit_rpc(out: &mut String, name: &str, request: &MessageSchema, response: &MessageSchema) {
+    emit_module(out, request, Style::Rpc);
+    emit_module(out, response, Style::Rpc);
+    let first_flexible = |message: &MessageSchema| match message.flexible.is_empty() {
+        true => NEVER_FLEXIBLE,
+        false => message.flexible.min,
+    };
+    // An ApiVersions response never has a flexible header, because the client does not know the version yet
+    // (KIP-511).
+    let response_flexible = match name {
+        "ApiVersions" => NEVER_FLEXIBLE,
+        _ => first_flexible(response),
+    };
+    line!(
+        out,
+        "rpc!({name}Request, {name}Response, {}, {}, {response_flexible});",
+        request.key.unwrap_or(-1),
+        first_flexible(request)
+    );
 }
 
 /// The record's module under `protocol::records`, or `None` if the record is not generated.
@@ -438,8 +471,8 @@ fn record_module(message: &MessageSchema) -> Option<&'static str> {
     }
 }
 
-/// Generates an enum of messages. Its `read` picks the variant by key, and its `write` writes only the body.
-fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&MessageSchema]) {
+/// Emits an enum with a variant for each message, named like the message without `suffix`.
+fn emit_record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&MessageSchema]) {
     let variant = |message: &MessageSchema| message.name.trim_end_matches(suffix).to_string();
     line!(
         out,
@@ -460,6 +493,17 @@ fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&MessageS
         );
     }
     line!(out, "impl {name} {{");
+    emit_record_getters(out, messages, &variant);
+    emit_record_wire(out, messages, &variant);
+    line!(out, "}}");
+}
+
+/// Emits the methods `record_type`, `name` and `highest_version` of an enum of records.
+fn emit_record_getters(
+    out: &mut String,
+    messages: &[&MessageSchema],
+    variant: &dyn Fn(&MessageSchema) -> String,
+) {
     line!(
         out,
         "/// The number that tells this type of record from others.\npub fn record_type(&self) -> i16 {{ match self {{"
@@ -489,10 +533,10 @@ fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&MessageS
         line!(out, "Self::{}(_) => {},", variant(message), message.versions.max);
     }
     line!(out, "Self::Unknown(unknown) => unknown.version,\n}} }}");
-    record_enum_wire(out, messages, &variant);
 }
 
-fn record_enum_wire(
+/// Emits `write`, which writes only a record's body, and `read`, which picks the variant by the record type.
+fn emit_record_wire(
     out: &mut String,
     messages: &[&MessageSchema],
     variant: &dyn Fn(&MessageSchema) -> String,
@@ -527,7 +571,7 @@ fn record_enum_wire(
     }
     line!(
         out,
-        "_ => Self::Unknown(UnknownRecord {{ record_type, version, body: r.rest() }}),\n}})\n}}\n}}"
+        "_ => Self::Unknown(UnknownRecord {{ record_type, version, body: r.rest() }}),\n}})\n}}"
     );
 }
 
@@ -551,38 +595,28 @@ pub fn records(records: &[MessageSchema]) -> String {
             .collect();
         line!(out, "pub mod {family} {{\n{PRELUDE}");
         for message in &members {
-            module(&mut out, message, Style::Record);
+            emit_module(&mut out, message, Style::Record);
         }
-        let of_kind = |kind: &str| -> Vec<&MessageSchema> {
-            members
-                .iter()
-                .copied()
-                .filter(|message| message.kind == kind)
-                .collect()
-        };
-        let title = match family {
-            "group" => "GroupRecord",
-            "transaction" => "TransactionRecord",
-            "share" => "ShareRecord",
-            _ => "",
-        };
-        if family == "metadata" {
-            record_enum(&mut out, "MetadataRecord", "Record", &of_kind("metadata"));
-        } else if !title.is_empty() {
-            record_enum(
-                &mut out,
-                &format!("{title}Key"),
-                "Key",
-                &of_kind("coordinator-key"),
-            );
-            record_enum(
-                &mut out,
-                &format!("{title}Value"),
-                "Value",
-                &of_kind("coordinator-value"),
-            );
+        match family {
+            "metadata" => emit_record_enum(&mut out, "MetadataRecord", "Record", &members),
+            "group" => emit_key_and_value_enums(&mut out, "GroupRecord", &members),
+            "transaction" => emit_key_and_value_enums(&mut out, "TransactionRecord", &members),
+            "share" => emit_key_and_value_enums(&mut out, "ShareRecord", &members),
+            _ => {}
         }
         line!(out, "}}");
     }
     out
+}
+
+/// Emits the two enums of a coordinator's records, such as `GroupRecordKey` and `GroupRecordValue`.
+fn emit_key_and_value_enums(out: &mut String, prefix: &str, members: &[&MessageSchema]) {
+    for (suffix, kind) in [("Key", "coordinator-key"), ("Value", "coordinator-value")] {
+        let of_kind: Vec<&MessageSchema> = members
+            .iter()
+            .copied()
+            .filter(|message| message.kind == kind)
+            .collect();
+        emit_record_enum(out, &format!("{prefix}{suffix}"), suffix, &of_kind);
+    }
 }

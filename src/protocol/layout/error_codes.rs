@@ -1,4 +1,7 @@
 //! Finds the error codes in an encoded response, for the metrics. Pure, and it does not allocate.
+//!
+//! It walks along the response by its layout, which lists its fields with their types and versions. A step
+//! returns `None` if the response is cut off or malformed, and that ends the walk.
 
 use super::{Field, Kind, within};
 use crate::protocol::ApiKey;
@@ -24,7 +27,8 @@ pub(crate) fn visit_error_codes<'a>(
     };
     let mut walk = ErrorWalk {
         parts,
-        current: (&[], 0),
+        part_bytes: &[],
+        part_length: 0,
         version,
         is_flexible: version >= layout.first_flexible_version,
         found,
@@ -37,29 +41,36 @@ pub(crate) fn visit_error_codes<'a>(
 struct ErrorWalk<'a, Parts, Found> {
     parts: Parts,
     /// What is left of the part that is being read.
-    current: Part<'a>,
+    part_bytes: &'a [u8],
+    part_length: usize,
     version: i16,
     is_flexible: bool,
     found: Found,
 }
 
 impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Parts, Found> {
+    fn next_part(&mut self) -> Option<()> {
+        (self.part_bytes, self.part_length) = self.parts.next()?;
+        Some(())
+    }
+
     fn skip(&mut self, mut count: usize) -> Option<()> {
-        while count > self.current.1 {
-            count -= self.current.1;
-            self.current = self.parts.next()?;
+        while count > self.part_length {
+            count -= self.part_length;
+            self.next_part()?;
         }
-        let (bytes, length) = self.current;
-        self.current = (bytes.get(count..).unwrap_or_default(), length - count);
+        self.part_bytes = self.part_bytes.get(count..).unwrap_or_default();
+        self.part_length -= count;
         Some(())
     }
 
     fn byte(&mut self) -> Option<u8> {
-        while self.current.1 == 0 {
-            self.current = self.parts.next()?;
+        while self.part_length == 0 {
+            self.next_part()?;
         }
-        let (byte, rest) = self.current.0.split_first()?;
-        self.current = (rest, self.current.1 - 1);
+        let (byte, rest) = self.part_bytes.split_first()?;
+        self.part_bytes = rest;
+        self.part_length -= 1;
         Some(*byte)
     }
 
@@ -79,37 +90,49 @@ impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Part
         None
     }
 
-    /// Null has the length 0.
-    fn length(&mut self, is_short: bool) -> Option<usize> {
-        let length = match (self.is_flexible, is_short) {
-            (true, _) => return Some(self.unsigned_varint()?.saturating_sub(1)),
-            (false, true) => self.short()?.into(),
-            (false, false) => i32::from_be_bytes([self.byte()?, self.byte()?, self.byte()?, self.byte()?]),
+    /// Reads the length of a string, of bytes or of an array. Null counts as empty.
+    fn length(&mut self, kind: Kind) -> Option<usize> {
+        if self.is_flexible {
+            // A compact length is stored plus one, and 0 stands for null.
+            return Some(self.unsigned_varint()?.saturating_sub(1));
+        }
+        let length = match kind {
+            Kind::String => i32::from(self.short()?),
+            _ => i32::from_be_bytes([self.byte()?, self.byte()?, self.byte()?, self.byte()?]),
         };
         Some(usize::try_from(length).unwrap_or(0))
     }
 
     fn fields(&mut self, fields: &[Field]) -> Option<()> {
         for field in fields {
-            match field.kind {
-                _ if field.tag.is_some() || !within(field.versions, self.version) => {}
-                Kind::Int16 if field.name.ends_with("ErrorCode") => {
-                    let code = self.short()?;
-                    (self.found)(code);
-                }
-                // The guard consumes the byte before a nullable struct. A negative one means null.
-                Kind::Struct(_) if within(field.nullable, self.version) && self.byte()? >= 0x80 => {}
-                kind => self.value(kind)?,
+            if field.tag.is_none() && within(field.versions, self.version) {
+                self.field(field)?;
             }
         }
-        let tagged = if self.is_flexible {
-            self.unsigned_varint()?
-        } else {
-            0
-        };
-        for _ in 0..tagged {
-            let (_tag, length) = (self.unsigned_varint()?, self.unsigned_varint()?);
-            self.skip(length)?;
+        if self.is_flexible {
+            let tagged_count = self.unsigned_varint()?;
+            for _ in 0..tagged_count {
+                let (_tag, length) = (self.unsigned_varint()?, self.unsigned_varint()?);
+                self.skip(length)?;
+            }
+        }
+        Some(())
+    }
+
+    fn field(&mut self, field: &Field) -> Option<()> {
+        match field.kind {
+            Kind::Int16 if field.name.ends_with("ErrorCode") => {
+                let code = self.short()?;
+                (self.found)(code);
+            }
+            Kind::Struct(fields) if within(field.nullable, self.version) => {
+                // A nullable struct has a byte before it, which is negative for null.
+                let is_present = self.byte()?.cast_signed() >= 0;
+                if is_present {
+                    self.fields(fields)?;
+                }
+            }
+            kind => self.value(kind)?,
         }
         Some(())
     }
@@ -121,10 +144,9 @@ impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Part
             Kind::Int32 => 4,
             Kind::Int64 | Kind::Float64 => 8,
             Kind::Uuid => 16,
-            Kind::String => self.length(true)?,
-            Kind::Bytes | Kind::Records => self.length(false)?,
-            Kind::Array(Kind::Int32) => self.length(false)?.checked_mul(4)?,
-            Kind::Array(element) => return (0..self.length(false)?).try_for_each(|_| self.value(*element)),
+            Kind::String | Kind::Bytes | Kind::Records => self.length(kind)?,
+            Kind::Array(Kind::Int32) => self.length(kind)?.checked_mul(4)?,
+            Kind::Array(element) => return (0..self.length(kind)?).try_for_each(|_| self.value(*element)),
             Kind::Struct(fields) => return self.fields(fields),
         };
         self.skip(length)

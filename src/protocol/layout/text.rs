@@ -20,9 +20,14 @@ pub(crate) fn request_text(api_key: i16, version: i16, body: &[u8]) -> String {
             .begin_walk(version, body, None)
             .show_fields(layout.fields, &mut text)
     });
-    text + shown.map_or("...", |()| "")
+    if shown.is_none() {
+        text.push_str("...");
+    }
+    text
 }
 
+/// Each `show_` method consumes its part of the body and appends it to `text`. It returns `None` to end the
+/// walk, if the body is malformed or the text has passed `TEXT_BYTES_MAX`.
 impl LayoutWalk<'_> {
     fn show_fields(&mut self, fields: &'static [Field], text: &mut String) -> Option<()> {
         let version = self.version;
@@ -54,47 +59,75 @@ impl LayoutWalk<'_> {
             return None;
         }
         let shown = match kind {
-            Kind::Bool => (self.bytes()? != [0]).to_string(),
-            Kind::Int8 => i8::from_be_bytes(self.bytes()?).to_string(),
-            Kind::Int16 => i16::from_be_bytes(self.bytes()?).to_string(),
-            Kind::Int32 => i32::from_be_bytes(self.bytes()?).to_string(),
-            Kind::Int64 => i64::from_be_bytes(self.bytes()?).to_string(),
-            Kind::Float64 => f64::from_be_bytes(self.bytes()?).to_string(),
+            Kind::Bool => (self.take_array()? != [0]).to_string(),
+            Kind::Int8 => i8::from_be_bytes(self.take_array()?).to_string(),
+            Kind::Int16 => i16::from_be_bytes(self.take_array()?).to_string(),
+            Kind::Int32 => i32::from_be_bytes(self.take_array()?).to_string(),
+            Kind::Int64 => i64::from_be_bytes(self.take_array()?).to_string(),
+            Kind::Float64 => f64::from_be_bytes(self.take_array()?).to_string(),
             Kind::Uuid => {
-                let id =
-                    base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, self.bytes::<16>()?);
+                let id = base64::Engine::encode(
+                    &base64::prelude::BASE64_URL_SAFE_NO_PAD,
+                    self.take_array::<16>()?,
+                );
                 format!("\"{id}\"")
             }
-            // A nullable struct has a byte before it, which is negative for null. The condition consumes it.
-            Kind::Struct(_) if nullable && i8::from_be_bytes(self.bytes()?) < 0 => "null".to_owned(),
-            Kind::Struct(fields) => return self.show_fields(fields, text),
+            Kind::Struct(fields) => return self.show_struct(fields, nullable, text),
             Kind::String | Kind::Bytes | Kind::Records | Kind::Array(_) => {
-                match (kind, self.length(matches!(kind, Kind::String), nullable).ok()?) {
-                    (_, None) => "null".to_owned(),
-                    (Kind::Array(element), Some(count)) => return self.show_array(*element, count, text),
-                    (Kind::String, Some(length)) => {
-                        let start = &self.take(length).ok()?[..length.min(STRING_BYTES_MAX)];
-                        serde_json::Value::from(java_text::decode(start)).to_string()
-                    }
-                    (_, Some(length)) => format!("\"[{} bytes]\"", self.take(length).ok()?.len()),
-                }
+                return self.show_with_length(kind, nullable, text);
             }
         };
         text.push_str(&shown);
         Some(())
     }
 
+    fn show_struct(&mut self, fields: &'static [Field], nullable: bool, text: &mut String) -> Option<()> {
+        if nullable {
+            // A nullable struct has a byte before it, which is negative for null.
+            let marker = i8::from_be_bytes(self.take_array()?);
+            if marker < 0 {
+                text.push_str("null");
+                return Some(());
+            }
+        }
+        self.show_fields(fields, text)
+    }
+
+    /// Shows a value that begins with its length: an array, a string, or bytes.
+    fn show_with_length(&mut self, kind: Kind, nullable: bool, text: &mut String) -> Option<()> {
+        let is_int16_length = matches!(kind, Kind::String);
+        let Some(length) = self.length(is_int16_length, nullable).ok()? else {
+            text.push_str("null");
+            return Some(());
+        };
+        if let Kind::Array(element) = kind {
+            return self.show_array(*element, length, text);
+        }
+        let bytes = self.take(length).ok()?;
+        let shown = if matches!(kind, Kind::String) {
+            let start = &bytes[..length.min(STRING_BYTES_MAX)];
+            serde_json::Value::from(java_text::decode(start)).to_string()
+        } else {
+            format!("\"[{length} bytes]\"")
+        };
+        text.push_str(&shown);
+        Some(())
+    }
+
     fn show_array(&mut self, element: Kind, count: usize, text: &mut String) -> Option<()> {
+        let nullable = false;
         text.push('[');
         for index in 0..count {
-            text.push_str(if index > 0 { "," } else { "" });
-            self.show_value(element, false, text)?;
+            if index > 0 {
+                text.push(',');
+            }
+            self.show_value(element, nullable, text)?;
         }
         text.push(']');
         Some(())
     }
 
-    fn bytes<const LENGTH: usize>(&mut self) -> Option<[u8; LENGTH]> {
+    fn take_array<const LENGTH: usize>(&mut self) -> Option<[u8; LENGTH]> {
         self.take(LENGTH).ok()?.try_into().ok()
     }
 }
