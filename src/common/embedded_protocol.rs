@@ -20,7 +20,8 @@ pub fn version(bytes: &Bytes) -> Result<i16, MalformedProtocol> {
 
 fn decode<T: Decodable>(bytes: &Bytes, version_max: i16) -> Result<T, MalformedProtocol> {
     let version = version(bytes)?.min(version_max);
-    T::decode(&mut bytes.slice(2..), version).map_err(|_| MalformedProtocol)
+    let mut after_version = bytes.slice(size_of::<i16>()..);
+    T::decode(&mut after_version, version).map_err(|_| MalformedProtocol)
 }
 
 pub fn subscription(bytes: &Bytes) -> Result<ConsumerProtocolSubscription, MalformedProtocol> {

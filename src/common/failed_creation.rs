@@ -3,7 +3,8 @@
 use super::node_report::TroubleKind;
 use super::trouble_list::TroubleList;
 
-/// Whoever needs the topic tries again well within this time, which renews the failure.
+/// A failure is reported for this long. Whoever still needs the topic tries again well within this time, and
+/// so records a new failure.
 const MEMORY_MS: i64 = 300_000;
 
 /// All times are from the monotonic clock.
@@ -20,10 +21,10 @@ pub(crate) struct FailedCreation {
 impl FailedCreation {
     /// `settings` begins with the replication factor, and `brokers` is the number of registered brokers.
     pub(crate) fn new(mut settings: Vec<(String, i32)>, brokers: usize, cause: &str, now_ms: i64) -> Self {
-        if !settings
+        let lacks_brokers = settings
             .first()
-            .is_some_and(|(_, factor)| exceeds(*factor, brokers))
-        {
+            .is_some_and(|(_, factor)| exceeds(*factor, brokers));
+        if !lacks_brokers {
             settings.clear();
         }
         Self {
@@ -40,15 +41,16 @@ impl FailedCreation {
         self
     }
 
-    /// The caller has seen that the topic is still missing.
+    /// Reports the failure as a trouble of the node, unless it is outdated. The caller has seen that the
+    /// topic is still missing.
     pub(crate) fn add_to(&self, list: &mut TroubleList, topic: &str, brokers: usize) {
         let is_still_needed = list.monotonic_ms - self.last_ms < MEMORY_MS;
-        if is_still_needed
-            && self
-                .settings
-                .first()
-                .is_none_or(|(_, factor)| exceeds(*factor, brokers))
-        {
+        let has_gained_enough_brokers = match self.settings.first() {
+            Some((_, factor)) => !exceeds(*factor, brokers),
+            // The number of brokers was not the cause.
+            None => false,
+        };
+        if is_still_needed && !has_gained_enough_brokers {
             let too_high = self.settings.iter().filter(|(_, value)| exceeds(*value, brokers));
             let kind = TroubleKind::InternalTopicMissing {
                 topic: topic.to_owned(),

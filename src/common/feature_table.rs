@@ -38,8 +38,9 @@ pub struct Feature {
     default_since: &'static [i16],
 }
 
-/// The features in Kafka's order. For example, `[28, 31]` says that a new cluster gets level 1 from
-/// `metadata.version` 28 (4.2-IV0) on, and level 2 from 31 (4.4-IV0) on.
+/// The features in Kafka's order, each with its name, `is_served` and `default_since`. For example, `[28,
+/// 31]` says that a new cluster gets level 1 from `metadata.version` 28 (4.2-IV0) on, and level 2 from 31
+/// (4.4-IV0) on.
 pub const FEATURES: &[Feature] = &[
     Feature::new(KRAFT_VERSION, true, &[21]),
     Feature::new(TRANSACTION_VERSION, true, &[24, 24]),
@@ -92,8 +93,10 @@ impl Feature {
 impl MetadataVersion {
     /// Parses `3.9-IV0`, `3.9` or `3.9.1`. A release without `-IV` stands for its last level.
     pub fn from_name(text: &str) -> Option<Self> {
-        let prefix = format!("{}-IV", text.split('.').take(2).collect::<Vec<_>>().join("."));
-        let matches = |name: &&str| *name == text || (!text.contains("-IV") && name.starts_with(&prefix));
+        let major_and_minor = text.split('.').take(2).collect::<Vec<_>>().join(".");
+        let prefix = format!("{major_and_minor}-IV");
+        let names_only_release = !text.contains("-IV");
+        let matches = |name: &&str| *name == text || (names_only_release && name.starts_with(&prefix));
         let index = METADATA_VERSION_NAMES.iter().rposition(matches)?;
         Some(Self(Self::MINIMUM.0 + index as i16))
     }

@@ -7,6 +7,7 @@
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::private_tags::HEALTH_TAG;
 
+// The question is one byte with these flags.
 const READY: u8 = 1;
 const ALL_ROLES: u8 = 2;
 
@@ -14,7 +15,8 @@ const ALL_ROLES: u8 = 2;
 pub(crate) struct HealthQuestion {
     /// The node must also have caught up, so that a rolling restart may stop the next one.
     pub(crate) must_be_ready: bool,
-    /// Otherwise only the role of the listener counts.
+    /// The node must be well both as a broker and as a controller, if it is both. With neither flag, only the
+    /// role of the listener that is asked counts.
     pub(crate) covers_all_roles: bool,
 }
 

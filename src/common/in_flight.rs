@@ -43,8 +43,8 @@ pub(crate) enum FlightState {
     Archiving,
 }
 
-/// It stands for a member's id, which must not travel itself. With the id, a user who may not describe the
-/// member could take over its session, and release its records in topics that the ACLs hide.
+/// The answer has this digest in place of a member's id, which must stay secret. With the id, a user who may
+/// not describe the member could take over its session, and release its records in topics that the ACLs hide.
 pub(crate) fn member_digest(member_id: &str) -> u64 {
     let digest = Sha256::digest(member_id);
     digest.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))

@@ -23,16 +23,14 @@ impl MetaProperties {
     pub fn parse(text: &str) -> Result<Self, String> {
         let values = properties::parse(text).map_err(|(line, message)| format!("line {line}: {message}"))?;
         let get = |key: &str| values.get(key).map(String::as_str);
+        let has_all_ids = ["broker.id", "cluster.id", "directory.id"]
+            .into_iter()
+            .all(|key| get(key).is_some());
         let id_key = match get("version").unwrap_or("0") {
             "1" => "node.id",
             // A broker that was migrated from ZooKeeper keeps version 0. Apache Kafka has given it all
             // three ids; a file without them comes from a broker that has not been migrated.
-            "0" if ["broker.id", "cluster.id", "directory.id"]
-                .into_iter()
-                .all(|key| get(key).is_some()) =>
-            {
-                "broker.id"
-            }
+            "0" if has_all_ids => "broker.id",
             other => return Err(format!("Expected version 1, but found {other}.")),
         };
         let cluster_id = get("cluster.id")

@@ -39,7 +39,10 @@ impl MetadataVersion {
     }
 
     pub fn check_minimum(self) -> Result<(), MetadataVersionTooOld> {
-        (self >= Self::MINIMUM).then_some(()).ok_or(MetadataVersionTooOld)
+        if self < Self::MINIMUM {
+            return Err(MetadataVersionTooOld);
+        }
+        Ok(())
     }
 
     /// True if a level in `low + 1..=high` added records or fields, which rules out a downgrade.

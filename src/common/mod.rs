@@ -1,7 +1,7 @@
 //! The names and rules that both nodes and tools need, such as partitions, ids, features and quotas.
 //!
-//! The tools may not import the inside of a node. Programs know most of these items by a path in the layer
-//! that uses them most, so that layer exports them too.
+//! They are here because the tools may not import the inside of a node. Most of them are also re-exported by
+//! the layer that uses them most, and programs that use this crate import them from there.
 
 pub(crate) mod client_quotas;
 mod config_resource;

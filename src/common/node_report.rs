@@ -1,8 +1,9 @@
 //! What only a node knows of its own troubles, as it travels to `kavka status` and the console. Pure.
 //!
-//! The question and the report are a tagged field, which Apache Kafka ignores. A broker answers it in
-//! DescribeCluster, and the active controller in DescribeQuorum. Both answer only a user who may describe the
-//! cluster. The report is JSON, so that a tool can read the report of a newer node.
+//! A client asks with an empty tagged field in a request, which Apache Kafka ignores, and the report comes
+//! under the same tag in the response. A broker answers in DescribeCluster, and the active controller in
+//! DescribeQuorum. Both answer only a user who may describe the cluster. The report is JSON, so that a tool
+//! can read the report of a newer node.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +25,15 @@ pub(crate) struct NodeReport {
     /// The node's own clock, by which all times in the report are given.
     pub(crate) now_ms: i64,
     pub(crate) troubles: Vec<NodeTrouble>,
-    /// Coordinators hide a transaction from a user who may not describe its id. To such a user, every open
-    /// transaction would seem to hang.
+    /// Whether the user who asks may describe transactional ids. If not, coordinators hide all transactions
+    /// from the user. A tool must then not conclude that an `OpenTransaction` which no coordinator lists is
+    /// hanging.
     pub(crate) may_describe_transactions: bool,
-    /// How many partitions `__transaction_state` has, and those of them whose transactions this node lists.
-    /// ListTransactions leaves out a partition that could not be loaded, without an error.
+    /// How many partitions `__transaction_state` has.
     pub(crate) transaction_partitions: usize,
+    /// The partitions of `__transaction_state` whose transactions this node lists. ListTransactions leaves
+    /// out a partition that could not be loaded, without an error. So only this field shows whether the lists
+    /// of all nodes are complete.
     pub(crate) loaded_transaction_partitions: Vec<i32>,
 }
 
@@ -106,12 +110,14 @@ pub(crate) enum TroubleKind {
         topic: String,
         records: u64,
     },
+    /// Records that a share group has given up, its *dead letters*, cannot be written to its dead-letter
+    /// topic.
     DeadLettersWait {
         group: String,
         topic: String,
         obstacle: DeadLetterObstacle,
     },
-    /// The group's letters would wait, if it had any.
+    /// The group's dead-letter topic could not take dead letters, whether or not the group has any yet.
     DeadLetterTopicUnfit {
         group: String,
         topic: String,
@@ -159,7 +165,7 @@ pub(crate) enum StoreRequest {
     Delete,
 }
 
-/// Why letters cannot be written to a dead-letter topic.
+/// Why dead letters cannot be written to a dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DeadLetterObstacle {
@@ -179,8 +185,8 @@ impl From<&TopicPartition> for Partition {
 }
 
 impl From<&Partition> for TopicPartition {
-    fn from(partition: &Partition) -> Self {
-        Self::new(partition.0.as_str(), partition.1)
+    fn from(Partition(topic, index): &Partition) -> Self {
+        Self::new(topic.as_str(), *index)
     }
 }
 
@@ -197,7 +203,7 @@ impl NodeReport {
     }
 
     pub(crate) fn add_to(&self, response: &mut TaggedFields) {
-        // These types have no map with odd keys, so they always serialize.
+        // Serializing would fail only for a map whose keys are not strings, and these types have none.
         response.insert(REPORT_TAG, serde_json::to_vec(self).unwrap_or_default().into());
     }
 

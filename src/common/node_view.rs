@@ -1,4 +1,5 @@
-//! What the console and the schema registry may read without a request from the node that serves them.
+//! What the console and the schema registry may read directly from the node that serves them, without sending
+//! it a request.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ pub(crate) trait NodeView: Send + Sync {
 
     fn totals(&self) -> ClientTotals;
 
-    /// True if the broker may take no connection from this address. `None` stands for any address.
+    /// True if the broker might refuse every connection from this address. With `None`, true if it might do
+    /// so for some address.
     fn may_shut_out(&self, address: Option<IpAddr>) -> bool;
 
     /// True if `is_wanted` holds for one of the ACLs that match the filter.

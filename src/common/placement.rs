@@ -58,9 +58,10 @@ pub fn place(
 struct BrokerList {
     brokers: Vec<i32>,
     /// How many were taken in this epoch.
-    index: usize,
+    taken: usize,
     /// The position at which this epoch has started.
     offset: usize,
+    /// The latest epoch that has used the ring.
     epoch: usize,
 }
 
@@ -79,14 +80,14 @@ impl BrokerList {
         }
         if self.epoch != epoch {
             self.epoch = epoch;
-            self.index = 0;
+            self.taken = 0;
             self.offset = (self.offset + 1) % count;
         }
-        if self.index >= count {
+        if self.taken >= count {
             return None;
         }
-        let broker = self.brokers[(self.index + self.offset) % count];
-        self.index += 1;
+        let broker = self.brokers[(self.taken + self.offset) % count];
+        self.taken += 1;
         Some(broker)
     }
 }
@@ -105,6 +106,7 @@ impl Rack {
 
 struct RackList {
     racks: Vec<Rack>,
+    /// How many partitions were placed since the last shuffle.
     epoch: usize,
     /// The rack that the next partition starts in.
     offset: usize,
@@ -141,8 +143,9 @@ impl RackList {
 
     /// Places one partition. The caller ensures an unfenced broker and at least `replicas` brokers.
     fn place(&mut self, replicas: usize, unfenced: usize, random: &mut dyn ControllerRandom) -> Vec<i32> {
-        // The assignments would repeat from here on, so the brokers are shuffled. With one unfenced broker
-        // there is nothing to vary, and resetting the epoch would leave its list exhausted.
+        // After as many partitions as there are unfenced brokers, the assignments would repeat, so the
+        // brokers are shuffled. With one unfenced broker there is nothing to vary. Its ring would also see
+        // epoch 0 twice in a row, and would not give the broker again.
         if self.epoch == unfenced && unfenced > 1 {
             self.shuffle(random);
             self.epoch = 0;

@@ -15,6 +15,7 @@ use regex::bytes::{Regex, RegexBuilder};
 const SIZE_MAX_BYTES: usize = 2 << 20;
 const NESTING_MAX: u32 = 500;
 const REPEAT_MAX: u32 = 1000;
+/// A class that matches nothing.
 const NO_CHARACTER: &str = r"[^\x00-\xff]";
 /// The long s and the Kelvin sign match ASCII letters when case is ignored.
 const FOLDED_TO_ASCII: [(char, char); 2] = [('\u{17f}', 's'), ('\u{212a}', 'k')];
@@ -57,80 +58,121 @@ macro_rules! take {
 }
 
 fn cut<'a>(rest: &mut &'a str, length: usize) -> Option<&'a str> {
-    let token;
-    (token, *rest) = rest.split_at_checked(length)?;
+    let (token, after) = rest.split_at_checked(length)?;
+    *rest = after;
     Some(token)
 }
 
 fn require(condition: bool, error: &'static str) -> Result<(), RegexError> {
-    condition.then_some(()).ok_or(RegexError(error))
+    if condition { Ok(()) } else { Err(RegexError(error)) }
 }
 
-/// Translates the expression token by token. A repetition operator is checked against what precedes it, and
-/// every other token is written in a form that the crate reads as RE2/J does.
+/// The state of `rewrite`.
+#[derive(Default)]
+struct RegexRewriter<'a> {
+    out: String,
+    group_names: HashSet<&'a str>,
+    ignores_case: bool,
+    /// For each open group, whether case was ignored outside of it.
+    open_groups: Vec<bool>,
+    /// Flags such as `(?i)` are held back until the next token, because a repetition after them applies to
+    /// what came before: `a(?i)*` repeats the `a`.
+    held_flags: String,
+    follows_repetition: bool,
+}
+
+/// Translates the expression token by token, into a form that the crate reads as RE2/J reads the original.
 fn rewrite(mut expression: &str) -> Result<String, RegexError> {
     let rest = &mut expression;
-    let (mut out, mut group_names) = (String::new(), HashSet::new());
-    // Each open group remembers whether case was ignored outside of it.
-    let (mut ignores_case, mut open_groups) = (false, Vec::new());
-    // Flags are held back until the next token, because a repetition after them applies to what came before.
-    let mut flags = String::new();
-    let mut follows_repetition = false;
+    let mut rewriter = RegexRewriter::default();
     while !rest.is_empty() {
+        // `*`, `+`, `?`, `{n}`, `{n,}` or `{n,m}`.
         if let Some(operator) = take!(rest, r"[*+?]|\{(0|[1-9]\d*)(,(0|[1-9]\d*)?)?\}") {
-            let counts = operator
-                .split(|c: char| !c.is_ascii_digit())
-                .filter(|count| !count.is_empty());
-            let counts = counts.map(|count| count.parse().unwrap_or(u32::MAX));
-            // In `{n,m}`, n may not exceed m, and neither may exceed the limit.
-            require(counts.chain([REPEAT_MAX]).is_sorted(), "invalid repeat count")?;
-            require(!follows_repetition, "invalid nested repetition operator")?;
-            // Every group opens with a colon in the output, and a literal `|` or `:` is escaped there.
-            let has_operand = !out.is_empty() && !out.ends_with(['|', ':']);
-            require(has_operand, "missing argument to repetition operator")?;
-            // A lazy repetition matches the same names.
+            rewriter.add_repetition(operator)?;
+            // The `?` of a lazy repetition is dropped, because it matches the same names.
             take!(rest, r"\?");
-            out += if operator == "?" { "{0,1}" } else { operator };
-            follows_repetition = true;
             continue;
         }
-        // RE2/J also refuses to repeat a literal brace.
-        follows_repetition = rest.starts_with('{');
-        let folded: &[_] = if ignores_case { &FOLDED_TO_ASCII } else { &[] };
-        let literal = |c| literal(folded.iter().find(|pair| pair.0 == c).map_or(c, |pair| pair.1));
-        // The token is one of: flags, quoted text, the start of a group, an operator or anchor that needs no
-        // change, a class in brackets, and a named class or a single character.
-        let token = if let Some(set) = take!(rest, r"\(\?[imsU]*(-[imsU]+)?\)") {
-            ignores_case = case_flag(set).unwrap_or(ignores_case);
-            flags += if set == "(?)" { "" } else { set };
-            continue;
-        } else if let Some(quoted) = take!(rest, r"\\Q.*?(\\E|$)") {
-            quoted.strip_suffix(r"\E").unwrap_or(quoted)[2..]
-                .chars()
-                .map(literal)
-                .collect()
-        } else if rest.starts_with('(') {
-            let open = open_group(rest, &mut group_names)?;
-            open_groups.push(ignores_case);
-            ignores_case = case_flag(open).unwrap_or(ignores_case);
-            open.to_owned()
-        } else if let Some(unchanged) = take!(rest, r"[|)^$.]|\\[AzbB]") {
-            if unchanged == ")" {
-                ignores_case = open_groups
-                    .pop()
-                    .ok_or(RegexError("regexp/syntax: internal error"))?;
-            }
-            unchanged.to_owned()
-        } else if let Some(open) = take!(rest, r"\[\^?") {
-            format!("{open}{}]", class_items(rest, folded)?)
+        // RE2/J refuses to repeat a literal `{`, as if that were a repetition itself.
+        rewriter.follows_repetition = rest.starts_with('{');
+        if let Some(flags) = take!(rest, r"\(\?[imsU]*(-[imsU]+)?\)") {
+            rewriter.hold_flags(flags);
         } else {
-            named_class(rest).unwrap_or_else(|| character(rest).map(literal))?
-        };
-        if !token.is_empty() {
-            out.extend([std::mem::take(&mut flags), token]);
+            let token = rewriter.translate_token(rest)?;
+            rewriter.add_token(&token);
         }
     }
-    require(open_groups.is_empty(), "missing closing )").map(|()| out)
+    require(rewriter.open_groups.is_empty(), "missing closing )")?;
+    Ok(rewriter.out)
+}
+
+impl<'a> RegexRewriter<'a> {
+    fn add_repetition(&mut self, operator: &str) -> Result<(), RegexError> {
+        let counts = operator
+            .split(|c: char| !c.is_ascii_digit())
+            .filter(|count| !count.is_empty());
+        let counts = counts.map(|count| count.parse().unwrap_or(u32::MAX));
+        // In `{n,m}`, n <= m <= REPEAT_MAX must hold.
+        require(counts.chain([REPEAT_MAX]).is_sorted(), "invalid repeat count")?;
+        require(!self.follows_repetition, "invalid nested repetition operator")?;
+        // In the output, every group opens with a colon, as in `(?:`, and a literal `|` or `:` is escaped. So
+        // these two characters show that an alternative or a group has only just begun.
+        let has_operand = !self.out.is_empty() && !self.out.ends_with(['|', ':']);
+        require(has_operand, "missing argument to repetition operator")?;
+        // After another repetition, as in `a*(?i)?`, the crate would read a `?` as "lazy".
+        self.out += if operator == "?" { "{0,1}" } else { operator };
+        self.follows_repetition = true;
+        Ok(())
+    }
+
+    fn hold_flags(&mut self, flags: &str) {
+        self.ignores_case = case_flag(flags).unwrap_or(self.ignores_case);
+        // `(?)` sets no flag, and the crate would refuse it.
+        if flags != "(?)" {
+            self.held_flags += flags;
+        }
+    }
+
+    fn add_token(&mut self, token: &str) {
+        // An empty token, as from `\Q\E`, leaves the flags held back.
+        if !token.is_empty() {
+            self.out += &std::mem::take(&mut self.held_flags);
+            self.out += token;
+        }
+    }
+
+    /// Cuts the next token off `rest`, which is neither a repetition nor flags, and returns its translation.
+    fn translate_token(&mut self, rest: &mut &'a str) -> Result<String, RegexError> {
+        let folded: &[(char, char)] = if self.ignores_case { &FOLDED_TO_ASCII } else { &[] };
+        if let Some(quoted) = take!(rest, r"\\Q.*?(\\E|$)") {
+            let text = &quoted.strip_suffix(r"\E").unwrap_or(quoted)[r"\Q".len()..];
+            Ok(text.chars().map(|each| literal(fold(each, folded))).collect())
+        } else if rest.starts_with('(') {
+            let open = open_group(rest, &mut self.group_names)?;
+            self.open_groups.push(self.ignores_case);
+            self.ignores_case = case_flag(open).unwrap_or(self.ignores_case);
+            Ok(open.to_owned())
+        } else if let Some(close) = take!(rest, r"\)") {
+            // This is RE2/J's text for a `)` that closes no group.
+            let unopened = RegexError("regexp/syntax: internal error");
+            self.ignores_case = self.open_groups.pop().ok_or(unopened)?;
+            Ok(close.to_owned())
+        } else if let Some(unchanged) = take!(rest, r"[|^$.]|\\[AzbB]") {
+            Ok(unchanged.to_owned())
+        } else if let Some(open) = take!(rest, r"\[\^?") {
+            Ok(format!("{open}{}]", class_items(rest, folded)?))
+        } else if let Some(class) = named_class(rest) {
+            class
+        } else {
+            Ok(literal(fold(character(rest)?, folded)))
+        }
+    }
+}
+
+/// The ASCII letter that `folded` has for `character`, or else the character itself.
+fn fold(character: char, folded: &[(char, char)]) -> char {
+    let pair = folded.iter().find(|(special, _)| *special == character);
+    pair.map_or(character, |(_, ascii)| *ascii)
 }
 
 /// Returns whether flags such as `(?i)` or `(?s-i:` switch `i` on or off, if they name it.
@@ -138,11 +180,14 @@ fn case_flag(flags: &str) -> Option<bool> {
     flags.rsplit_once('i').map(|(before, _)| !before.contains('-'))
 }
 
-/// Groups lose their names, because nothing is captured.
+/// Reads the start of a group, and returns its translation. Groups lose their names, because nothing is
+/// captured.
 fn open_group<'a>(rest: &mut &'a str, names: &mut HashSet<&'a str>) -> Result<&'a str, RegexError> {
     if take!(rest, r"\(\?P?<").is_some() {
         let name = take!(rest, r"\w+>").ok_or(RegexError("invalid named capture"))?;
-        return require(names.insert(name), "duplicate capture group name").map(|()| "(?:");
+        let is_new = names.insert(name);
+        require(is_new, "duplicate capture group name")?;
+        return Ok("(?:");
     }
     match take!(rest, r"\(\?[imsU]*(-[imsU]+)?:|\(\??") {
         Some("(") => Ok("(?:"),
@@ -156,30 +201,49 @@ fn open_group<'a>(rest: &mut &'a str, names: &mut HashSet<&'a str>) -> Result<&'
 fn class_items(rest: &mut &str, folded: &[(char, char)]) -> Result<String, RegexError> {
     const POSIX: &str = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
     let mut items = String::new();
-    // A `]` in the first place is a member of the class, not its end.
-    while items.is_empty() || take!(rest, r"\]").is_none() {
+    loop {
+        // This is `[:alpha:]`, or its negation `[:^alpha:]`. The search for `:]` gives up after 64 bytes,
+        // which is more than any name has, and the `[` is then an ordinary member.
         if let Some(posix) = take!(rest, r"\[:.{0,64}?:\]") {
-            let name = posix[2..posix.len() - 2].replacen('^', "", usize::from(posix.starts_with("[:^")));
+            let inner = &posix["[:".len()..posix.len() - ":]".len()];
+            let name = inner.strip_prefix('^').unwrap_or(inner);
             require(POSIX.split(' ').any(|known| known == name), BAD_CLASS.0)?;
             items += posix;
         } else if let Some(class) = named_class(rest) {
             items += &class?;
         } else {
-            let first = character(rest)?;
-            let is_range = !rest.starts_with("-]") && take!(rest, "-").is_some();
-            let last = if is_range { character(rest)? } else { first };
-            require(first <= last, BAD_CLASS.0)?;
-            items.extend(
-                folded
-                    .iter()
-                    .filter(|pair| (first..=last).contains(&pair.0))
-                    .map(|pair| pair.1),
-            );
-            items += &match first.is_ascii() {
-                true => format!("{}-{}", literal(first), literal(last.min('\x7f'))),
-                false => NO_CHARACTER.to_owned(),
-            };
+            items += &class_range(rest, folded)?;
         }
+        // The end is looked for only after a member, because a `]` in the first place is itself a member.
+        let end = take!(rest, r"\]");
+        if end.is_some() {
+            return Ok(items);
+        }
+    }
+}
+
+/// Reads a range such as `a-z`, or one character, within a class. Only its ASCII part is kept.
+fn class_range(rest: &mut &str, folded: &[(char, char)]) -> Result<String, RegexError> {
+    let first = character(rest)?;
+    // A `-` right before the end of the class is a member.
+    let is_range = rest.starts_with('-') && !rest.starts_with("-]");
+    let last = if is_range {
+        take!(rest, "-");
+        character(rest)?
+    } else {
+        first
+    };
+    require(first <= last, BAD_CLASS.0)?;
+    let mut items = String::new();
+    for (special, ascii) in folded {
+        if (first..=last).contains(special) {
+            items.push(*ascii);
+        }
+    }
+    if first.is_ascii() {
+        items += &format!("{}-{}", literal(first), literal(last.min('\x7f')));
+    } else {
+        items += NO_CHARACTER;
     }
     Ok(items)
 }
@@ -190,7 +254,7 @@ fn named_class(rest: &mut &str) -> Option<Result<String, RegexError>> {
         return Some(Ok(perl.to_owned()));
     }
     let token = take!(rest, r"\\[pP](\{\^?\w+\}|\w)?")?;
-    let items = match token[2..].trim_matches(['{', '^', '}']) {
+    let items = match token[r"\p".len()..].trim_matches(['{', '^', '}']) {
         "Any" => "[:ascii:]",
         "L" | "Latin" => "[:alpha:]",
         "Common" => "[:^alpha:]",
@@ -227,16 +291,23 @@ fn character(rest: &mut &str) -> Result<char, RegexError> {
     } else if let Some(hex) = take!(rest, r"\\x([[:xdigit:]]{2}|\{[[:xdigit:]]+\})") {
         number(hex[2..].trim_matches(['{', '}']), 16)
     } else if let Some(escaped) = take!(rest, r"\\[[:alnum:]]") {
-        // These letters stand for the control characters at the same positions.
-        "afnrtv"
-            .find(&escaped[1..])
-            .and_then(|index| "\x07\x0c\n\r\t\x0b".chars().nth(index))
+        match escaped {
+            r"\a" => Some('\x07'),
+            r"\f" => Some('\x0c'),
+            r"\n" => Some('\n'),
+            r"\r" => Some('\r'),
+            r"\t" => Some('\t'),
+            r"\v" => Some('\x0b'),
+            _ => None,
+        }
     } else {
         take!(rest, r"\\?(?u:.)").and_then(|plain| plain.chars().last())
     };
     character.ok_or(RegexError("invalid escape sequence"))
 }
 
+/// An expression that matches this character. The crate ignores case only within ASCII here, so `i` is
+/// switched off for any other character.
 fn literal(character: char) -> String {
     match character.is_ascii() {
         true => format!(r"\x{:02x}", u32::from(character)),

@@ -55,8 +55,9 @@ fn name_of(kind: &TroubleKind) -> &'static str {
 
 #[derive(Debug)]
 pub(crate) struct TroubleList {
-    /// The two clocks when the gathering began.
+    /// The wall clock when the gathering began.
     pub(crate) now_ms: i64,
+    /// The monotonic clock at the same moment.
     pub(crate) monotonic_ms: i64,
     found: Vec<NodeTrouble>,
 }
@@ -94,15 +95,18 @@ impl TroubleList {
         // A trouble of unknown age counts as the oldest.
         self.found.stable_sort_by_key(|trouble| trouble.since_ms);
         let mut counts = BTreeMap::<&str, usize>::new();
-        self.found.retain(|trouble| {
+        let mut troubles = Vec::new();
+        for trouble in self.found {
             let count = counts.entry(name_of(&trouble.kind)).or_default();
-            *count += 1;
-            *count <= TROUBLES_OF_A_KIND_MAX
-        });
+            if *count < TROUBLES_OF_A_KIND_MAX {
+                *count += 1;
+                troubles.push(trouble);
+            }
+        }
         NodeReport {
             node_id,
             now_ms: self.now_ms,
-            troubles: self.found,
+            troubles,
             ..NodeReport::default()
         }
     }

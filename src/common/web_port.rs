@@ -22,8 +22,11 @@ impl ListenAddress {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", &text));
-        rest.rsplit_once(':')?.1.parse::<u16>().ok()?;
-        ["http", "https"].contains(&scheme).then(|| Self {
+        let (_, port) = rest.rsplit_once(':')?;
+        if port.parse::<u16>().is_err() || !["http", "https"].contains(&scheme) {
+            return None;
+        }
+        Some(Self {
             uses_tls: scheme == "https",
             host_and_port: rest.to_owned(),
         })
@@ -40,8 +43,8 @@ impl ListenAddress {
     }
 }
 
-/// The `ssl.` keys of a port. Its own look like those of a listener called `name`, and win over those without
-/// a prefix. As on a listener with SASL, only its own can make it ask for certificates.
+/// The `ssl.` keys of the port called `name`. `listener.name.<name>.ssl.x` wins over a plain `ssl.x`. A plain
+/// `ssl.client.auth` is ignored, as on a listener with SASL, so it cannot make the port ask for certificates.
 pub(crate) fn ssl_keys(config: &KafkaConfig, name: &str) -> BTreeMap<String, String> {
     let prefix = format!("listener.name.{name}.");
     let all = || {
@@ -57,16 +60,18 @@ pub(crate) fn ssl_keys(config: &KafkaConfig, name: &str) -> BTreeMap<String, Str
 }
 
 pub(crate) fn requires_certificate(config: &KafkaConfig, listener: &Endpoint) -> bool {
-    let (settings, protocol) = (
-        ListenerSettings::new(config, &listener.listener_name),
-        listener.security_protocol,
-    );
+    let settings = ListenerSettings::new(config, &listener.listener_name);
+    if !listener.security_protocol.uses_tls() {
+        return false;
+    }
     // With SASL, only the listener's own `ssl.client.auth` counts, and not the key without a prefix.
-    protocol.uses_tls()
-        && !(protocol.uses_sasl() && settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH)
-        && settings
-            .text(CLIENT_AUTH)
-            .is_some_and(|it| it.trim().eq_ignore_ascii_case("required"))
+    let has_own_key = settings.name_in_force(CLIENT_AUTH) != CLIENT_AUTH;
+    if listener.security_protocol.uses_sasl() && !has_own_key {
+        return false;
+    }
+    settings
+        .text(CLIENT_AUTH)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
 }
 
 pub(crate) fn password_mechanisms(
@@ -80,7 +85,8 @@ pub(crate) fn password_mechanisms(
     Ok(PASSWORD_MECHANISMS.into_iter().filter(is_offered).collect())
 }
 
-/// The TLS with which the port called `name` reaches a listener. It never shows the node's certificate.
+/// The TLS with which the port called `name` reaches a listener. It never shows the node's certificate. It
+/// uses the port's settings if the port has a trust store of its own, and else the listener's.
 pub(crate) fn tls_to(
     config: &KafkaConfig,
     listener: &Endpoint,
@@ -94,12 +100,11 @@ pub(crate) fn tls_to(
         .file_properties()
         .keys()
         .any(|key| key.starts_with(&own_trust));
-    let name = if has_own_trust {
+    let settings_name = if has_own_trust {
         name
     } else {
         &listener.listener_name
     };
-    Ok(Some(Arc::new(TlsClient::without_certificate(
-        &ListenerSettings::new(config, name),
-    )?)))
+    let client = TlsClient::without_certificate(&ListenerSettings::new(config, settings_name))?;
+    Ok(Some(Arc::new(client)))
 }

@@ -1,7 +1,7 @@
 //! The settings of the authorizer. Pure.
 //!
 //! Kafka hands `super.users` and `allow.everyone.if.no.acl.found` to its authorizer as text, so they are not
-//! in the table of keys. All of these are read once, when the node starts.
+//! in the table of keys. The settings of this module are read once, when the node starts.
 
 use super::{ConfigError, KafkaConfig};
 
@@ -42,7 +42,8 @@ pub fn super_users(config: &KafkaConfig) -> Vec<(String, String)> {
         .collect()
 }
 
-/// True if this controller listener opens before the node has loaded the ACLs.
+/// True if this controller listener opens before the node has loaded the ACLs. If there is an authorizer and
+/// `early.start.listeners` is set, only the listed ones open early. Otherwise all controller listeners do.
 pub fn starts_early(config: &KafkaConfig, listener_name: &str) -> bool {
     match config.get::<Option<Vec<String>>>("early.start.listeners") {
         Ok(Some(early)) if is_enabled(config) => {

@@ -90,8 +90,10 @@ fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
     while parts.last().is_some_and(|part| part.is_empty()) {
         parts.pop();
     }
-    let is_legal =
-        parts.len() == 2 && MATCH_PARAMS.contains(&parts[0].trim()) && is_java_regex(parts[1].trim());
+    let is_legal = match parts[..] {
+        [param, regex] => MATCH_PARAMS.contains(&param.trim()) && is_java_regex(regex.trim()),
+        _ => false,
+    };
     match is_legal {
         true => Ok(()),
         false => Err(ConfigError::rule(format!(
@@ -103,6 +105,7 @@ fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
 /// Estimates whether Java would compile `pattern`: classes and groups are closed, every quantifier has
 /// something to repeat, and no escape is left open.
 fn is_java_regex(pattern: &str) -> bool {
+    // How many groups and classes are open.
     let (mut groups, mut classes) = (0_usize, 0_usize);
     let mut can_repeat = false;
     let mut characters = pattern.chars().peekable();
@@ -128,6 +131,7 @@ fn is_java_regex(pattern: &str) -> bool {
             '(' => {
                 groups += 1;
                 can_repeat = false;
+                // The `?` of `(?:` and the like is no quantifier.
                 let _ = characters.next_if_eq(&'?');
             }
             ')' => {

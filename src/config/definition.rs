@@ -135,9 +135,10 @@ fn tables() -> &'static Tables {
                 Some("topic") => tables.topic.push(parse_row(&columns)),
                 Some("group") => tables.group.push(parse_row(&columns)),
                 Some("synonyms") => {
+                    let (topic_key, node_keys) = (columns[1], columns[2]);
                     tables
                         .synonyms
-                        .insert(columns[1], columns[2].split_whitespace().collect());
+                        .insert(topic_key, node_keys.split_whitespace().collect());
                 }
                 _ => {}
             }
@@ -146,9 +147,21 @@ fn tables() -> &'static Tables {
     })
 }
 
-/// The columns are: scope, key, type, default, valid values, internal, update mode.
 fn parse_row(columns: &[&'static str]) -> ConfigKey {
-    let config_type = match columns[2] {
+    let &[
+        _scope,
+        name,
+        type_name,
+        default,
+        valid_values,
+        visibility,
+        update_mode,
+        ..,
+    ] = columns
+    else {
+        panic!("configs.tsv: row {columns:?}");
+    };
+    let config_type = match type_name {
         "BOOLEAN" => ConfigType::Boolean,
         "STRING" => ConfigType::String,
         "INT" => ConfigType::Int,
@@ -160,20 +173,20 @@ fn parse_row(columns: &[&'static str]) -> ConfigKey {
         "PASSWORD" => ConfigType::Password,
         other => panic!("configs.tsv: type {other}"),
     };
-    let is_required = columns[3] == "(required)";
-    let default = match columns[3] {
+    let is_required = default == "(required)";
+    let default = match default {
         "(required)" | "null" => None,
-        list if config_type == ConfigType::List => Some(list.trim_start_matches('[').trim_end_matches(']')),
+        list if config_type == ConfigType::List => Some(without_brackets(list)),
         other => Some(other),
     };
     ConfigKey {
-        name: columns[1],
+        name,
         config_type,
         default,
         is_required,
-        valid_values: parse_valid_values(columns[4]),
-        is_internal: columns[5] == "internal",
-        update_mode: match columns[6] {
+        valid_values: parse_valid_values(valid_values),
+        is_internal: visibility == "internal",
+        update_mode: match update_mode {
             "read-only" => UpdateMode::ReadOnly,
             "per-broker" => UpdateMode::PerBroker,
             "cluster-wide" => UpdateMode::ClusterWide,
@@ -184,12 +197,10 @@ fn parse_row(columns: &[&'static str]) -> ConfigKey {
 
 /// Reads the notation of Kafka's documentation, such as `[1,...]`, `[0,...,1]` or `[compact, delete]`.
 fn parse_valid_values(text: &'static str) -> ValidValues {
-    let names = |text: &'static str| {
-        text.trim_start_matches('[')
-            .trim_end_matches(']')
-            .split(", ")
-            .collect::<Vec<&'static str>>()
-    };
+    let names = |list: &'static str| without_brackets(list).split(", ").collect::<Vec<&'static str>>();
+    if let Some(list) = text.strip_prefix("(case insensitive) ") {
+        return ValidValues::OneOfIgnoringCase(names(list));
+    }
     match text {
         "" => ValidValues::Any,
         "non-null string" => ValidValues::NonNull,
@@ -197,14 +208,7 @@ fn parse_valid_values(text: &'static str) -> ValidValues {
         "[1,...,9] or -1" => ValidValues::GzipLevel,
         text if text.starts_with("[latest, earliest, by_duration") => ValidValues::AutoOffsetReset,
         text if text.starts_with("[partitionId]") => ValidValues::ThrottledReplicas,
-        text if text.starts_with("(case insensitive) ") => {
-            ValidValues::OneOfIgnoringCase(names(&text["(case insensitive) ".len()..]))
-        }
-        text => match text
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .split_once(",...")
-        {
+        text => match without_brackets(text).split_once(",...") {
             Some((min, max)) => ValidValues::Range {
                 min: min
                     .parse()
@@ -214,6 +218,10 @@ fn parse_valid_values(text: &'static str) -> ValidValues {
             None => ValidValues::OneOf(names(text)),
         },
     }
+}
+
+fn without_brackets(text: &str) -> &str {
+    text.trim_start_matches('[').trim_end_matches(']')
 }
 
 #[cfg(test)]

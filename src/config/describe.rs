@@ -55,11 +55,9 @@ pub struct DescribedConfig {
 /// Describes all public keys of the table, and then the other keys that are set.
 pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, ConfigError> {
     let mut described = Vec::with_capacity(ConfigDefinition::broker().keys().len());
-    for key in ConfigDefinition::broker()
-        .keys()
-        .iter()
-        .filter(|key| !key.is_internal)
-    {
+    let all_synonyms = |_: &ConfigSynonym| true;
+    let keys = ConfigDefinition::broker().keys();
+    for key in keys.iter().filter(|key| !key.is_internal) {
         let value = match config.original(key.name) {
             Some(text) => value::parse(key, text)?,
             None => value::default_of(key)?,
@@ -69,32 +67,34 @@ pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, Conf
             key.name,
             Some(key),
             to_text(&value),
-            |_| true,
+            all_synonyms,
         ));
     }
-    let is_unlisted = |name: &str| {
-        ConfigDefinition::broker()
-            .get(name)
-            .is_none_or(|definition| definition.is_internal)
-    };
+    for (name, text) in other_keys_set(config) {
+        let key = described_key(name);
+        described.push(broker_config(config, name, key, Some(text.clone()), all_synonyms));
+    }
+    Ok(described)
+}
+
+/// The keys that are set although they are internal or not in the table, each with its value in force.
+fn other_keys_set(config: &KafkaConfig) -> BTreeMap<&String, &String> {
+    // The first source that has a key wins.
     let sources = [
         config.dynamic_broker(),
         config.dynamic_default(),
         config.file_properties(),
     ];
-    let mut unlisted: BTreeMap<&String, &String> = BTreeMap::new();
-    for (name, text) in sources
-        .into_iter()
-        .flatten()
-        .filter(|(name, _)| is_unlisted(name))
-    {
-        unlisted.entry(name).or_insert(text);
+    let mut others = BTreeMap::new();
+    for (name, text) in sources.into_iter().flatten() {
+        let is_public = ConfigDefinition::broker()
+            .get(name)
+            .is_some_and(|key| !key.is_internal);
+        if !is_public {
+            others.entry(name).or_insert(text);
+        }
     }
-    for (name, text) in unlisted {
-        let key = described_key(name);
-        described.push(broker_config(config, name, key, Some(text.clone()), |_| true));
-    }
-    Ok(described)
+    others
 }
 
 /// Describes the cluster-wide defaults, which are the BROKER resource with an empty name.
@@ -116,7 +116,8 @@ pub fn topic_configs(
     some_topic_configs(config, overrides, |_| true)
 }
 
-/// Describes the wanted keys, and those that the topic sets, because one of these may be invalid.
+/// Describes the wanted keys. It also describes all that the topic sets, so that a value which cannot be used
+/// fails the call whichever keys are wanted.
 pub(crate) fn some_topic_configs(
     config: &KafkaConfig,
     overrides: &BTreeMap<String, String>,
@@ -126,31 +127,37 @@ pub(crate) fn some_topic_configs(
         .keys()
         .iter()
         .filter(|key| (!key.is_internal && is_wanted(key.name)) || overrides.contains_key(key.name))
-        .map(|key| {
-            let mut synonyms = match definition::topic_synonym(key.name) {
-                // `false`, because no key of a topic is sensitive.
-                Some(synonym) => synonyms_of(config, synonym, false),
-                None => Vec::new(),
-            };
-            let in_force = to_text(&topic_config::value_in_force(config, overrides, key)?);
-            if overrides.contains_key(key.name) {
-                let value = in_force.clone();
-                let source = ConfigSource::TopicConfig;
-                synonyms.insert(0, ConfigSynonym::new(key.name, value, source));
-            }
-            Ok(DescribedConfig {
-                name: key.name.to_owned(),
-                value: in_force,
-                read_only: false,
-                source: synonyms
-                    .first()
-                    .map_or(ConfigSource::DefaultConfig, |synonym| synonym.source),
-                is_sensitive: false,
-                synonyms,
-                config_type: Some(key.config_type),
-            })
-        })
+        .map(|key| describe_topic_key(config, overrides, key))
         .collect()
+}
+
+fn describe_topic_key(
+    config: &KafkaConfig,
+    overrides: &BTreeMap<String, String>,
+    key: &ConfigKey,
+) -> Result<DescribedConfig, ConfigError> {
+    // No key of a topic is sensitive.
+    let is_sensitive = false;
+    let mut synonyms = match definition::topic_synonym(key.name) {
+        Some(synonym) => synonyms_of(config, synonym, is_sensitive),
+        None => Vec::new(),
+    };
+    let in_force = to_text(&topic_config::value_in_force(config, overrides, key)?);
+    if overrides.contains_key(key.name) {
+        let own = ConfigSynonym::new(key.name, in_force.clone(), ConfigSource::TopicConfig);
+        synonyms.insert(0, own);
+    }
+    Ok(DescribedConfig {
+        name: key.name.to_owned(),
+        value: in_force,
+        read_only: false,
+        source: synonyms
+            .first()
+            .map_or(ConfigSource::DefaultConfig, |synonym| synonym.source),
+        is_sensitive,
+        synonyms,
+        config_type: Some(key.config_type),
+    })
 }
 
 /// Describes a group's configs. A key that the group does not set falls back to the node's `group.*` key.
@@ -185,7 +192,8 @@ fn group_synonyms(config: &KafkaConfig, key: &ConfigKey) -> Vec<ConfigSynonym> {
         name => format!("group.{name}"),
     };
     if ConfigDefinition::broker().get(&broker_key).is_some() {
-        return synonyms_of(config, &broker_key, false);
+        let is_sensitive = false;
+        return synonyms_of(config, &broker_key, is_sensitive);
     }
     let value = key.default.map(str::to_owned);
     vec![ConfigSynonym::new(key.name, value, ConfigSource::DefaultConfig)]
@@ -205,6 +213,7 @@ pub fn to_text(value: &ConfigValue) -> Option<String> {
     }
 }
 
+/// The definition of a node's key, which may have a listener's prefix, or may exist only as a dynamic config.
 fn described_key(name: &str) -> Option<&'static ConfigKey> {
     support::base_key(name).or_else(|| ConfigDefinition::broker_dynamic_only().get(name))
 }
@@ -225,11 +234,18 @@ fn broker_config(
     let is_sensitive = is_sensitive(name);
     let mut synonyms = synonyms_of(config, name, is_sensitive);
     synonyms.retain(is_shown);
+    let read_only = match key {
+        Some(key) => {
+            // Kafka reports a key with a listener's prefix as read-only, although it can be changed.
+            let has_listener_prefix = key.name != name;
+            key.update_mode == UpdateMode::ReadOnly || has_listener_prefix
+        }
+        None => true,
+    };
     DescribedConfig {
         name: name.to_owned(),
-        value: value.filter(|_| !is_sensitive),
-        // Kafka reports a key with a listener's prefix as read-only, although it can be changed.
-        read_only: key.is_none_or(|key| key.update_mode == UpdateMode::ReadOnly || key.name != name),
+        value: if is_sensitive { None } else { value },
+        read_only,
         source: synonyms
             .first()
             .map_or(ConfigSource::DefaultConfig, |synonym| synonym.source),
@@ -243,6 +259,7 @@ fn broker_config(
 /// one for `name` itself, so an unset `log.retention.ms` does not show `log.retention.hours`.
 fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<ConfigSynonym> {
     let names = broker_synonyms(name);
+    let shown = |text: &str| if is_sensitive { None } else { Some(text.to_owned()) };
     let mut synonyms = Vec::new();
     for (source, values) in [
         (ConfigSource::DynamicBrokerConfig, config.dynamic_broker()),
@@ -251,8 +268,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
     ] {
         for name in &names {
             if let Some(text) = values.get(*name) {
-                let value = Some(text.clone()).filter(|_| !is_sensitive);
-                synonyms.push(ConfigSynonym::new(name, value, source));
+                synonyms.push(ConfigSynonym::new(name, shown(text.as_str()), source));
             }
         }
     }
@@ -261,9 +277,11 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
             .get(name)
             .and_then(|key| value::default_of(key).ok());
         if let Some(text) = default.as_ref().and_then(to_text) {
-            let source = ConfigSource::DefaultConfig;
-            let value = Some(text).filter(|_| !is_sensitive);
-            synonyms.push(ConfigSynonym::new(name, value, source));
+            synonyms.push(ConfigSynonym::new(
+                name,
+                shown(text.as_str()),
+                ConfigSource::DefaultConfig,
+            ));
         }
     }
     let first = synonyms
@@ -273,7 +291,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
     synonyms.split_off(first)
 }
 
-/// `DynamicBrokerConfig.brokerConfigSynonyms`.
+/// The keys that set the same thing as `name`, including itself (`DynamicBrokerConfig.brokerConfigSynonyms`).
 fn broker_synonyms(name: &str) -> Vec<&str> {
     const FAMILIES: &[&[&str]] = &[
         &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],

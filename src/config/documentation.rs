@@ -6,13 +6,15 @@ use super::definition::topic_synonyms;
 use super::{ConfigDefinition, support};
 use crate::stable_sort::StableSort;
 
-/// Patterns with their texts. The node's default for a topic's key shares that key's text.
+/// Each pattern with its text. A pattern is a key, in which `*` stands for any text. A line of the file has
+/// patterns separated by spaces, a tab, and their text.
 static TEXTS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
     let lines = include_str!("documentation.tsv").lines();
     let rows = lines.filter_map(|line| line.split_once('\t'));
     let mut texts: Vec<_> = rows
         .flat_map(|(keys, text)| keys.split(' ').map(move |key| (key, text)))
         .collect();
+    // A node's key that gives a topic's key its default shares that key's text.
     for key in ConfigDefinition::topic().keys() {
         if let Some(text) = find(&texts, key.name) {
             texts.extend(topic_synonyms(key.name).iter().map(|synonym| (*synonym, text)));

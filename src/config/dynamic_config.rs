@@ -18,6 +18,10 @@ use super::{
     ConfigError, KafkaConfig, ListenerSettings, listener_changes, providers, support, tiering_checks,
 };
 
+/// The values of `for_one_broker`.
+const FOR_ONE_BROKER: bool = true;
+const FOR_CLUSTER: bool = false;
+
 /// Security configs that make sense for a listener only (`SslConfigs.RECONFIGURABLE_CONFIGS`).
 pub(super) const DYNAMIC_SECURITY_CONFIGS: &[&str] = &[
     "ssl.key.password",
@@ -66,10 +70,11 @@ fn is_read_only(name: &str) -> bool {
 }
 
 fn is_per_broker(name: &str) -> bool {
-    let by_itself = ConfigDefinition::broker().get(name);
-    by_itself.is_some_and(|key| key.update_mode == UpdateMode::PerBroker)
-        || support::without_listener_prefix(name)
-            .is_some_and(|base| !CLUSTER_LEVEL_LISTENER_CONFIGS.contains(&base))
+    let key = ConfigDefinition::broker().get(name);
+    let is_per_broker_key = key.is_some_and(|key| key.update_mode == UpdateMode::PerBroker);
+    let is_per_listener_key = support::without_listener_prefix(name)
+        .is_some_and(|base| !CLUSTER_LEVEL_LISTENER_CONFIGS.contains(&base));
+    is_per_broker_key || is_per_listener_key
 }
 
 /// True for a key that a running broker changes only if it has a listener's prefix.
@@ -102,6 +107,7 @@ pub fn validate_change(
     )?;
     for (name, text) in proposed {
         check_value(name, text)?;
+        // A list in the file may repeat an entry, so only a new value is checked for repetitions.
         if current.original(name) != Some(text.as_str()) {
             refuse_repeated_entries(name, text)?;
         }
@@ -113,16 +119,11 @@ pub fn validate_change(
             "Cannot update these configs at default cluster level, broker id must be specified",
         )?;
     }
-    // A key whose feature kavka lacks blocks the change, even if it was stored before. Only an unchanged key
-    // of a Java metric reporter is let through, because no safety depends on it.
     let stored = match for_one_broker {
         true => current.dynamic_broker(),
         false => current.dynamic_default(),
     };
-    let mut to_check = proposed.clone();
-    // A key is checked if it changes, or if it is not a reporter's, for which alone `waiver_of` is `Some`.
-    to_check.retain(|name, text| stored.get(name) != Some(text) || support::waiver_of(name).is_none());
-    support::refuse_unsupported_in(&to_check, current.file_properties())?;
+    refuse_unsupported(current, stored, proposed)?;
     providers::refuse_declaration_in(proposed)?;
     check_connection_overrides(proposed)?;
     if proposed.get("log.cleaner.threads").map(String::as_str) == Some("0") {
@@ -130,13 +131,29 @@ pub fn validate_change(
         return Err(ConfigError::rule("/ by zero"));
     }
     // The result must be a valid configuration by itself, and then one that the running node can change to.
-    let changed = match for_one_broker {
+    let combined = match for_one_broker {
         true => current.with_dynamic_unchecked(current.dynamic_default(), proposed),
         false => current.with_dynamic_unchecked(proposed, current.dynamic_broker()),
-    }
-    .map_err(listener_changes::as_answer)?;
+    };
+    let changed = combined.map_err(listener_changes::as_answer)?;
     check_reconfiguration(current, &changed)?;
     Ok(changed)
+}
+
+/// A key whose feature kavka lacks blocks the change, even if it was `stored` before. Only an unchanged key
+/// of a Java metric reporter is let through, because no safety depends on it.
+fn refuse_unsupported(
+    current: &KafkaConfig,
+    stored: &BTreeMap<String, String>,
+    proposed: &BTreeMap<String, String>,
+) -> Result<(), ConfigError> {
+    let mut to_check = proposed.clone();
+    to_check.retain(|name, text| {
+        let is_changed = stored.get(name) != Some(&*text);
+        let is_of_reporter = support::waiver_of(name).is_some();
+        is_changed || !is_of_reporter
+    });
+    support::refuse_unsupported_in(&to_check, current.file_properties())
 }
 
 fn refuse_names(
@@ -156,7 +173,7 @@ fn refuse_names(
     Err(ConfigError::rule(format!("{message}: [{}]", refused.join(", "))))
 }
 
-/// Like Kafka, it accepts any value for an unknown key.
+/// Parses `text` as a value of the key `name`. As in Kafka, an unknown key accepts any value.
 fn check_value(name: &str, text: &str) -> Result<ConfigValue, ConfigError> {
     match dynamic_key(name) {
         Some(key) => value::parse(key, text),
@@ -164,7 +181,6 @@ fn check_value(name: &str, text: &str) -> Result<ConfigValue, ConfigError> {
     }
 }
 
-/// A list in the file may repeat an entry, but a new value in a request may not.
 fn refuse_repeated_entries(name: &str, text: &str) -> Result<(), ConfigError> {
     let Some(key) = dynamic_key(name).filter(|key| key.config_type == ConfigType::List) else {
         return Ok(());
@@ -179,6 +195,7 @@ fn refuse_repeated_entries(name: &str, text: &str) -> Result<(), ConfigError> {
     }
 }
 
+/// Each entry must have the form `host:count`.
 fn check_connection_overrides(proposed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     let text = proposed.get("max.connections.per.ip.overrides");
     for entry in text.map(|text| value::split_text(text)).unwrap_or_default() {
@@ -190,51 +207,57 @@ fn check_connection_overrides(proposed: &BTreeMap<String, String>) -> Result<(),
     Ok(())
 }
 
+/// Refuses a change in Kafka's words.
+fn refuse_change(message: String) -> Result<(), ConfigError> {
+    Err(ConfigError::rule(format!(
+        "Invalid value org.apache.kafka.common.config.ConfigException: {message} for configuration Invalid dynamic \
+         configuration"
+    )))
+}
+
 /// Checks the rules that compare the new configuration with the running one.
 fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
-    let invalid = |message: String| {
-        Err(ConfigError::rule(format!(
-            "Invalid value org.apache.kafka.common.config.ConfigException: {message} for configuration Invalid dynamic \
-             configuration"
-        )))
-    };
     if let Err(message) = listener_changes::check(current, changed) {
-        return invalid(message);
+        return refuse_change(message);
     }
     for endpoint in &changed.listeners {
         for key in LISTENER_LIMITS {
             let limit =
                 |config: &KafkaConfig| ListenerSettings::new(config, &endpoint.listener_name).get::<i32>(key);
             if limit(changed)? == 0 && limit(current)? != 0 {
-                return invalid(format!("Invalid {key} 0"));
+                return refuse_change(format!("Invalid {key} 0"));
             }
         }
     }
     if let Err(error) = tiering_checks::check_change(current, changed) {
-        return invalid(error.to_string());
+        return refuse_change(error.to_string());
     }
+    check_thread_counts(current, changed)
+}
+
+fn check_thread_counts(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
     for key in THREAD_POOLS {
         let (before, after): (i32, i32) = (current.get(key)?, changed.get(key)?);
         let failed = format!("Dynamic thread count update validation failed for {key}={after}");
         if after < before / 2 {
-            return invalid(format!(
+            return refuse_change(format!(
                 "{failed}, value should be at least half the current value {before}"
             ));
         }
         if after > before.saturating_mul(2) {
-            return invalid(format!(
+            return refuse_change(format!(
                 "{failed}, value should not be greater than double the current value {before}"
             ));
         }
     }
     let (before, after) = (current.log_cleaner_threads, changed.log_cleaner_threads);
     if after < before / 2 {
-        return invalid(format!(
+        return refuse_change(format!(
             "Log cleaner threads cannot be reduced to less than half the current value {before}"
         ));
     }
     if after > before.saturating_mul(2) {
-        return invalid(format!(
+        return refuse_change(format!(
             "Log cleaner threads cannot be increased to more than double the current value {before}"
         ));
     }
@@ -261,9 +284,9 @@ impl LeftOut {
     fn refused(key: &str, for_one_broker: bool, error: &ConfigError) -> Self {
         // The text of an error could show a password, or the value of an unknown key.
         let is_public = dynamic_key(key).is_some_and(|key| key.config_type != ConfigType::Password);
-        let reason = match error {
-            _ if !is_public => "its value is refused".to_owned(),
-            error => error.without_value(),
+        let reason = match is_public {
+            true => error.without_value(),
+            false => "its value is refused".to_owned(),
         };
         Self::new(key, for_one_broker, reason)
     }
@@ -330,13 +353,19 @@ pub fn effective(
     own: &BTreeMap<String, String>,
 ) -> Effective {
     let mut left_out = Vec::new();
-    let default = filter_usable(cluster_default, false, &mut left_out);
-    let own = filter_usable(own, true, &mut left_out);
+    let default = filter_usable(cluster_default, FOR_CLUSTER, &mut left_out);
+    let own = filter_usable(own, FOR_ONE_BROKER, &mut left_out);
     let config = match file.with_dynamic(&default, &own) {
         Ok(config) => config,
         Err(_) => key_by_key(file, default, own, &mut left_out),
     };
     Effective { config, left_out }
+}
+
+struct StoredSetting {
+    for_one_broker: bool,
+    name: String,
+    text: String,
 }
 
 /// Finds the keys that fit together by adding them one by one, the cluster's first. One key may depend on
@@ -347,47 +376,62 @@ fn key_by_key(
     own: BTreeMap<String, String>,
     left_out: &mut Vec<LeftOut>,
 ) -> KafkaConfig {
-    let protocol_map = own
-        .get_key_value(PROTOCOL_MAP)
-        .map(|(key, text)| (key.clone(), text.clone()));
-    // Each entry is `for_one_broker`, a name and a value.
-    let of_cluster = default.into_iter().map(|(name, text)| (false, name, text));
-    let of_broker = own.into_iter().map(|(name, text)| (true, name, text));
-    let mut remaining: Vec<(bool, String, String)> = of_cluster.chain(of_broker).collect();
+    let own_protocol_map = own.get(PROTOCOL_MAP).cloned();
+    let mut remaining = Vec::new();
+    for (for_one_broker, level) in [(FOR_CLUSTER, default), (FOR_ONE_BROKER, own)] {
+        for (name, text) in level {
+            remaining.push(StoredSetting {
+                for_one_broker,
+                name,
+                text,
+            });
+        }
+    }
     let mut config = file.clone();
     loop {
         let count_before = remaining.len();
         let mut refused = Vec::new();
-        // One round: a key that fits goes into `config`, and one that is refused remains for the next.
-        remaining.retain(|(for_one_broker, name, text)| {
-            let mut default = config.dynamic_default().clone();
-            let mut own = config.dynamic_broker().clone();
-            let level = match for_one_broker {
-                true => &mut own,
-                false => &mut default,
-            };
-            level.insert(name.clone(), text.clone());
-            let mut tried = file.with_dynamic(&default, &own);
-            // The list of listeners and the map of their protocols may each need the other, so they are also
-            // tried together.
-            if tried.is_err() && name == LISTENERS {
-                own.extend(protocol_map.clone());
-                tried = file.with_dynamic(&default, &own).or(tried);
-            }
-            match tried {
+        for setting in std::mem::take(&mut remaining) {
+            match with_setting(file, &config, &setting, own_protocol_map.as_deref()) {
                 Ok(fitting) => config = fitting,
                 Err(error) => {
-                    refused.push(LeftOut::refused(name, *for_one_broker, &error));
-                    return true;
+                    refused.push(LeftOut::refused(&setting.name, setting.for_one_broker, &error));
+                    remaining.push(setting);
                 }
             }
-            false
-        });
+        }
         if remaining.len() == count_before || remaining.is_empty() {
             left_out.append(&mut refused);
             return config;
         }
     }
+}
+
+/// Combines `file` with the dynamic configs of `accepted` and with one more setting. `own_protocol_map` is
+/// this broker's stored value of `PROTOCOL_MAP`, which `accepted` need not hold yet.
+fn with_setting(
+    file: &KafkaConfig,
+    accepted: &KafkaConfig,
+    setting: &StoredSetting,
+    own_protocol_map: Option<&str>,
+) -> Result<KafkaConfig, ConfigError> {
+    let mut default = accepted.dynamic_default().clone();
+    let mut own = accepted.dynamic_broker().clone();
+    let level = match setting.for_one_broker {
+        true => &mut own,
+        false => &mut default,
+    };
+    level.insert(setting.name.clone(), setting.text.clone());
+    let alone = file.with_dynamic(&default, &own);
+    if alone.is_ok() || setting.name != LISTENERS {
+        return alone;
+    }
+    // The list of listeners and the map of their protocols may each need the other, so they are also tried
+    // together. If that fails too, the error is that of the list alone.
+    if let Some(text) = own_protocol_map {
+        own.insert(PROTOCOL_MAP.to_owned(), text.to_owned());
+    }
+    file.with_dynamic(&default, &own).or(alone)
 }
 
 /// The changed keys that take effect only when they are put in the file and the node is restarted.
@@ -400,8 +444,8 @@ pub fn waiting_for_restart(file: &KafkaConfig, now: &KafkaConfig) -> Vec<&'stati
     if unchangeable.any(|endpoint| !now.listeners.contains(endpoint)) {
         vec![LISTENERS]
     } else if now.advertised_broker_listeners.len() > file.advertised_broker_listeners.len() {
-        // Without `advertised.listeners`, an added listener counts as advertised. But the broker has
-        // registered with the old ones.
+        // Without `advertised.listeners`, an added listener counts as advertised. But clients learn of it
+        // only after a restart, because the broker has registered with the old ones.
         vec!["advertised.listeners"]
     } else {
         Vec::new()

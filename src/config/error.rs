@@ -16,8 +16,8 @@ pub enum ConfigError {
     /// A rule about several keys is broken.
     #[error("{message}")]
     Rule { message: String },
-    /// Like `Rule`, but Kafka checks it with `require`, which adds a prefix to the answer to a dynamic
-    /// change.
+    /// Like `Rule`, but Kafka checks it with `require`. So the answer to a dynamic change begins with
+    /// "requirement failed: ".
     #[error("{message}")]
     Requirement { message: String },
     /// kavka lacks this feature, and ignoring the key would make the node less safe than its file says.
@@ -30,7 +30,8 @@ pub enum ConfigError {
         reason: &'static str,
         expected: &'static str,
     },
-    /// A key store or trust store cannot be used. A client is told `exception`, which says less, as by Kafka.
+    /// A key store or trust store cannot be used. `message` is for the operator. A client that has asked for
+    /// the change is told only `exception`, which is Kafka's text and says less.
     #[error("{message}")]
     KeyStore { message: String, exception: String },
     #[error("Cannot read {}: {reason}", path.display())]
@@ -68,7 +69,8 @@ impl ConfigError {
     }
 }
 
-/// Cuts a text where it begins to set a password. A stray backslash or quote can put one into any value.
+/// Cuts a text where it begins to set a password. Any value may hold one, because a stray backslash or quote
+/// makes the next line of a file a part of the value.
 pub fn hide_password(text: &str) -> String {
     let ends = [
         "password=",

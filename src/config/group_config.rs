@@ -46,8 +46,9 @@ const ASSIGNORS: &[(&str, &[&str])] = &[
     ("group.streams.assignors", &["sticky"]),
 ];
 
-/// The node's keys that bound a group key: `group.share.min.x` and `group.share.max.x` for `share.x`, and
-/// likewise without the `num.` of `streams.num.x`. One of the two may not exist.
+/// The node's keys for the minimum and the maximum of a group key. `share.x` has `group.share.min.x` and
+/// `group.share.max.x`. A `num.` is dropped, so `streams.num.x` has `group.streams.max.x`. For some group
+/// keys, only one of the two exists.
 fn bound_keys(name: &str) -> [String; 2] {
     let (kind, rest) = name.split_once('.').unwrap_or_default();
     ["min", "max"].map(|side| format!("group.{kind}.{side}.{}", rest.trim_start_matches("num.")))
@@ -56,15 +57,7 @@ fn bound_keys(name: &str) -> [String; 2] {
 /// Checks the node's `group.*` keys against each other (`GroupCoordinatorConfig`).
 pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
     for name in BOUNDED_DEFAULTS {
-        let (key, [min_key, max_key]) = (format!("group.{name}"), bound_keys(name));
-        let (value, max): (i32, i32) = (config.get(&key)?, config.get(&max_key)?);
-        let message = match config.get::<i32>(&min_key) {
-            Ok(min) if max < min => format!("{max_key} must be greater than or equal to {min_key}"),
-            Ok(min) if value < min => format!("{key} must be greater than or equal to {min_key}"),
-            _ if value > max => format!("{key} must be less than or equal to {max_key}"),
-            _ => continue,
-        };
-        return Err(ConfigError::rule(message));
+        check_default_in_bounds(config, name)?;
     }
     for kind in ["consumer", "share", "streams"] {
         let heartbeat = format!("group.{kind}.heartbeat.interval.ms");
@@ -87,6 +80,24 @@ pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+fn check_default_in_bounds(config: &KafkaConfig, name: &str) -> Result<(), ConfigError> {
+    let key = format!("group.{name}");
+    let [min_key, max_key] = bound_keys(name);
+    let (value, max): (i32, i32) = (config.get(&key)?, config.get(&max_key)?);
+    // The key of the minimum may not exist.
+    let min = config.get::<i32>(&min_key).ok();
+    let message = if min.is_some_and(|min| max < min) {
+        format!("{max_key} must be greater than or equal to {min_key}")
+    } else if min.is_some_and(|min| value < min) {
+        format!("{key} must be greater than or equal to {min_key}")
+    } else if value > max {
+        format!("{key} must be less than or equal to {max_key}")
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::rule(message))
 }
 
 /// Checks all configs of a group. The error's text is sent to the client with INVALID_CONFIG.
@@ -180,14 +191,17 @@ fn check_session_exceeds_heartbeat(
         Some(ConfigValue::Int(value)) => Some(*value),
         _ => None,
     };
-    let in_force = |name: &str| own(name).or_else(|| config.get(&format!("group.{name}")).ok());
-    let is_set = own(&session).is_some() || own(&heartbeat).is_some();
-    match is_set && in_force(&session) <= in_force(&heartbeat) {
-        true => Err(ConfigError::rule(format!(
-            "{session} must be greater than {heartbeat}"
-        ))),
-        false => Ok(()),
+    if own(&session).is_none() && own(&heartbeat).is_none() {
+        // The node's two defaults were compared when its configuration was built.
+        return Ok(());
     }
+    let in_force = |name: &str| own(name).or_else(|| config.get(&format!("group.{name}")).ok());
+    if in_force(&session) <= in_force(&heartbeat) {
+        return Err(ConfigError::rule(format!(
+            "{session} must be greater than {heartbeat}"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the name of the built-in assignor that an entry of `group.consumer.assignors` stands for. As in

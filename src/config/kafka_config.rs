@@ -19,6 +19,8 @@ pub enum ProcessRole {
     Controller,
 }
 
+/// Defines `KafkaConfig`. Each field that the macro is given is *plain*: it holds the value of one key. The
+/// fields that are written out here are *derived* from several keys, by `derive_fields`.
 macro_rules! typed_fields {
     ($($field:ident: $type:ty,)*) => {
         /// The node's configuration. A plain field is named by its key, with `_` for `.`.
@@ -312,25 +314,15 @@ impl KafkaConfig {
     /// Checks `properties` as Kafka does at start.
     pub fn from_properties(properties: BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let providers = ConfigProviders::declared_in(&properties)?;
+        // Values from Kubernetes Secrets are allowed only for keys that a node never shows.
         let with_secrets = providers.keys_with_secrets(&properties);
-        with_secrets
-            .iter()
-            .try_for_each(|key| secrets::check_hidden(key))?;
+        for key in &with_secrets {
+            secrets::check_hidden(key)?;
+        }
         // Variables such as `${file:path:key}` are replaced in the values of all keys.
         let properties = providers.resolve(&properties, |_| true)?;
-        Self::from_file_properties(&properties).map_err(|error| {
-            let of_secrets = properties.iter().filter(|(key, _)| with_secrets.contains(key));
-            if let Some(discreet) = secrets::without_values(&error, of_secrets) {
-                return discreet;
-            }
-            // If the error names a key whose value has a shell's quotes or comment in it, a hint says so.
-            let message = error.to_string();
-            let mut named = properties.iter().filter(|(key, _)| message.contains(*key));
-            match named.find_map(|(key, value)| properties::syntax_hint(key, value)) {
-                Some(hint) => ConfigError::rule(format!("{message} ({hint})")),
-                None => error,
-            }
-        })
+        Self::from_file_properties(&properties)
+            .map_err(|error| for_operator(error, &properties, &with_secrets))
     }
 
     /// Holds a client's properties for [`super::ListenerSettings`]. The fields of a node stay empty.
@@ -342,6 +334,7 @@ impl KafkaConfig {
 
     fn from_file_properties(properties: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         support::refuse_zookeeper(properties)?;
+        // This checks every known key, also those that have no field and are parsed only when they are used.
         for (name, text) in properties {
             if let Some(key) = ConfigDefinition::broker().get(name) {
                 value::parse(key, text)?;
@@ -361,9 +354,9 @@ impl KafkaConfig {
         dynamic_default: &BTreeMap<String, String>,
         dynamic_broker: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigError> {
-        // Only passwords are resolved. Otherwise a client could read the node's files with DescribeConfigs.
         let providers = ConfigProviders::declared_in(&self.sources.file)?;
-        // A pod may read the Secrets of all nodes, and a client must not choose among them.
+        // A dynamic password must not name a Kubernetes Secret. The pod may read the Secrets of all nodes, so
+        // a client could make this node use that of another.
         let with_secrets = providers.keys_with_secrets(dynamic_broker);
         if let Some(key) = with_secrets.iter().find(|key| support::is_password(key)) {
             return Err(ConfigError::rule(format!(
@@ -373,6 +366,8 @@ impl KafkaConfig {
         Self::from_sources(Sources {
             file: self.sources.file.clone(),
             dynamic_default: dynamic_default.clone(),
+            // Variables are replaced only in passwords, which DescribeConfigs hides. In any other key, a
+            // client could use one to read the node's files.
             dynamic_broker: providers.resolve(dynamic_broker, support::is_password)?,
         })
     }
@@ -385,9 +380,9 @@ impl KafkaConfig {
     ) -> Result<Self, ConfigError> {
         let changed = self.with_dynamic_unchecked(dynamic_default, dynamic_broker)?;
         // A running listener keeps its security protocol, so the configuration must not claim another. If
-        // `listeners` is set dynamically, one may have been removed and added again with another protocol.
-        // Then only the listeners that cannot be removed (`is_fixed`) are checked: the advertised ones and
-        // the quorum's.
+        // `listeners` is set dynamically, a listener may have been removed and added again with another
+        // protocol. Then only the listeners that cannot be removed (`is_fixed`) are checked: the advertised
+        // ones and the quorum's.
         let has_dynamic_listeners = dynamic_broker.contains_key(listener_changes::LISTENERS);
         let keeps_protocol = |name: &str| !has_dynamic_listeners || listener_changes::is_fixed(self, name);
         listener_changes::check_protocols(self, &changed, keeps_protocol).map_err(ConfigError::rule)?;
@@ -510,6 +505,27 @@ pub fn development_properties() -> BTreeMap<String, String> {
     .collect_by_insert()
 }
 
+/// Removes a value that came from a Secret from the error. Otherwise, if the error names a key whose value
+/// has a shell's quotes or comment in it, adds a hint that says so.
+fn for_operator(
+    error: ConfigError,
+    properties: &BTreeMap<String, String>,
+    keys_with_secrets: &[String],
+) -> ConfigError {
+    let of_secrets = properties
+        .iter()
+        .filter(|(key, _)| keys_with_secrets.contains(key));
+    if let Some(without_secret) = secrets::without_values(&error, of_secrets) {
+        return without_secret;
+    }
+    let message = error.to_string();
+    let mut named = properties.iter().filter(|(key, _)| message.contains(*key));
+    match named.find_map(|(key, value)| properties::syntax_hint(key, value)) {
+        Some(hint) => ConfigError::rule(format!("{message} ({hint})")),
+        None => error,
+    }
+}
+
 /// `broker.id` is the old name of `node.id`. The two must agree, and DescribeConfigs shows both.
 fn adopt_broker_id(sources: &mut Sources) -> Result<(), ConfigError> {
     let (node_id, broker_id) = (sources.file.get("node.id"), sources.file.get("broker.id"));
@@ -549,10 +565,23 @@ impl KafkaConfig {
         self.controller_quorum_voters = listeners::parse_quorum_voters(&list("controller.quorum.voters")?)?;
         self.controller_quorum_bootstrap_servers =
             listeners::parse_bootstrap_servers(&list("controller.quorum.bootstrap.servers")?)?;
+        self.derive_advertised_listeners(&map)?;
+        self.log_dirs = log_dirs(&self.sources)?;
+        self.metadata_log_dir = match self.sources.typed::<Option<String>>("metadata.log.dir")? {
+            Some(dir) => dir.into(),
+            None => self.log_dirs.first().cloned().unwrap_or_default(),
+        };
+        self.inter_broker_listener_name = inter_broker_listener_name(&self.sources, &map)?;
+        self.listener_security_protocol_map = map;
+        // The defaults for topics are the configs of a topic without overrides.
+        self.log_config = LogConfig::from_overrides(self, &BTreeMap::new())?;
+        Ok(())
+    }
 
-        let advertised: Option<Vec<String>> = sources.typed("advertised.listeners")?;
+    fn derive_advertised_listeners(&mut self, map: &SecurityProtocolMap) -> Result<(), ConfigError> {
+        let entries: Option<Vec<String>> = self.sources.typed("advertised.listeners")?;
         let advertised =
-            listeners::parse_endpoints("advertised.listeners", &advertised.unwrap_or_default(), &map)?;
+            listeners::parse_endpoints("advertised.listeners", &entries.unwrap_or_default(), map)?;
         if self.is_controller() {
             let names = self.controller_listener_names.iter();
             let endpoints = names.filter_map(|name| self.advertised_controller(name, &advertised));
@@ -564,15 +593,6 @@ impl KafkaConfig {
         };
         self.advertised_broker_listeners
             .retain(|endpoint| !self.controller_listener_names.contains(&endpoint.listener_name));
-
-        self.log_dirs = log_dirs(sources)?;
-        self.metadata_log_dir = match sources.typed::<Option<String>>("metadata.log.dir")? {
-            Some(dir) => dir.into(),
-            None => self.log_dirs.first().cloned().unwrap_or_default(),
-        };
-        self.inter_broker_listener_name = inter_broker_listener_name(sources, &map)?;
-        self.listener_security_protocol_map = map;
-        self.log_config = LogConfig::from_overrides(self, &BTreeMap::new())?;
         Ok(())
     }
 
@@ -590,6 +610,7 @@ impl KafkaConfig {
         {
             (endpoint.host, endpoint.port) = (voter.host.clone(), voter.port);
         } else if endpoint.host == "0.0.0.0" {
+            // Nobody can connect to that address. An empty host is later replaced by the machine's name.
             endpoint.host.clear();
         }
         Some(endpoint)
@@ -607,13 +628,15 @@ fn security_protocol_map(
         return Ok(map);
     }
     let entries: Vec<String> = sources.typed("listeners")?;
-    // A name that the default map lacks is no protocol, so it does not count as a secured listener.
-    let uses_only_plaintext = entries.iter().all(|entry| {
+    // The default map has the name of each protocol, so a listener named `SSL` or `SASL_SSL`, say, is
+    // secured.
+    let has_secured_broker_listener = entries.iter().any(|entry| {
         let name = entry.split("://").next().unwrap_or_default().to_uppercase();
-        controller_listener_names.contains(&name) || name == "PLAINTEXT" || !map.contains_key(&name)
+        let is_secured = map.contains_key(&name) && name != "PLAINTEXT";
+        is_secured && !controller_listener_names.contains(&name)
     });
     let protocol: String = sources.typed("security.inter.broker.protocol")?;
-    if uses_only_plaintext && protocol == "PLAINTEXT" {
+    if !has_secured_broker_listener && protocol == "PLAINTEXT" {
         for name in controller_listener_names {
             map.entry(name.clone()).or_insert(SecurityProtocol::Plaintext);
         }

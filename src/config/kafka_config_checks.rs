@@ -17,6 +17,19 @@ macro_rules! require {
 
 impl KafkaConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        self.check_topic_defaults()?;
+        group_config::check_node_keys(self)?;
+        self.check_listener_limits()?;
+        self.check_log_cleaner()?;
+        self.check_replica_fetches()?;
+        self.check_quorum()?;
+        self.check_listeners()?;
+        self.check_connections()?;
+        self.check_groups()?;
+        self.check_log_dirs()
+    }
+
+    fn check_topic_defaults(&self) -> Result<(), ConfigError> {
         let log = &self.log_config;
         require!(
             log.segment_ms >= 1,
@@ -30,13 +43,20 @@ impl KafkaConfig {
             log.retention_ms >= 1 || log.retention_ms == -1,
             "log.retention.ms must be unlimited (-1) or, greater than or equal to 1"
         );
-        group_config::check_node_keys(self)?;
-        // Reading a listener's limits checks their type and range.
+        Ok(())
+    }
+
+    /// Reading a listener's limits checks their type and range.
+    fn check_listener_limits(&self) -> Result<(), ConfigError> {
         for endpoint in &self.listeners {
             for key in LISTENER_LIMITS {
                 ListenerSettings::new(self, &endpoint.listener_name).get::<i32>(key)?;
             }
         }
+        Ok(())
+    }
+
+    fn check_log_cleaner(&self) -> Result<(), ConfigError> {
         let cleaner_threads: i32 = self.get("log.cleaner.threads")?;
         require!(
             cleaner_threads >= 1,
@@ -47,6 +67,10 @@ impl KafkaConfig {
             dedupe_buffer_size / i64::from(cleaner_threads) > 1024 * 1024,
             "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread."
         );
+        Ok(())
+    }
+
+    fn check_replica_fetches(&self) -> Result<(), ConfigError> {
         require!(
             self.replica_fetch_wait_max_ms <= self.replica_socket_timeout_ms,
             "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms to \
@@ -57,10 +81,7 @@ impl KafkaConfig {
             "replica.fetch.wait.max.ms should always be less than or equal to \
              replica.lag.time.max.ms to prevent frequent changes in ISR"
         );
-        self.check_quorum()?;
-        self.check_listeners()?;
-        self.check_connections_and_groups()?;
-        self.check_log_dirs()
+        Ok(())
     }
 
     fn check_quorum(&self) -> Result<(), ConfigError> {
@@ -109,40 +130,9 @@ impl KafkaConfig {
             .map(|endpoint| endpoint.listener_name.as_str())
             .collect();
         if self.is_controller() {
-            if !self.is_broker() {
-                require!(
-                    self.broker_listeners().next().is_none(),
-                    "The listeners config must only contain KRaft controller listeners from \
-             controller.listener.names when process.roles=controller"
-                );
-            }
-            require!(
-                !self.advertised_controller_listeners.is_empty(),
-                "controller.listener.names must contain at least one value appearing in the 'listeners' \
-             configuration when running the KRaft controller role"
-            );
-            require!(
-                self.controller_listener_names
-                    .iter()
-                    .all(|name| bound.contains(&name.as_str())),
-                "controller.listener.names must only contain values appearing in the 'listeners' \
-             configuration when running the KRaft controller role"
-            );
+            self.check_listeners_of_controller(&bound)?;
         } else {
-            require!(
-                self.controller_listeners().next().is_none(),
-                "controller.listener.names must not contain a value appearing in the 'listeners' \
-             configuration when running KRaft with just the broker role"
-            );
-            for name in &self.controller_listener_names {
-                require!(
-                    self.listener_security_protocol_map.contains_key(name),
-                    "Controller listener with name {name} defined in controller.listener.names not found in \
-             listener.security.protocol.map  (an explicit security mapping for each controller \
-             listener is required if listener.security.protocol.map is non-empty, or if there are \
-             security protocols other than PLAINTEXT in use)"
-                );
-            }
+            self.check_listeners_of_broker_only()?;
         }
         if self.is_broker() {
             self.check_advertised_broker_listeners(&bound)?;
@@ -157,6 +147,48 @@ impl KafkaConfig {
              address."
         );
         self.check_early_start_listeners(&bound)
+    }
+
+    /// `bound` has the names in `listeners`.
+    fn check_listeners_of_controller(&self, bound: &[&str]) -> Result<(), ConfigError> {
+        if !self.is_broker() {
+            require!(
+                self.broker_listeners().next().is_none(),
+                "The listeners config must only contain KRaft controller listeners from \
+             controller.listener.names when process.roles=controller"
+            );
+        }
+        require!(
+            !self.advertised_controller_listeners.is_empty(),
+            "controller.listener.names must contain at least one value appearing in the 'listeners' \
+             configuration when running the KRaft controller role"
+        );
+        require!(
+            self.controller_listener_names
+                .iter()
+                .all(|name| bound.contains(&name.as_str())),
+            "controller.listener.names must only contain values appearing in the 'listeners' \
+             configuration when running the KRaft controller role"
+        );
+        Ok(())
+    }
+
+    fn check_listeners_of_broker_only(&self) -> Result<(), ConfigError> {
+        require!(
+            self.controller_listeners().next().is_none(),
+            "controller.listener.names must not contain a value appearing in the 'listeners' \
+             configuration when running KRaft with just the broker role"
+        );
+        for name in &self.controller_listener_names {
+            require!(
+                self.listener_security_protocol_map.contains_key(name),
+                "Controller listener with name {name} defined in controller.listener.names not found in \
+             listener.security.protocol.map  (an explicit security mapping for each controller \
+             listener is required if listener.security.protocol.map is non-empty, or if there are \
+             security protocols other than PLAINTEXT in use)"
+            );
+        }
+        Ok(())
     }
 
     fn check_advertised_broker_listeners(&self, bound: &[&str]) -> Result<(), ConfigError> {
@@ -198,7 +230,7 @@ impl KafkaConfig {
         Ok(())
     }
 
-    fn check_connections_and_groups(&self) -> Result<(), ConfigError> {
+    fn check_connections(&self) -> Result<(), ConfigError> {
         let queued = self.queued_max_request_bytes;
         require!(
             queued <= 0 || queued >= i64::from(self.socket_request_max_bytes),
@@ -218,6 +250,10 @@ impl KafkaConfig {
              connections.max.idle.ms={idle_ms} to prevent failed authentication responses from timing \
              out"
         );
+        Ok(())
+    }
+
+    fn check_groups(&self) -> Result<(), ConfigError> {
         let protocols: Vec<String> = self.get("group.coordinator.rebalance.protocols")?;
         require!(
             protocols.iter().any(|protocol| protocol == "classic"),
@@ -243,8 +279,9 @@ impl KafkaConfig {
             return Ok(());
         }
         let cordoned: Vec<String> = self.get("cordoned.log.dirs")?;
+        let has_star = cordoned.iter().any(|dir| dir == "*");
         require!(
-            cordoned.len() == 1 || !cordoned.iter().any(|dir| dir == "*"),
+            !has_star || cordoned.len() == 1,
             "When cordoned.log.dirs is set to *, it must not contain other values"
         );
         // Kafka compares the texts, so `/data/` does not name `/data`.

@@ -1,13 +1,15 @@
 //! The rules for a change of `listeners` on a running broker (Kafka's `DynamicListenerConfig`). Pure.
 //!
-//! Listeners are told apart by name. Those that the node advertises, and those of the quorum, are *fixed*:
-//! they stay as the file has them. The *stored* configs are the broker's dynamic ones in the metadata. One of
-//! them is *in force* unless the broker has left it out of its running configuration.
+//! Listeners are told apart by name. The advertised listeners and the quorum's listeners are *fixed*: they
+//! stay as the properties file has them.
+//!
+//! The *stored* configs are the broker's dynamic configs in the metadata. A stored config is *in force*
+//! unless the broker has left it out of its running configuration.
 
 use std::collections::BTreeMap;
 
 use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CONFIGS};
-use super::{ConfigError, Endpoint, KafkaConfig, listeners, support, value};
+use super::{ConfigError, Endpoint, KafkaConfig, SecurityProtocol, listeners, support, value};
 use crate::stable_sort::CollectByInsert;
 
 pub(crate) const LISTENERS: &str = "listeners";
@@ -34,10 +36,8 @@ pub(super) fn check_protocols(
     is_kept: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
     let bound = before.listeners.iter().map(|endpoint| &*endpoint.listener_name);
-    for name in bound
-        .filter(|name| is_kept(name))
-        .chain([before.controller_listener_name()])
-    {
+    let kept = bound.filter(|name| is_kept(name));
+    for name in kept.chain([before.controller_listener_name()]) {
         let protocol = changed.listener_security_protocol_map.get(name);
         if protocol.is_some() && protocol != before.listener_security_protocol_map.get(name) {
             return Err(format!(
@@ -111,8 +111,9 @@ pub(super) fn as_answer(error: ConfigError) -> ConfigError {
     }
 }
 
-/// Fails if the listener could have less protection than was asked for, because one of the broker's `stored`
-/// configs is not in force in `now`. The error names no value, because that may be a secret.
+/// Fails if the listener `endpoint` could have less protection than was asked for, because one of the
+/// broker's `stored` configs is not in force. `file` is the configuration of the properties file, and `now`
+/// is the running one. The error names no value, because a value may be a secret.
 pub(crate) fn check_protection(
     file: &KafkaConfig,
     now: &KafkaConfig,
@@ -120,24 +121,26 @@ pub(crate) fn check_protection(
     endpoint: &Endpoint,
 ) -> Result<(), ConfigError> {
     let (name, protocol) = (&endpoint.listener_name, endpoint.security_protocol);
+    let is_in_force = |key: &str| now.dynamic_broker().contains_key(key);
     let not_in_force = |key: &str| Err(ConfigError::rule(format!("the stored {key} is not in force")));
     let is_of_file = file.listeners.contains(endpoint);
-    // A stored map of protocols that was left out must not ask for another protocol than the listener has. If
-    // it cannot be read or lacks the name, only a listener of the file may open.
-    if let Some(text) = stored.get(PROTOCOL_MAP) {
-        let is_as_asked = match listeners::parse_security_protocol_map(&value::split_text(text)) {
-            Ok(map) => map.get(name).map_or(is_of_file, |asked| *asked == protocol),
-            Err(_) => is_of_file,
+    // A stored map of protocols that was left out must not ask for another protocol than the listener has.
+    if let Some(text) = stored.get(PROTOCOL_MAP)
+        && !is_in_force(PROTOCOL_MAP)
+    {
+        let is_as_asked = match protocol_in(text, name) {
+            Some(asked) => asked == protocol,
+            // Nobody can tell what was asked for, so only a listener of the file may open.
+            None => is_of_file,
         };
-        if !is_as_asked && !now.dynamic_broker().contains_key(PROTOCOL_MAP) {
+        if !is_as_asked {
             return not_in_force(PROTOCOL_MAP);
         }
     }
     // If a stored `listeners` was left out, the file's list is in force instead. That must not bring back a
     // listener that the stored one has removed.
-    if let Some(text) = stored
-        .get(LISTENERS)
-        .filter(|_| !now.dynamic_broker().contains_key(LISTENERS))
+    if let Some(text) = stored.get(LISTENERS)
+        && !is_in_force(LISTENERS)
     {
         let names_it = |entry: &String| entry.to_uppercase().starts_with(&format!("{name}://"));
         if !value::split_list(text).iter().any(names_it) {
@@ -149,20 +152,26 @@ pub(crate) fn check_protection(
     if is_of_file && !stored.contains_key(LISTENERS) {
         return Ok(());
     }
-    let prefix = prefix_of(name);
     // Each stored key that may protect this listener must be in force, with a value that kavka serves.
-    let may_protect = |key: &str| {
-        key.starts_with(&prefix)
-            || key == "principal.builder.class"
-            || (protocol.uses_tls() && key.starts_with("ssl."))
-            || (protocol.uses_sasl() && key.starts_with("sasl."))
-    };
-    for (key, text) in stored.iter().filter(|(key, _)| may_protect(key)) {
-        if !now.dynamic_broker().contains_key(key) || support::refusal_of(key, text).is_some() {
+    for (key, text) in stored.iter().filter(|(key, _)| may_protect(key, endpoint)) {
+        if !is_in_force(key) || support::refusal_of(key, text).is_some() {
             return not_in_force(key);
         }
     }
     Ok(())
+}
+
+/// The protocol of the listener `name`, or `None` if the map cannot be read or lacks that name.
+fn protocol_in(map_text: &str, name: &str) -> Option<SecurityProtocol> {
+    let map = listeners::parse_security_protocol_map(&value::split_text(map_text)).ok()?;
+    map.get(name).copied()
+}
+
+fn may_protect(key: &str, listener: &Endpoint) -> bool {
+    let is_its_own = key.starts_with(&prefix_of(&listener.listener_name));
+    let is_of_its_tls = listener.security_protocol.uses_tls() && key.starts_with("ssl.");
+    let is_of_its_sasl = listener.security_protocol.uses_sasl() && key.starts_with("sasl.");
+    is_its_own || is_of_its_tls || is_of_its_sasl || key == "principal.builder.class"
 }
 
 #[cfg(test)]

@@ -156,37 +156,48 @@ pub fn parse_endpoints(
 
 /// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
 pub fn require_different_ports(key: &str, endpoints: &[Endpoint]) -> Result<(), ConfigError> {
-    let is_v4 = |endpoint: &Endpoint| endpoint.host.parse::<std::net::Ipv4Addr>().is_ok();
-    let is_v6 = |endpoint: &Endpoint| endpoint.host.parse::<std::net::Ipv6Addr>().is_ok();
-    for (index, endpoint) in endpoints
-        .iter()
-        .enumerate()
-        .filter(|(_, endpoint)| endpoint.port != 0)
-    {
-        for other in endpoints[index + 1..]
-            .iter()
-            .filter(|other| other.port == endpoint.port)
-        {
-            let share_by_family = (is_v4(endpoint) && is_v6(other)) || (is_v6(endpoint) && is_v4(other));
-            if !share_by_family {
-                let text: Vec<String> = endpoints.iter().map(Endpoint::to_string).collect();
-                let (list, port) = (format!("[{}]", text.join(", ")), endpoint.port);
-                let expected = match [endpoint, other].map(|each| is_v4(each) || is_v6(each)) {
-                    [false, false] => format!("Each listener must have a different port, listeners: {list}"),
-                    [true, true] => format!(
-                        "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, \
-                         listeners: {list}, port: {port}"
-                    ),
-                    _ => format!(
-                        "Each listener must have a different port unless exactly one listener has an IPv4 address \
-                         and the other IPv6 address, listeners: {list}, port: {port}"
-                    ),
-                };
-                return Err(ConfigError::invalid(key, list, expected));
+    for (index, endpoint) in endpoints.iter().enumerate() {
+        // The system picks a free port for each listener with port 0.
+        if endpoint.port == 0 {
+            continue;
+        }
+        for later in &endpoints[index + 1..] {
+            if later.port == endpoint.port && !are_of_both_families(endpoint, later) {
+                return Err(shared_port_error(key, endpoints, endpoint, later));
             }
         }
     }
     Ok(())
+}
+
+fn is_v4(endpoint: &Endpoint) -> bool {
+    endpoint.host.parse::<std::net::Ipv4Addr>().is_ok()
+}
+
+fn is_v6(endpoint: &Endpoint) -> bool {
+    endpoint.host.parse::<std::net::Ipv6Addr>().is_ok()
+}
+
+fn are_of_both_families(one: &Endpoint, other: &Endpoint) -> bool {
+    (is_v4(one) && is_v6(other)) || (is_v6(one) && is_v4(other))
+}
+
+fn shared_port_error(key: &str, all: &[Endpoint], one: &Endpoint, other: &Endpoint) -> ConfigError {
+    let texts: Vec<String> = all.iter().map(Endpoint::to_string).collect();
+    let (list, port) = (format!("[{}]", texts.join(", ")), one.port);
+    let has_ip_address = |endpoint: &Endpoint| is_v4(endpoint) || is_v6(endpoint);
+    let expected = match (has_ip_address(one), has_ip_address(other)) {
+        (false, false) => format!("Each listener must have a different port, listeners: {list}"),
+        (true, true) => format!(
+            "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, \
+             listeners: {list}, port: {port}"
+        ),
+        _ => format!(
+            "Each listener must have a different port unless exactly one listener has an IPv4 address \
+             and the other IPv6 address, listeners: {list}, port: {port}"
+        ),
+    };
+    ConfigError::invalid(key, list, expected)
 }
 
 pub fn parse_quorum_voters(entries: &[String]) -> Result<Vec<QuorumVoter>, ConfigError> {
@@ -261,6 +272,7 @@ pub fn resolve_advertised(
         .collect()
 }
 
+/// Splits `NAME://host:port`. The caller checks the range of the port, which has a message of its own.
 fn split_endpoint(entry: &str) -> Option<(&str, String, i64)> {
     let (name, address) = entry.split_once("://")?;
     if name.is_empty() {
@@ -275,6 +287,7 @@ fn split_host_port(text: &str) -> Option<(String, i64)> {
     let port = port.parse().ok()?;
     let host = match host.strip_prefix('[') {
         Some(rest) => rest.strip_suffix(']')?,
+        // Without brackets, only an IPv6 address may have colons.
         None if host.contains(':') && host.parse::<std::net::Ipv6Addr>().is_err() => return None,
         None => host,
     };

@@ -30,7 +30,7 @@ mod tiering_checks;
 pub mod topic_config;
 pub mod value;
 
-// Programs know these modules by their paths without the folder.
+// The folder `java` is private to the crate, so other crates reach these two modules here.
 pub use java::{java_order, jvm_options};
 
 pub use current_config::CurrentConfig;

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use super::ConfigError;
 
+const MALFORMED_ESCAPE: &str = "Malformed \\uxxxx encoding.";
+
 /// If the file sets a key twice, the later line wins.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
     parse_file(
@@ -32,8 +34,9 @@ pub(crate) fn parse_file(path: &Path, mut bytes: Vec<u8>) -> Result<BTreeMap<Str
             "the file is binary or saved as UTF-16; save it as UTF-8",
         ));
     }
-    if bytes.starts_with("\u{feff}".as_bytes()) {
-        bytes.drain(..3);
+    let byte_order_mark = "\u{feff}".as_bytes();
+    if bytes.starts_with(byte_order_mark) {
+        bytes.drain(..byte_order_mark.len());
     }
     // Java always reads Latin-1. A file that is valid UTF-8 was almost surely meant as UTF-8.
     let text = match String::from_utf8(bytes) {
@@ -95,15 +98,18 @@ pub fn format_line(key: &str, value: &str) -> String {
 /// Joins continued lines and drops comments and blank lines. Each result has the number of its first line.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
+    // The logical line so far, while its last part has ended with a backslash.
     let mut open: Option<(usize, String)> = None;
-    let natural = text
+    // A line ends with `\n`, `\r\n` or `\r`.
+    let physical_lines = text
         .split('\n')
         .flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
-    for (index, line) in natural.enumerate() {
+    for (index, line) in physical_lines.enumerate() {
         let line = line.trim_start_matches([' ', '\t', '\u{c}']);
         if open.is_none() && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
         }
+        // Two backslashes are an escaped one, so only an odd number continues the line.
         let backslashes = line.len() - line.trim_end_matches('\\').len();
         let is_continued = backslashes % 2 == 1;
         let part = if is_continued {
@@ -128,14 +134,17 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
 fn split_key(line: &str) -> (&str, &str) {
     let is_space = |character: char| matches!(character, ' ' | '\t' | '\u{c}');
     let mut is_escaped = false;
-    let end = line
-        .char_indices()
-        .find(|(_, character)| {
-            let ends = !is_escaped && (is_space(*character) || matches!(character, '=' | ':'));
-            is_escaped = *character == '\\' && !is_escaped;
-            ends
-        })
-        .map_or(line.len(), |(index, _)| index);
+    let mut end = line.len();
+    for (index, character) in line.char_indices() {
+        if is_escaped {
+            is_escaped = false;
+        } else if character == '\\' {
+            is_escaped = true;
+        } else if is_space(character) || matches!(character, '=' | ':') {
+            end = index;
+            break;
+        }
+    }
     let (key, rest) = line.split_at(end);
     let rest = rest.trim_start_matches(is_space);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
@@ -161,10 +170,7 @@ fn unescape(text: &str) -> Result<String, String> {
                 Some('f') => '\u{c}',
                 Some('u') => {
                     let digits: String = characters.by_ref().take(4).collect();
-                    let is_hexadecimal =
-                        digits.len() == 4 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-                    let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| is_hexadecimal);
-                    units.push(unit.ok_or_else(|| "Malformed \\uxxxx encoding.".to_owned())?);
+                    units.push(parse_code_unit(&digits).ok_or(MALFORMED_ESCAPE)?);
                     continue;
                 }
                 Some(other) => other,
@@ -173,7 +179,15 @@ fn unescape(text: &str) -> Result<String, String> {
         };
         units.extend_from_slice(plain.encode_utf16(&mut buffer));
     }
-    String::from_utf16(&units).map_err(|_| "Malformed \\uxxxx encoding.".to_owned())
+    String::from_utf16(&units).map_err(|_| MALFORMED_ESCAPE.to_owned())
+}
+
+/// Takes exactly four hexadecimal digits. `from_str_radix` alone would also take fewer, or a sign.
+fn parse_code_unit(digits: &str) -> Option<u16> {
+    if digits.len() != 4 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    u16::from_str_radix(digits, 16).ok()
 }
 
 #[cfg(test)]

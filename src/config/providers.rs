@@ -15,6 +15,7 @@ use super::{ConfigError, properties, support, value};
 
 pub const KEY: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+const CONFIG_MAP_CLASS: &str = "io.strimzi.kafka.KubernetesConfigMapConfigProvider";
 
 enum Provider {
     /// The path names a properties file.
@@ -32,6 +33,13 @@ impl Provider {
         let key = |suffix: &str| format!("{KEY}.{name}.{suffix}");
         let setting = |suffix: &str| settings.get(&key(suffix)).map(|text| text.trim());
         let class = setting("class").ok_or(ConfigError::Missing { key: key("class") })?;
+        if class == secrets::PROVIDER_CLASS {
+            // The separator may be white space, so it is not trimmed.
+            let separator = settings.get(&key("param.separator")).map_or("\n", String::as_str);
+            return Ok(Self::Secrets {
+                separator: separator.to_owned(),
+            });
+        }
         let paths = || {
             let text = setting("param.allowed.paths").unwrap_or_default();
             AllowedPaths::parse(text)
@@ -41,42 +49,31 @@ impl Provider {
             Some("FileConfigProvider") => Ok(Self::File(paths()?)),
             Some("DirectoryConfigProvider") => Ok(Self::Directory(paths()?)),
             Some("EnvVarConfigProvider") => {
-                let pattern = setting("param.allowlist.pattern").map(|text| {
-                    java_pattern::compile_whole(text).ok_or_else(|| {
-                        let expected =
-                            "the pattern is invalid, or has a part that kavka lacks, such as look-around";
-                        ConfigError::invalid(&key("param.allowlist.pattern"), text, expected)
-                    })
-                });
-                Ok(Self::Environment(pattern.transpose()?))
+                let Some(text) = setting("param.allowlist.pattern") else {
+                    return Ok(Self::Environment(None));
+                };
+                let expected = "the pattern is invalid, or has a part that kavka lacks, such as look-around";
+                let pattern = java_pattern::compile_whole(text)
+                    .ok_or_else(|| ConfigError::invalid(&key("param.allowlist.pattern"), text, expected))?;
+                Ok(Self::Environment(Some(pattern)))
             }
-            _ if class == secrets::PROVIDER_CLASS => Ok(Self::Secrets {
-                separator: (settings.get(&key("param.separator")).cloned())
-                    .unwrap_or_else(|| "\n".to_owned()),
-            }),
-            _ if class == "io.strimzi.kafka.KubernetesConfigMapConfigProvider" => Err(ConfigError::invalid(
-                &key("class"),
-                class,
-                format!(
-                    "kavka has only Strimzi's provider of Secrets. Mount the ConfigMap as a \
-                     volume, name {PACKAGE}DirectoryConfigProvider here, and write ${{{name}:FOLDER:KEY}} for \
-                     ${{{name}:NAMESPACE/NAME:KEY}}"
-                ),
-            )),
             _ => Err(ConfigError::invalid(
                 &key("class"),
                 class,
-                format!(
-                    "kavka cannot load a Java class; use {PACKAGE}FileConfigProvider, DirectoryConfigProvider or \
-                     EnvVarConfigProvider"
-                ),
+                advice_on_unknown_class(name, class),
             )),
         }
     }
 
-    fn look_up(&self, path: &str, key: &str, read: &mut ReadSecrets) -> Result<Option<String>, ConfigError> {
+    /// Returns `None` if there is no such value, or if the provider's settings do not allow reading it.
+    fn look_up(
+        &self,
+        path: &str,
+        key: &str,
+        secrets_read: &mut ReadSecrets,
+    ) -> Result<Option<String>, ConfigError> {
         match self {
-            Self::Secrets { separator } => read.look_up(path, key, separator).map(Some),
+            Self::Secrets { separator } => secrets_read.look_up(path, key, separator).map(Some),
             Self::File(allowed) if allowed.contain(path) => {
                 // A dynamic config may name a device or a pipe, which need never end.
                 if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
@@ -87,25 +84,48 @@ impl Provider {
                 }
                 Ok(properties::read(Path::new(path))?.remove(key))
             }
+            // A key with a slash could name a file outside the allowed paths.
             Self::Directory(allowed) if allowed.contain(path) && !key.contains('/') => {
                 let path = Path::new(path).join(key);
-                let text = path.is_file().then(|| std::fs::read_to_string(&path));
-                text.transpose().map_err(|error| ConfigError::File {
-                    path,
-                    reason: error.to_string(),
-                })
+                if !path.is_file() {
+                    return Ok(None);
+                }
+                match std::fs::read_to_string(&path) {
+                    Ok(text) => Ok(Some(text)),
+                    Err(error) => Err(ConfigError::File {
+                        path,
+                        reason: error.to_string(),
+                    }),
+                }
             }
-            // A name is also refused if Java's engine might match it otherwise than ours.
-            Self::Environment(allowed)
-                if path.is_empty()
-                    && allowed.iter().all(|names| {
-                        names.is_match(key.as_bytes()) && !java_pattern::may_misjudge(names, key)
-                    }) =>
-            {
+            Self::Environment(pattern) if path.is_empty() && allows_name(pattern.as_ref(), key) => {
                 Ok(std::env::var(key).ok())
             }
             _ => Ok(None),
         }
+    }
+}
+
+fn advice_on_unknown_class(name: &str, class: &str) -> String {
+    if class == CONFIG_MAP_CLASS {
+        format!(
+            "kavka has only Strimzi's provider of Secrets. Mount the ConfigMap as a \
+             volume, name {PACKAGE}DirectoryConfigProvider here, and write ${{{name}:FOLDER:KEY}} for \
+             ${{{name}:NAMESPACE/NAME:KEY}}"
+        )
+    } else {
+        format!(
+            "kavka cannot load a Java class; use {PACKAGE}FileConfigProvider, DirectoryConfigProvider or \
+             EnvVarConfigProvider"
+        )
+    }
+}
+
+/// A name that matches the pattern here is still refused if it might not match in Java's regex engine.
+fn allows_name(pattern: Option<&Regex>, name: &str) -> bool {
+    match pattern {
+        Some(pattern) => pattern.is_match(name.as_bytes()) && !java_pattern::may_misjudge(pattern, name),
+        None => true,
     }
 }
 
@@ -117,19 +137,24 @@ impl AllowedPaths {
     /// because its empty list would allow everything.
     fn parse(text: &str) -> Option<Self> {
         let paths = value::split_text(text);
-        (paths.is_empty() == text.is_empty() && !paths.iter().any(String::is_empty)).then_some(Self(paths))
+        let has_only_commas = paths.is_empty() && !text.is_empty();
+        if has_only_commas || paths.iter().any(String::is_empty) {
+            return None;
+        }
+        Some(Self(paths))
     }
 
     fn contain(&self, path: &str) -> bool {
         let is_within = |allowed: &String| match (canonicalize(path), canonicalize(allowed)) {
             (Ok(real_path), Ok(allowed)) => real_path.starts_with(allowed),
-            // The attempt to read a missing file reports it.
+            // A path that does not exist has no target, so the two are compared as they are written.
             _ => Path::new(path).starts_with(allowed),
         };
         !path.is_empty() && (self.0.is_empty() || self.0.iter().any(is_within))
     }
 }
 
+/// The providers by their names.
 pub struct ConfigProviders(BTreeMap<String, Provider>);
 
 impl ConfigProviders {
@@ -144,14 +169,15 @@ impl ConfigProviders {
         settings: &BTreeMap<String, String>,
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, String>, ConfigError> {
-        let (mut resolved, mut read) = (settings.clone(), ReadSecrets::default());
+        let mut resolved = settings.clone();
+        let mut secrets_read = ReadSecrets::default();
         for (key, text) in resolved.iter_mut().filter(|(key, _)| is_chosen(key)) {
-            *text = replace_variables(text, |name, path, key| match self.0.get(name) {
-                Some(provider) => provider.look_up(path, key, &mut read),
+            *text = replace_variables(text, |name, path, key_in_provider| match self.0.get(name) {
+                Some(provider) => provider.look_up(path, key_in_provider, &mut secrets_read),
                 None => Ok(None),
             })?;
             // A variable that is left would itself be the password, which anyone could guess.
-            if support::is_password(key) && self.0.keys().any(|name| text.contains(&format!("${{{name}:"))) {
+            if support::is_password(key) && self.0.keys().any(|name| has_variable_of(name, text)) {
                 return Err(ConfigError::rule(format!(
                     "The config provider has no value for a variable in {key}."
                 )));
@@ -162,23 +188,28 @@ impl ConfigProviders {
 
     /// The keys whose values have a variable that names a Secret.
     pub(crate) fn keys_with_secrets(&self, settings: &BTreeMap<String, String>) -> Vec<String> {
-        let of_secrets = self
-            .0
-            .iter()
-            .filter(|(_, it)| matches!(it, Provider::Secrets { .. }));
-        let marks = Vec::from_iter(of_secrets.map(|(name, _)| format!("${{{name}:")));
-        let has_mark = |text: &str| marks.iter().any(|mark| text.contains(mark));
-        let found = settings.iter().filter(|(_, text)| has_mark(text));
+        let names_a_secret = |text: &str| {
+            self.0.iter().any(|(name, provider)| {
+                matches!(provider, Provider::Secrets { .. }) && has_variable_of(name, text)
+            })
+        };
+        let found = settings.iter().filter(|(_, text)| names_a_secret(text));
         found.map(|(key, _)| key.clone()).collect()
     }
 }
 
-/// `look_up` gets the provider's name, the path and the key of each variable.
+fn has_variable_of(provider_name: &str, text: &str) -> bool {
+    text.contains(&format!("${{{provider_name}:"))
+}
+
+/// `look_up` gets the provider's name, the path and the key of each variable. The path is empty if the
+/// variable has none.
 pub(crate) fn replace_variables(
     text: &str,
     mut look_up: impl FnMut(&str, &str, &str) -> Result<Option<String>, ConfigError>,
 ) -> Result<String, ConfigError> {
     let mut replaced = String::new();
+    // Each piece ends with at most one variable, as in `before${name:path:key}`.
     for piece in text.split_inclusive('}') {
         if let Some((before, variable)) = piece.strip_suffix('}').and_then(|piece| piece.split_once("${"))
             && let Some((name, rest)) = variable.split_once(':')
@@ -195,14 +226,15 @@ pub(crate) fn replace_variables(
 
 /// A client that could declare a provider could escape the paths that the file allows.
 pub(super) fn refuse_declaration_in(dynamic: &BTreeMap<String, String>) -> Result<(), ConfigError> {
-    names(dynamic).next().map_or(Ok(()), |name| {
-        Err(ConfigError::Unsupported {
+    match names(dynamic).next() {
+        Some(name) => Err(ConfigError::Unsupported {
             key: KEY.to_owned(),
             value: name,
             reason: "config providers are read at start",
             expected: "declare the provider in the file",
-        })
-    })
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Warns of the values that still have a variable after they were resolved.
@@ -217,11 +249,10 @@ pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
         .collect()
 }
 
+/// The names of the providers that `settings` declare.
 pub(crate) fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
-    settings
-        .get(KEY)
-        .into_iter()
-        .flat_map(|text| value::split_list(text))
+    let list = settings.get(KEY).map_or("", String::as_str);
+    value::split_list(list).into_iter()
 }
 
 #[cfg(test)]

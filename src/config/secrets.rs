@@ -70,7 +70,8 @@ impl fmt::Display for SecretName {
     }
 }
 
-/// The Secrets of one file. Each is read once, so that a key and its certificate are of the same version.
+/// The Secrets that were read so far for one config file. Each is read once, so that a private key and its
+/// certificate are of the same version.
 #[derive(Default)]
 pub(super) struct ReadSecrets(BTreeMap<SecretName, SecretData>);
 
@@ -82,7 +83,8 @@ impl ReadSecrets {
             (Entry::Vacant(place), Some(read)) => place.insert(read(&name)?),
             (_, None) => return Err(name.unreadable("a node inside another program reads no Secrets")),
         };
-        // Strimzi's class gives an empty text instead, with which a node fails later and says less.
+        // For a missing key, Strimzi's class gives an empty text, with which a node fails later and says
+        // less. Here it is an error at once.
         select(data, key, separator)
             .ok_or_else(|| ConfigError::rule(format!("The Secret {name} has no key {key}.")))
     }
@@ -96,21 +98,29 @@ fn select(data: &SecretData, pattern: &str, separator: &str) -> Option<String> {
     (!values.is_empty()).then(|| values.join(separator))
 }
 
-/// Java's glob without `{a,b}`, which cannot be written, because the brace would end the variable.
+/// Turns a glob in Java's syntax into a regex. `{a,b}` is not supported: its closing brace would end the
+/// variable, so nobody can write it.
 fn compile_glob(glob: &str) -> Option<Regex> {
     let (mut pattern, mut is_in_brackets) = (String::from("^"), false);
     let literal = |letter: char| regex::escape(&letter.to_string());
     let mut letters = glob.chars().peekable();
     while let Some(letter) = letters.next() {
-        pattern += &match (letter, is_in_brackets) {
-            ('\\', false) => literal(letters.next()?),
-            ('*', false) => ".*".to_owned(),
-            ('?', false) => ".".to_owned(),
-            ('[', false) if letters.next_if_eq(&'!').is_some() => "[^".to_owned(),
-            ('[', false) | (']' | '-', true) => letter.to_string(),
-            _ => literal(letter),
-        };
-        is_in_brackets = letter != ']' && (is_in_brackets || letter == '[');
+        match (letter, is_in_brackets) {
+            ('\\', false) => pattern += &literal(letters.next()?),
+            ('*', false) => pattern += ".*",
+            ('?', false) => pattern.push('.'),
+            ('[', false) => {
+                is_in_brackets = true;
+                let is_negated = letters.next_if_eq(&'!').is_some();
+                pattern += if is_negated { "[^" } else { "[" };
+            }
+            (']', true) => {
+                is_in_brackets = false;
+                pattern.push(']');
+            }
+            ('-', true) => pattern.push('-'),
+            _ => pattern += &literal(letter),
+        }
     }
     Regex::new(&(pattern + "$")).ok()
 }
@@ -128,13 +138,15 @@ pub(crate) fn check_hidden(key: &str) -> Result<(), ConfigError> {
     )))
 }
 
-/// If `error` is about one of the keys in `resolved`, whose values came from Secrets, it is told without it.
+/// `resolved` has the keys whose values came from Secrets, with those values. If `error` names one of these
+/// keys, this returns an error to show in its place, which lacks the value.
 pub(super) fn without_values<'a>(
     error: &ConfigError,
     mut resolved: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Option<ConfigError> {
     let message = error.to_string();
     let (key, value) = resolved.find(|(key, _)| message.contains(*key))?;
+    // Some errors quote the value even in `without_value`. An empty value would match between all letters.
     let reason = match value.trim() {
         "" => error.without_value(),
         value => error.without_value().replace(value, "[hidden]"),

@@ -11,8 +11,10 @@ use super::tiering::STORAGE_URL;
 use super::{ConfigError, KafkaConfig, value};
 
 const MIB: u64 = 1 << 20;
-/// A chunk is read as a whole, so a manifest may not name a larger one either.
+/// A segment is stored in chunks, each of which is read into memory as a whole. So this limits `chunk.size`,
+/// and also the size that the manifest of a stored segment may name.
 pub(crate) const CHUNK_BYTES_MAX: u64 = 256 * MIB;
+/// This setting holds the prefix that the plug-in's keys have in the node's file.
 pub(super) const PREFIX_KEY: &str = "remote.log.storage.manager.impl.prefix";
 const BACKEND_CLASS: &str = "storage.backend.class";
 const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
@@ -91,12 +93,14 @@ pub(crate) struct PluginKeys {
 impl PluginKeys {
     fn of(config: &KafkaConfig) -> Result<Self, ConfigError> {
         let prefix: String = config.get(PREFIX_KEY)?;
-        let set = config
-            .file_properties()
-            .iter()
-            .filter(|(_, text)| !text.trim().is_empty());
-        let own = set.filter_map(|(name, text)| Some((name.strip_prefix(&prefix)?, text.trim())));
-        let values = own.map(|(key, text)| (key.to_owned(), text.to_owned())).collect();
+        let mut values = BTreeMap::new();
+        for (name, text) in config.file_properties() {
+            if let Some(key) = name.strip_prefix(&prefix)
+                && !text.trim().is_empty()
+            {
+                values.insert(key.to_owned(), text.trim().to_owned());
+            }
+        }
         Ok(Self { prefix, values })
     }
 
@@ -124,19 +128,24 @@ impl PluginKeys {
             .map_err(|_| self.invalid(key, "Expected value to be either true or false"))
     }
 
-    fn number(&self, key: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, ConfigError> {
-        let parse = |text: &str| text.parse().ok().filter(|number| range.contains(number));
-        let invalid = || {
-            self.invalid(
-                key,
-                format!("Expected a number from {} to {}", range.start(), range.end()),
-            )
-        };
-        self.text(key)
-            .map(|text| parse(text).ok_or_else(invalid))
-            .transpose()
+    fn is_on(&self, key: &str) -> Result<bool, ConfigError> {
+        Ok(self.flag(key)?.unwrap_or(false))
     }
 
+    fn number(&self, key: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, ConfigError> {
+        let Some(text) = self.text(key) else {
+            return Ok(None);
+        };
+        match text.parse::<u64>() {
+            Ok(number) if range.contains(&number) => Ok(Some(number)),
+            _ => Err(self.invalid(
+                key,
+                format!("Expected a number from {} to {}", range.start(), range.end()),
+            )),
+        }
+    }
+
+    /// Accepts any positive number of milliseconds, but cuts it to `u32::MAX`, which is about 49 days.
     fn duration(&self, key: &str) -> Result<Option<Duration>, ConfigError> {
         let milliseconds = self.number(key, 1..=i64::MAX as u64)?;
         Ok(milliseconds.map(|ms| Duration::from_millis(ms.min(u32::MAX.into()))))
@@ -151,22 +160,42 @@ pub(crate) enum Backend {
     Azure,
 }
 
-/// Each backend with its URL's scheme, its class, and the key that names the bucket or the directory.
-const BACKENDS: [(Backend, &str, &str, &str); 4] = [
-    (
-        Backend::Directory,
-        "file",
-        "filesystem.FileSystemStorage",
-        "storage.root",
-    ),
-    (Backend::S3, "s3", "s3.S3Storage", "storage.s3.bucket.name"),
-    (Backend::Gcs, "gs", "gcs.GcsStorage", "storage.gcs.bucket.name"),
-    (
-        Backend::Azure,
-        "az",
-        "azure.AzureBlobStorage",
-        "storage.azure.container.name",
-    ),
+/// How the settings name a backend.
+#[derive(Clone, Copy)]
+struct BackendNames {
+    backend: Backend,
+    url_scheme: &'static str,
+    /// The plug-in's class, without [`BACKEND_PACKAGE`].
+    class: &'static str,
+    /// The plug-in's key that names the bucket, the container or the directory.
+    name_key: &'static str,
+}
+
+const BACKENDS: [BackendNames; 4] = [
+    BackendNames {
+        backend: Backend::Directory,
+        url_scheme: "file",
+        class: "filesystem.FileSystemStorage",
+        name_key: "storage.root",
+    },
+    BackendNames {
+        backend: Backend::S3,
+        url_scheme: "s3",
+        class: "s3.S3Storage",
+        name_key: "storage.s3.bucket.name",
+    },
+    BackendNames {
+        backend: Backend::Gcs,
+        url_scheme: "gs",
+        class: "gcs.GcsStorage",
+        name_key: "storage.gcs.bucket.name",
+    },
+    BackendNames {
+        backend: Backend::Azure,
+        url_scheme: "az",
+        class: "azure.AzureBlobStorage",
+        name_key: "storage.azure.container.name",
+    },
 ];
 
 #[derive(Clone, PartialEq, Eq)]
@@ -201,7 +230,7 @@ pub(crate) struct StoreSettings {
     pub(crate) compresses: bool,
     /// A segment whose first batch is compressed is stored as it is.
     pub(crate) skips_compressed: bool,
-    /// They serve for reading also while encryption is off.
+    /// The pairs are kept while encryption is off too, to read the segments that were encrypted before.
     pub(crate) key_pairs: Vec<KeyPairFiles>,
     /// The pair with which new segments are encrypted, if they are.
     pub(crate) active_key_pair: Option<String>,
@@ -221,23 +250,11 @@ impl StoreSettings {
     pub(crate) fn of(config: &KafkaConfig) -> Result<Self, ConfigError> {
         let keys = PluginKeys::of(config)?;
         refuse_unserved(&keys)?;
-        let (from_url, mut key_prefix) =
-            url_of(config)?.map_or((None, String::new()), |(at, prefix)| (Some(at), prefix));
+        let (from_url, url_prefix) = url_of(config)?.unzip();
         let location = location_of(&keys, from_url)?;
-        key_prefix.push_str(keys.text("key.prefix").unwrap_or_default());
-        // What follows the last slash begins the names of objects, and is no folder.
-        let mut folders = key_prefix.split('/').rev().skip(1);
-        if folders.any(|folder| ["", ".", ".."].contains(&folder)) || key_prefix.contains(char::is_control) {
-            return Err(keys.invalid(
-                "key.prefix",
-                "A prefix must not have a folder that is empty, \".\" or \"..\"",
-            ));
-        }
-        let is_on = |key| Ok::<_, ConfigError>(keys.flag(key)?.unwrap_or(false));
-        let (compresses, skips_compressed) = (
-            is_on("compression.enabled")?,
-            is_on("compression.heuristic.enabled")?,
-        );
+        let key_prefix = key_prefix_of(&keys, url_prefix.unwrap_or_default())?;
+        let compresses = keys.is_on("compression.enabled")?;
+        let skips_compressed = keys.is_on("compression.heuristic.enabled")?;
         if skips_compressed && !compresses {
             return Err(keys.invalid("compression.heuristic.enabled", "It needs compression.enabled"));
         }
@@ -247,7 +264,7 @@ impl StoreSettings {
         Ok(Self {
             location,
             key_prefix,
-            masks_prefix: is_on("key.prefix.mask")?,
+            masks_prefix: keys.is_on("key.prefix.mask")?,
             chunk_bytes: keys
                 .number("chunk.size", 1024..=CHUNK_BYTES_MAX)?
                 .unwrap_or(4 * MIB) as usize,
@@ -269,6 +286,21 @@ impl StoreSettings {
     }
 }
 
+/// Joins the URL's prefix and the plug-in's `key.prefix`.
+fn key_prefix_of(keys: &PluginKeys, url_prefix: String) -> Result<String, ConfigError> {
+    let prefix = url_prefix + keys.text("key.prefix").unwrap_or_default();
+    // What follows the last slash begins the names of objects, and is no folder.
+    let mut folders = prefix.split('/').rev().skip(1);
+    if folders.any(|folder| ["", ".", ".."].contains(&folder)) || prefix.contains(char::is_control) {
+        return Err(keys.invalid(
+            "key.prefix",
+            "A prefix must not have a folder that is empty, \".\" or \"..\"",
+        ));
+    }
+    Ok(prefix)
+}
+
+/// Refuses the features of the plug-in that kavka lacks.
 fn refuse_unserved(keys: &PluginKeys) -> Result<(), ConfigError> {
     if keys
         .text("segment.format")
@@ -302,24 +334,26 @@ pub(super) fn url_of(config: &KafkaConfig) -> Result<Option<(Location, String)>,
     };
     let forms = "Expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or an absolute path";
     let (scheme, rest) = url.split_once("://").unwrap_or(("file", url));
-    let (backend, ..) = *BACKENDS
-        .iter()
-        .find(|row| row.1 == scheme)
-        .ok_or_else(|| invalid(forms))?;
-    let (name, prefix) = match backend {
-        Backend::Directory if rest.starts_with('/') => (rest, ""),
-        Backend::Directory => return Err(invalid(forms)),
-        // DescribeConfigs shows the URL.
-        _ if rest.contains(['@', '?', '#']) => {
+    let names = BACKENDS.into_iter().find(|names| names.url_scheme == scheme);
+    let backend = names.ok_or_else(|| invalid(forms))?.backend;
+    let (name, prefix) = if backend == Backend::Directory {
+        if !rest.starts_with('/') {
+            return Err(invalid(forms));
+        }
+        (rest, "")
+    } else {
+        // DescribeConfigs shows the URL, so it must hold no secret.
+        if rest.contains(['@', '?', '#']) {
             return Err(invalid(
                 "The URL must not have credentials or a query; use the store's usual variables",
             ));
         }
-        _ => rest.split_once('/').unwrap_or((rest, "")),
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if !is_bucket_name(bucket) {
+            return Err(invalid(forms));
+        }
+        (bucket, prefix)
     };
-    if backend != Backend::Directory && !is_bucket_name(name) {
-        return Err(invalid(forms));
-    }
     let prefix = match prefix.trim_matches('/') {
         "" => String::new(),
         prefix => format!("{prefix}/"),
@@ -340,55 +374,66 @@ fn is_bucket_name(name: &str) -> bool {
             .all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter))
 }
 
-fn location_of(keys: &PluginKeys, from_url: Option<Location>) -> Result<Option<Location>, ConfigError> {
-    let other_store = format!("{STORAGE_URL} names another store");
-    // The plug-in's class chooses the backend, or else the URL does. Where both name a store, they must
-    // agree.
-    let row = BACKENDS
-        .iter()
-        .find(|(backend, _, class, _)| match keys.text(BACKEND_CLASS) {
-            Some(named) => named.strip_prefix(BACKEND_PACKAGE) == Some(class),
-            None => from_url.as_ref().is_some_and(|url| url.backend == *backend),
-        });
-    let Some(&(backend, _, _, name_key)) = row else {
-        let expected =
-            "kavka has S3Storage, GcsStorage, AzureBlobStorage and FileSystemStorage of Aiven's plug-in";
-        return keys
-            .text(BACKEND_CLASS)
-            .map_or(Ok(None), |_| Err(keys.invalid(BACKEND_CLASS, expected)));
+/// The backend that the plug-in's class chooses, or else the one that the URL does.
+fn chosen_backend(
+    keys: &PluginKeys,
+    from_url: Option<&Location>,
+) -> Result<Option<BackendNames>, ConfigError> {
+    let mut all = BACKENDS.into_iter();
+    let Some(class) = keys.text(BACKEND_CLASS) else {
+        return Ok(from_url.and_then(|url| all.find(|names| names.backend == url.backend)));
     };
-    match from_url {
-        Some(url) if url.backend != backend => Err(keys.invalid(BACKEND_CLASS, other_store)),
-        Some(url) if keys.text(name_key).is_some_and(|name| name != url.name) => {
-            Err(keys.invalid(name_key, other_store))
-        }
-        Some(url) => Ok(Some(url)),
-        None => match keys.required(name_key)? {
-            name if backend == Backend::Directory || is_bucket_name(name) => Ok(Some(Location {
-                backend,
-                name: name.to_owned(),
-            })),
-            _ => Err(keys.invalid(
-                name_key,
-                "A name has only letters, digits, dots, hyphens and underscores",
-            )),
-        },
+    let expected =
+        "kavka has S3Storage, GcsStorage, AzureBlobStorage and FileSystemStorage of Aiven's plug-in";
+    match all.find(|names| class.strip_prefix(BACKEND_PACKAGE) == Some(names.class)) {
+        Some(names) => Ok(Some(names)),
+        None => Err(keys.invalid(BACKEND_CLASS, expected)),
     }
 }
 
-fn part_bytes_of(keys: &PluginKeys, backend: Option<Backend>) -> Result<Option<u64>, ConfigError> {
-    let from = |key, least| keys.number(key, least..=i32::MAX as u64);
-    Ok(match backend {
-        Some(Backend::S3) => from("storage.s3.multipart.upload.part.size", 5 * MIB)?,
-        // kavka uploads in parts, for which GCS has a higher minimum than for the plug-in's resumable upload.
-        Some(Backend::Gcs) => {
-            from("storage.gcs.resumable.upload.chunk.size", MIB / 4)?.map(|it| it.max(5 * MIB))
+/// The URL or the plug-in's keys name the store. Where both do, they must agree.
+fn location_of(keys: &PluginKeys, from_url: Option<Location>) -> Result<Option<Location>, ConfigError> {
+    let Some(BackendNames {
+        backend, name_key, ..
+    }) = chosen_backend(keys, from_url.as_ref())?
+    else {
+        return Ok(None);
+    };
+    if let Some(url) = from_url {
+        let other_store = format!("{STORAGE_URL} names another store");
+        if url.backend != backend {
+            return Err(keys.invalid(BACKEND_CLASS, other_store));
         }
-        Some(Backend::Azure) => from("storage.azure.upload.block.size", 100 * 1024)?,
+        if keys.text(name_key).is_some_and(|name| name != url.name) {
+            return Err(keys.invalid(name_key, other_store));
+        }
+        return Ok(Some(url));
+    }
+    let name = keys.required(name_key)?.to_owned();
+    if backend != Backend::Directory && !is_bucket_name(&name) {
+        return Err(keys.invalid(
+            name_key,
+            "A name has only letters, digits, dots, hyphens and underscores",
+        ));
+    }
+    Ok(Some(Location { backend, name }))
+}
+
+fn part_bytes_of(keys: &PluginKeys, backend: Option<Backend>) -> Result<Option<u64>, ConfigError> {
+    let at_least = |key, least| keys.number(key, least..=i32::MAX as u64);
+    Ok(match backend {
+        Some(Backend::S3) => at_least("storage.s3.multipart.upload.part.size", 5 * MIB)?,
+        // The plug-in makes a resumable upload, whose chunks may be small. kavka makes a multipart upload,
+        // for which GCS has a higher minimum. So a small value is accepted, and then raised.
+        Some(Backend::Gcs) => {
+            at_least("storage.gcs.resumable.upload.chunk.size", MIB / 4)?.map(|bytes| bytes.max(5 * MIB))
+        }
+        Some(Backend::Azure) => at_least("storage.azure.upload.block.size", 100 * 1024)?,
         Some(Backend::Directory) | None => None,
     })
 }
 
+/// Returns all key pairs, and the id of the active one if encryption is on.
 fn key_pairs_of(keys: &PluginKeys) -> Result<(Vec<KeyPairFiles>, Option<String>), ConfigError> {
     const ACTIVE: &str = "encryption.key.pair.id";
     let mut pairs = Vec::new();
@@ -404,20 +449,23 @@ fn key_pairs_of(keys: &PluginKeys) -> Result<(Vec<KeyPairFiles>, Option<String>)
             private,
         });
     }
-    if keys.flag("encryption.enabled")? != Some(true) {
+    if !keys.is_on("encryption.enabled")? {
         return Ok((pairs, None));
     }
     let active = keys.required(ACTIVE)?;
-    match pairs.iter().any(|pair| pair.id == active) {
-        true => Ok((pairs, Some(active.to_owned()))),
-        false => Err(keys.invalid(ACTIVE, "It must be one of encryption.key.pairs")),
+    if !pairs.iter().any(|pair| pair.id == active) {
+        return Err(keys.invalid(ACTIVE, "It must be one of encryption.key.pairs"));
     }
+    Ok((pairs, Some(active.to_owned())))
 }
 
 fn custom_fields_of(keys: &PluginKeys) -> Result<CustomFields, ConfigError> {
     const KEY: &str = "custom.metadata.fields.include";
     let mut fields = CustomFields::default();
-    for name in keys.text(KEY).into_iter().flat_map(|text| text.split(',')) {
+    let Some(names) = keys.text(KEY) else {
+        return Ok(fields);
+    };
+    for name in names.split(',') {
         match name.trim() {
             "REMOTE_SIZE" => fields.size = true,
             "OBJECT_PREFIX" => fields.prefix = true,

@@ -379,7 +379,7 @@ pub const ACTED_ON: &[&str] = &[
 #[derive(Debug)]
 pub struct RefusedKey {
     pub key: &'static str,
-    /// These values, in any case, are accepted. So is the key's default.
+    /// These values are accepted, in upper or lower case. So is the key's default.
     pub harmless: &'static [&'static str],
     pub reason: &'static str,
 }
@@ -504,7 +504,7 @@ pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError
     refuse_unsupported_in(config.file_properties(), config.file_properties())
 }
 
-/// Checks the keys of a file or of a dynamic change. The node's `file` says which losses are accepted.
+/// Checks the keys of a file or of a dynamic change. Only the node's `file` can allow Java reporters.
 pub(crate) fn refuse_unsupported_in(
     properties: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,
@@ -516,12 +516,14 @@ pub(crate) fn refuse_unsupported_in(
         let Some(refused) = refusal_of(name, text) else {
             continue;
         };
-        let expected = match refused.key {
-            key if REPORTER_KEYS.contains(&key) && allows_reporters => continue,
-            key if REPORTER_KEYS.contains(&key) => {
-                "remove the key, or accept that with kavka.unserved.metric.reporters.allowed=true in the node's file"
-            }
-            _ => "remove the key, or run this node with Apache Kafka",
+        let is_reporter = REPORTER_KEYS.contains(&refused.key);
+        if is_reporter && allows_reporters {
+            continue;
+        }
+        let expected = if is_reporter {
+            "remove the key, or accept that with kavka.unserved.metric.reporters.allowed=true in the node's file"
+        } else {
+            "remove the key, or run this node with Apache Kafka"
         };
         return Err(ConfigError::Unsupported {
             key: name.clone(),
@@ -533,7 +535,7 @@ pub(crate) fn refuse_unsupported_in(
     Ok(())
 }
 
-/// Says why kavka cannot do what this setting asks for, whether or not the operator accepts that.
+/// The entry of [`REFUSED`] that forbids this setting, if there is one. A waiver is not taken into account.
 pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> {
     let base = base_key(name)?;
     let refused = REFUSED.iter().find(|refused| refused.key == base.name)?;
@@ -553,17 +555,17 @@ fn is_harmless(refused: &RefusedKey, key: &ConfigKey, text: &str) -> bool {
     let is_default = key
         .default
         .is_some_and(|default| value::split_list(default) == entries);
-    is_default
-        || entries.is_empty()
-        || entries.iter().all(|entry| {
-            refused
-                .harmless
-                .iter()
-                .any(|harmless| harmless.eq_ignore_ascii_case(entry))
-        })
+    let is_listed = |entry: &String| {
+        refused
+            .harmless
+            .iter()
+            .any(|harmless| harmless.eq_ignore_ascii_case(entry))
+    };
+    is_default || entries.is_empty() || entries.iter().all(is_listed)
 }
 
-/// The keys among `properties` that kavka accepts but does not act on.
+/// The keys among `properties` that kavka accepts but does not act on. `DESCRIPTION_PLUGIN` is never one of
+/// them, because it is either acted on or refused.
 pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
     let is_neglected = |name: &str| {
         name != DESCRIPTION_PLUGIN && base_key(name).is_some_and(|key| !ACTED_ON.contains(&key.name))
@@ -580,54 +582,20 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
     let mut warnings = authorizer_config::warnings(config);
     warnings.extend(providers::warnings(config.file_properties()));
     let mut neglected = Vec::new();
-    let may_be_secret = |key: &str| is_password(key) || tiering_checks::manager_key(config, key).is_some();
     for (name, text) in config.file_properties() {
-        if let Some(hint) = properties::syntax_hint(name, text).filter(|_| ACTED_ON.contains(&name.as_str()))
+        if ACTED_ON.contains(&name.as_str())
+            && let Some(hint) = properties::syntax_hint(name, text)
         {
             warnings.push(format!("In a properties file, {hint}."));
         }
-        // This is set for a key with the prefix of tiered storage's storage manager or metadata manager.
-        let of_manager = tiering_checks::manager_key(config, name);
-        // The arms with `None` are for names that Kafka's table of a node's keys lacks. An empty arm is a key
-        // that needs no warning.
-        match base_key(name) {
-            None if of_manager == Some(ManagerKey::ActedOn) => {}
-            None if of_manager == Some(ManagerKey::WithoutEffect) => neglected.push(name.as_str()),
-            None if of_manager.is_some() => {
-                warnings.push(format!("Unknown configuration {name} of tiered storage is ignored."))
-            }
-            None if topic_synonym(name).is_some() => warnings.push(format!(
-                "Configuration {name} is ignored: it is a topic's key, and the node's is {}.",
-                topic_synonym(name).unwrap_or_default()
-            )),
-            None if authorizer_config::KEYS.contains(&name.as_str()) || name.starts_with(providers::KEY) => {}
-            // In a file that holds secrets, a key without a value may be a password on a line of its own.
-            None if text.is_empty() && config.file_properties().keys().any(|key| may_be_secret(key)) => {
-                warnings.push("A line with an unknown key and no value is ignored. It may be a password that has slipped \
-                     into the next line, so it is not shown.".to_owned())
-            }
-            None if name.starts_with("kavka.") => {
-                warnings.push(format!("Unknown configuration {name} is ignored."))
-            }
-            None => warnings.push(format!(
-                "Unknown configuration {name} is ignored: Apache Kafka 4.4 has no such key."
-            )),
-            Some(_) if name == "sasl.jaas.config" => warnings.push(format!(
-                "Configuration {name} is ignored: a node reads listener.name.<listener>.<mechanism>.{name}."
-            )),
-            Some(key) if key.name == name && ACTED_ON.contains(&key.name) => {}
-            // A key that gets here and is acted on has a listener's prefix. These three kinds may have one.
-            Some(key) if LISTENER_LIMITS.contains(&key.name) => {}
-            Some(key) if is_sasl_key(key.name) && ACTED_ON.contains(&key.name) => {}
-            Some(key) if key.name.starts_with("ssl.") && ACTED_ON.contains(&key.name) => {}
-            // kavka does not act on the rest, which does not matter for a default or a harmless value.
-            Some(key) if key.default.is_some_and(|default| default == text.trim()) => {}
-            // A refused value gets this far only if it is a reporter whose loss the operator has accepted.
-            Some(_) if refusal_of(name, text).is_some() => warnings.push(format!(
-                "The Java classes of {name} do not run, which {REPORTERS_ALLOWED} accepts: {text}."
-            )),
-            Some(key) if REFUSED.iter().any(|refused| refused.key == key.name) => {}
-            Some(_) => neglected.push(name.as_str()),
+        let remark = match base_key(name) {
+            Some(key) => remark_on_defined_key(key, name, text),
+            None => remark_on_undefined_key(config, name, text),
+        };
+        match remark {
+            KeyRemark::Nothing => {}
+            KeyRemark::Neglected => neglected.push(name.as_str()),
+            KeyRemark::Warning(warning) => warnings.push(warning),
         }
     }
     if !neglected.is_empty() {
@@ -638,6 +606,76 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
     }
     warnings.extend(warnings_of_values(config));
     warnings
+}
+
+/// What the operator is told about one key of the file.
+enum KeyRemark {
+    Nothing,
+    /// The key is named in the one warning that lists all keys without effect.
+    Neglected,
+    Warning(String),
+}
+
+/// `key` is the definition of `name`, which may have a listener's prefix.
+fn remark_on_defined_key(key: &ConfigKey, name: &str, text: &str) -> KeyRemark {
+    if name == "sasl.jaas.config" {
+        return KeyRemark::Warning(format!(
+            "Configuration {name} is ignored: a node reads listener.name.<listener>.<mechanism>.{name}."
+        ));
+    }
+    // Behind a listener's prefix, kavka acts only on the keys of SASL and TLS, and on limits of connections.
+    let has_no_prefix = key.name == name;
+    let is_of_security = is_sasl_key(key.name) || key.name.starts_with("ssl.");
+    let is_acted_on = ACTED_ON.contains(&key.name) && (has_no_prefix || is_of_security);
+    let has_default_value = key.default == Some(text.trim());
+    if is_acted_on || LISTENER_LIMITS.contains(&key.name) || has_default_value {
+        return KeyRemark::Nothing;
+    }
+    // A refused value gets this far only if it is a reporter whose loss the operator has accepted.
+    if refusal_of(name, text).is_some() {
+        return KeyRemark::Warning(format!(
+            "The Java classes of {name} do not run, which {REPORTERS_ALLOWED} accepts: {text}."
+        ));
+    }
+    // The value was not refused, so it is one of the harmless ones.
+    if REFUSED.iter().any(|refused| refused.key == key.name) {
+        return KeyRemark::Nothing;
+    }
+    KeyRemark::Neglected
+}
+
+/// For a name that the table of a node's keys lacks. Tiered storage's two managers, the authorizer and the
+/// config providers have such keys.
+fn remark_on_undefined_key(config: &KafkaConfig, name: &str, text: &str) -> KeyRemark {
+    if let Some(of_manager) = tiering_checks::manager_key(config, name) {
+        return match of_manager {
+            ManagerKey::ActedOn => KeyRemark::Nothing,
+            ManagerKey::WithoutEffect => KeyRemark::Neglected,
+            ManagerKey::Unknown => KeyRemark::Warning(format!(
+                "Unknown configuration {name} of tiered storage is ignored."
+            )),
+        };
+    }
+    if let Some(synonym) = topic_synonym(name) {
+        return KeyRemark::Warning(format!(
+            "Configuration {name} is ignored: it is a topic's key, and the node's is {synonym}."
+        ));
+    }
+    if authorizer_config::KEYS.contains(&name) || name.starts_with(providers::KEY) {
+        return KeyRemark::Nothing;
+    }
+    // In a file that holds secrets, a key without a value may be a password on a line of its own.
+    let may_be_secret = |key: &str| is_password(key) || tiering_checks::manager_key(config, key).is_some();
+    let warning = if text.is_empty() && config.file_properties().keys().any(|key| may_be_secret(key)) {
+        "A line with an unknown key and no value is ignored. It may be a password that has slipped \
+         into the next line, so it is not shown."
+            .to_owned()
+    } else if name.starts_with("kavka.") {
+        format!("Unknown configuration {name} is ignored.")
+    } else {
+        format!("Unknown configuration {name} is ignored: Apache Kafka 4.4 has no such key.")
+    };
+    KeyRemark::Warning(warning)
 }
 
 fn warnings_of_values(config: &KafkaConfig) -> Vec<String> {

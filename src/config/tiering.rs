@@ -8,6 +8,7 @@ use super::topic_config::topic_value;
 pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(crate) const STORAGE_URL: &str = "kavka.remote.storage.url";
 pub(crate) const TOPIC_ENABLE: &str = "remote.storage.enable";
+const UNLIMITED: i64 = -1;
 /// A local retention of this value is that of the whole log.
 const SAME_AS_WHOLE: i64 = -2;
 
@@ -32,26 +33,29 @@ pub(crate) struct TierPolicy {
     /// By how much time, and by how many bytes, the copying to remote storage may stay behind the log's end.
     pub(crate) copy_lag_ms: i64,
     pub(crate) copy_lag_bytes: i64,
-    /// It stops the copying and the local retention.
+    /// While this is set, nothing is copied to remote storage, and the local retention does not apply.
     pub(crate) is_copy_disabled: bool,
 }
 
 impl TierPolicy {
-    /// Returns `None` unless the topic is tiered. A value that cannot be read deletes nothing.
+    /// Returns `None` unless the topic is tiered. A retention that cannot be read counts as unlimited, so
+    /// that it deletes nothing.
     pub(crate) fn of(config: &KafkaConfig, overrides: &BTreeMap<String, String>) -> Option<Self> {
         if !is_tiered(overrides) {
             return None;
         }
-        let number = |name| topic_value::<i64>(config, overrides, name).unwrap_or(-1);
-        let local = |name, whole| {
-            Some(number(name))
-                .filter(|it| *it != SAME_AS_WHOLE)
-                .unwrap_or_else(|| number(whole))
+        let number = |name| topic_value::<i64>(config, overrides, name).unwrap_or(UNLIMITED);
+        let local = |name, name_of_whole| match number(name) {
+            SAME_AS_WHOLE => number(name_of_whole),
+            retention => retention,
         };
         let local_retention_ms = local("local.retention.ms", "retention.ms");
         let local_retention_bytes = local("local.retention.bytes", "retention.bytes");
         // A lag of -1 stands for the local retention.
-        let lag = |name, local| Some(number(name)).filter(|lag| *lag >= 0).unwrap_or(local);
+        let lag = |name, local_retention| match number(name) {
+            ..0 => local_retention,
+            lag => lag,
+        };
         Some(Self {
             local_retention_ms,
             local_retention_bytes,

@@ -8,7 +8,8 @@ use super::store_settings::{self, StoreSettings};
 use super::topic_config::topic_value;
 use super::{ConfigError, KafkaConfig, tiering};
 
-/// The key that names a manager's class, and the one class for which kavka stands in.
+/// Kafka's tiered storage has two plug-ins, the *managers*. Each pair is the key that names a manager's
+/// class, and the one class for which kavka stands in.
 const STORAGE_MANAGER: (&str, &str) = (
     "remote.log.storage.manager.class.name",
     "io.aiven.kafka.tieredstorage.RemoteStorageManager",
@@ -17,6 +18,7 @@ const METADATA_MANAGER: (&str, &str) = (
     "remote.log.metadata.manager.class.name",
     "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
 );
+/// The metadata manager's keys that kavka acts on, without `remote.log.metadata.topic.` in front.
 const METADATA_TOPIC_KEYS: [&str; 4] = ["num.partitions", "replication.factor", "min.isr", "retention.ms"];
 const UNLIMITED: i64 = -1;
 /// A local retention of this value is that of the whole log.
@@ -31,8 +33,8 @@ pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
     }
     for (key, built_in) in [STORAGE_MANAGER, METADATA_MANAGER] {
         if let Some(class) = config.original(key).filter(|class| class.trim() != built_in) {
-            // The message does not advise to switch tiered storage off, because a node that runs without it
-            // would make the others delete remote segments.
+            // The message must not advise switching tiered storage off: a node that runs without it would
+            // make the other nodes delete remote segments.
             let expected = format!(
                 "kavka cannot load Java classes, and stands in only for {built_in}; run this node with Apache \
                  Kafka as long as any topic is tiered with another class"
@@ -53,34 +55,45 @@ pub(super) enum ManagerKey {
 
 /// Returns `None` if `name` has neither prefix. The prefixes are themselves settings.
 pub(super) fn manager_key(config: &KafkaConfig, name: &str) -> Option<ManagerKey> {
-    let after = |prefix_key| name.strip_prefix(&config.get::<String>(prefix_key).ok()?);
-    let of_store = after(store_settings::PREFIX_KEY).map(|key| match key {
-        _ if store_settings::is_acted_on(key) => ManagerKey::ActedOn,
-        _ if store_settings::is_without_effect(key) => ManagerKey::WithoutEffect,
-        _ => ManagerKey::Unknown,
-    });
-    let of_metadata = after("remote.log.metadata.manager.impl.prefix").map(|key| {
-        match key.strip_prefix("remote.log.metadata.topic.") {
-            Some(key) if METADATA_TOPIC_KEYS.contains(&key) => ManagerKey::ActedOn,
-            Some(_) => ManagerKey::Unknown,
-            None => ManagerKey::WithoutEffect,
-        }
-    });
-    of_store.or(of_metadata).map(|kind| match kind {
-        ManagerKey::ActedOn if !tiering::is_enabled(config) => ManagerKey::WithoutEffect,
-        kind => kind,
-    })
+    let after_prefix = |prefix_key| name.strip_prefix(&config.get::<String>(prefix_key).ok()?);
+    let kind = match after_prefix(store_settings::PREFIX_KEY) {
+        Some(key) => storage_manager_key(key),
+        None => metadata_manager_key(after_prefix("remote.log.metadata.manager.impl.prefix")?),
+    };
+    if kind == ManagerKey::ActedOn && !tiering::is_enabled(config) {
+        return Some(ManagerKey::WithoutEffect);
+    }
+    Some(kind)
 }
 
-/// The limits in one unit, `ms` or `bytes`.
+fn storage_manager_key(key: &str) -> ManagerKey {
+    if store_settings::is_acted_on(key) {
+        ManagerKey::ActedOn
+    } else if store_settings::is_without_effect(key) {
+        ManagerKey::WithoutEffect
+    } else {
+        ManagerKey::Unknown
+    }
+}
+
+fn metadata_manager_key(key: &str) -> ManagerKey {
+    match key.strip_prefix("remote.log.metadata.topic.") {
+        Some(key) if METADATA_TOPIC_KEYS.contains(&key) => ManagerKey::ActedOn,
+        Some(_) => ManagerKey::Unknown,
+        None => ManagerKey::WithoutEffect,
+    }
+}
+
+/// The retentions and the copy lag of a log in one unit, `ms` or `bytes`.
 #[derive(PartialEq)]
 struct Limits {
     unit: &'static str,
-    /// A node's keys are those of a topic behind `log.`.
+    /// What messages put before a key: `log.` for a node's keys, and nothing for a topic's.
     prefix: &'static str,
     /// The retention of the whole log, and that of its local part.
     whole: i64,
     local: i64,
+    /// How far the copying to remote storage may stay behind the log's end.
     copy_lag: i64,
 }
 
@@ -108,13 +121,16 @@ impl Limits {
             local,
             ..
         } = *self;
-        let expected = match local {
-            _ if whole < 0 => return Ok(()),
-            UNLIMITED => format!("Value must not be -1 as {prefix}retention.{unit} value is set as {whole}."),
-            _ if local > whole => {
-                format!("Value must not be more than {prefix}retention.{unit} property value: {whole}")
-            }
-            _ => return Ok(()),
+        // Any local retention fits into an unlimited one.
+        if whole < 0 {
+            return Ok(());
+        }
+        let expected = if local == UNLIMITED {
+            format!("Value must not be -1 as {prefix}retention.{unit} value is set as {whole}.")
+        } else if local > whole {
+            format!("Value must not be more than {prefix}retention.{unit} property value: {whole}")
+        } else {
+            return Ok(());
         };
         Err(ConfigError::invalid(
             &format!("{prefix}local.retention.{unit}"),
@@ -159,8 +175,8 @@ impl Limits {
     }
 }
 
-/// Checks a change of a node's dynamic configs. Like Kafka, it looks only at one that touches the defaults of
-/// logs.
+/// Checks a change of a node's dynamic configs. As in Kafka, a change that leaves all defaults of logs as
+/// they are passes unchecked.
 pub(super) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
     let limits_of = |config| ["ms", "bytes"].map(|unit| Limits::of(config, None, unit));
     let limits = limits_of(changed);

@@ -8,7 +8,10 @@ use super::{ConfigError, KafkaConfig, tiering_checks};
 
 /// Apache Kafka 3.9 accepts segments from this size on, and later releases only from 1 MiB on.
 const OLD_SEGMENT_BYTES_MIN: i32 = 14;
+const UNLIMITED_RETENTION: i64 = -1;
 
+/// Declares [`LogConfig`] from lines of the form `field: Type = "key"`, with a constructor that asks for the
+/// value of each key.
 macro_rules! log_config {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $key:literal,)*) => {
         /// The settings of one log. Each comes from the topic, else from the node, else from the default.
@@ -78,7 +81,7 @@ impl LogConfig {
         Self::from_values(|name| value_in_force(config, overrides, topic_key(name)?))
     }
 
-    /// Says what is wrong with each of a topic's values that would be refused today.
+    /// Returns an error for each of a topic's values that is invalid. An older release may have stored one.
     pub fn invalid_overrides(overrides: &BTreeMap<String, String>) -> Vec<ConfigError> {
         overrides
             .iter()
@@ -109,7 +112,8 @@ impl LogConfig {
         if self.segment_jitter_ms == 0 {
             return 0;
         }
-        (random % self.segment_jitter_ms.min(self.segment_ms).unsigned_abs()) as i64
+        let jitter_max_ms = self.segment_jitter_ms.min(self.segment_ms);
+        (random % jitter_max_ms.unsigned_abs()) as i64
     }
 }
 
@@ -137,8 +141,9 @@ pub(super) fn value_in_force(
     }
 }
 
-/// An older release may have stored a value that is refused today. That must not cost the topic its other
-/// configs, and the node's default must not delete records that the topic was meant to keep.
+/// The value to use if an older release has stored one that is refused today. An error would cost the topic
+/// its other configs. So the node's default is used, except where that could delete records that the topic
+/// was meant to keep, or where the meaning of the old value is plain.
 fn in_place_of_invalid(
     config: &KafkaConfig,
     key: &ConfigKey,
@@ -147,7 +152,7 @@ fn in_place_of_invalid(
     match (key.name, text.trim().parse::<i32>()) {
         ("segment.bytes", Ok(bytes)) if bytes >= OLD_SEGMENT_BYTES_MIN => Ok(ConfigValue::Int(bytes)),
         // An unlimited retention and an empty policy both delete nothing.
-        ("retention.ms" | "retention.bytes", _) => Ok(ConfigValue::Long(-1)),
+        ("retention.ms" | "retention.bytes", _) => Ok(ConfigValue::Long(UNLIMITED_RETENTION)),
         ("cleanup.policy", _) => Ok(ConfigValue::List(Vec::new())),
         // A list that begins with `*` and has further entries still throttles every replica.
         ("leader.replication.throttled.replicas" | "follower.replication.throttled.replicas", _)
@@ -169,25 +174,25 @@ fn default_on(config: &KafkaConfig, key: &ConfigKey) -> Result<ConfigValue, Conf
     value::default_of(key)
 }
 
-/// Converts the value of a node's `synonym` from hours or minutes to the milliseconds of the topic's `key`.
+/// Parses the text of a node's `synonym` as a value of the topic's `key`. Hours and minutes become
+/// milliseconds.
 pub(super) fn in_topic_unit(key: &ConfigKey, synonym: &str, text: &str) -> Result<ConfigValue, ConfigError> {
     let broker_key = ConfigDefinition::broker()
         .get(synonym)
         .ok_or_else(|| ConfigError::rule(format!("Unknown broker config name: {synonym}")))?;
-    let milliseconds_in_unit: i64 = match synonym.rsplit('.').next() {
-        Some("hours") => 3_600_000,
-        Some("minutes") => 60_000,
-        // On a node, every negative retention means unlimited.
-        _ if key.name == "retention.ms" => {
-            return match value::parse(broker_key, text)? {
-                ConfigValue::Long(number) => Ok(ConfigValue::Long(number.max(-1))),
-                other => Ok(other),
-            };
+    // On a node, every negative retention means unlimited. A topic takes only -1 for that.
+    let is_retention = key.name == "retention.ms";
+    let Some(milliseconds_in_unit) = milliseconds_in_unit_of(synonym) else {
+        if !is_retention {
+            return value::parse(key, text);
         }
-        _ => return value::parse(key, text),
+        return match value::parse(broker_key, text)? {
+            ConfigValue::Long(..0) => Ok(ConfigValue::Long(UNLIMITED_RETENTION)),
+            other => Ok(other),
+        };
     };
     match value::parse(broker_key, text)? {
-        ConfigValue::Int(number) if number < 0 && key.name == "retention.ms" => Ok(ConfigValue::Long(-1)),
+        ConfigValue::Int(..0) if is_retention => Ok(ConfigValue::Long(UNLIMITED_RETENTION)),
         ConfigValue::Int(number) => Ok(ConfigValue::Long(i64::from(number) * milliseconds_in_unit)),
         other => Err(ConfigError::invalid(
             synonym,
@@ -197,13 +202,23 @@ pub(super) fn in_topic_unit(key: &ConfigKey, synonym: &str, text: &str) -> Resul
     }
 }
 
+/// Returns `None` unless the synonym is in hours or minutes.
+fn milliseconds_in_unit_of(synonym: &str) -> Option<i64> {
+    match synonym.rsplit_once('.')? {
+        (_, "hours") => Some(3_600_000),
+        (_, "minutes") => Some(60_000),
+        _ => None,
+    }
+}
+
 /// The value in force of a topic's config that [`LogConfig`] lacks.
 pub(super) fn topic_value<T: FromConfigValue>(
     config: &KafkaConfig,
     overrides: &BTreeMap<String, String>,
     name: &str,
 ) -> Option<T> {
-    T::from_config_value(&value_in_force(config, overrides, topic_key(name).ok()?).ok()?)
+    let key = topic_key(name).ok()?;
+    T::from_config_value(&value_in_force(config, overrides, key).ok()?)
 }
 
 /// Checks all `overrides` that are to replace a topic's `existing` ones. The error's text is sent to the
@@ -215,6 +230,7 @@ pub fn validate_topic_config(
 ) -> Result<(), ConfigError> {
     for (name, text) in overrides {
         // An old topic may still have a key that Kafka 4 has removed, such as `message.format.version`.
+        // So only a key that is new or gets another value must be a known one.
         if existing.get(name) != Some(text) {
             topic_key(name)?;
         }

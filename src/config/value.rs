@@ -24,10 +24,12 @@ pub fn parse(key: &ConfigKey, text: &str) -> Result<ConfigValue, ConfigError> {
 }
 
 pub fn default_of(key: &ConfigKey) -> Result<ConfigValue, ConfigError> {
-    match key.default {
-        _ if key.is_required => Err(ConfigError::Missing {
+    if key.is_required {
+        return Err(ConfigError::Missing {
             key: key.name.to_owned(),
-        }),
+        });
+    }
+    match key.default {
         Some(text) => parse_type(key, text),
         None => Ok(ConfigValue::Null),
     }
@@ -47,7 +49,9 @@ pub fn split_list(text: &str) -> Vec<String> {
 /// entries at the end are dropped.
 pub(crate) fn split_text(text: &str) -> Vec<String> {
     let mut entries = split_list(text);
-    while entries.pop_if(|entry| entry.is_empty()).is_some() {}
+    while entries.last().is_some_and(String::is_empty) {
+        entries.pop();
+    }
     entries
 }
 
@@ -88,6 +92,7 @@ fn parse_type(key: &ConfigKey, text: &str) -> Result<ConfigValue, ConfigError> {
         ConfigType::String | ConfigType::Class | ConfigType::Password => {
             Ok(ConfigValue::String(text.to_owned()))
         }
+        // `check_throttled_replicas` judges the entries as they were written, so `*,*` is no wildcard.
         ConfigType::List if key.valid_values == ValidValues::ThrottledReplicas => {
             Ok(ConfigValue::List(split_list(text)))
         }
@@ -127,7 +132,7 @@ fn check_valid(key: &ConfigKey, value: &ConfigValue) -> Result<(), ConfigError> 
 }
 
 fn check_range(key: &ConfigKey, value: &ConfigValue, min: f64, max: Option<f64>) -> Result<(), ConfigError> {
-    // A double holds every bound of the table exactly, so the comparison is right for an i64 too.
+    // A double holds the bounds of every key exactly, so the comparison is right for an i64 too.
     let (number, text) = match value {
         ConfigValue::Short(number) => (f64::from(*number), number.to_string()),
         ConfigValue::Int(number) => (f64::from(*number), number.to_string()),
@@ -137,10 +142,14 @@ fn check_range(key: &ConfigKey, value: &ConfigValue, min: f64, max: Option<f64>)
             return Ok(());
         }
     };
-    let expected = match max {
-        _ if number < min => format!("Value must be at least {min}"),
-        Some(max) if number > max => format!("Value must be no more than {max}"),
-        _ => return Ok(()),
+    let expected = if number < min {
+        format!("Value must be at least {min}")
+    } else if let Some(max) = max
+        && number > max
+    {
+        format!("Value must be no more than {max}")
+    } else {
+        return Ok(());
     };
     Err(ConfigError::invalid(key.name, text, expected))
 }
@@ -192,7 +201,9 @@ fn check_throttled_replicas(key: &ConfigKey, entries: &[String]) -> Result<(), C
             is_number(partition) && is_number(broker)
         })
     };
-    if entries.concat() == "*" || entries.iter().all(|entry| entry.is_empty() || is_replica(entry)) {
+    // Empty entries are ignored, so `*,` is the wildcard too.
+    let is_wildcard = entries.concat() == "*";
+    if is_wildcard || entries.iter().all(|entry| entry.is_empty() || is_replica(entry)) {
         return Ok(());
     }
     let expected = format!(
@@ -222,17 +233,30 @@ fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigErro
 
 /// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`.
 pub(crate) fn duration_seconds(text: &str) -> Option<f64> {
-    // `N` stands for a number. The groups are the sign, and then days, hours, minutes and seconds.
-    let pattern = "^([-+]?)P(?:(N)D)?(?:T(?:(N)H)?(?:(N)M)?(?:(N(?:[.][0-9]{0,9})?)S)?)?$";
-    let pattern = regex::Regex::new(&pattern.replace('N', "[-+]?[0-9]+")).ok()?;
+    let number = "[-+]?[0-9]+";
+    let fraction = "(?:[.][0-9]{0,9})?";
+    let date = format!("(?:(?P<days>{number})D)?");
+    let time =
+        format!("(?:(?P<hours>{number})H)?(?:(?P<minutes>{number})M)?(?:(?P<seconds>{number}{fraction})S)?");
+    let pattern = regex::Regex::new(&format!("^(?P<sign>[-+]?)P{date}(?:T{time})?$")).ok()?;
     let text = text.to_ascii_uppercase().replace(',', ".");
     // Each part is optional, but at least one must follow a `P` or a `T`.
-    let parts = pattern.captures(&text).filter(|_| !text.ends_with(['P', 'T']))?;
-    let mut seconds = 0.0;
-    for (part, unit) in parts.iter().skip(2).zip([86_400.0, 3600.0, 60.0, 1.0]) {
-        seconds += unit * part.map_or("0", |part| part.as_str()).parse::<f64>().ok()?;
+    if text.ends_with(['P', 'T']) {
+        return None;
     }
-    Some(if &parts[1] == "-" { -seconds } else { seconds })
+    let parts = pattern.captures(&text)?;
+    let mut seconds = 0.0_f64;
+    for (name, unit_seconds) in [
+        ("days", 86_400.0),
+        ("hours", 3600.0),
+        ("minutes", 60.0),
+        ("seconds", 1.0),
+    ] {
+        if let Some(part) = parts.name(name) {
+            seconds += unit_seconds * part.as_str().parse::<f64>().ok()?;
+        }
+    }
+    Some(if &parts["sign"] == "-" { -seconds } else { seconds })
 }
 
 /// Prints a double like Java: always with a fraction, and with an exponent outside 10^-3 to 10^7.

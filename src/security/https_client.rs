@@ -76,12 +76,7 @@ impl Transport for HttpsTransport {
         self.stream.sock.set_timeout(timeout);
         self.stream
             .write_all(&self.buffers.output()[..length])
-            .map_err(
-                |error| match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                    Some(cause) => std::io::Error::other(crate::security::tls::explain(cause)),
-                    None => error,
-                },
-            )?;
+            .map_err(explain_tls_error)?;
         Ok(self.stream.flush()?)
     }
 
@@ -104,6 +99,14 @@ impl Transport for HttpsTransport {
 
     fn is_tls(&self) -> bool {
         true
+    }
+}
+
+/// Replaces an error of rustls by a text for the operator, and keeps any other error.
+fn explain_tls_error(error: std::io::Error) -> std::io::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(cause) => std::io::Error::other(crate::security::tls::explain(cause)),
+        None => error,
     }
 }
 

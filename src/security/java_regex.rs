@@ -26,25 +26,28 @@ impl JavaRegex {
         self.whole.is_match(name.as_bytes())
     }
 
-    /// Like `matches`, but returns `None` if Java's answer is not known. No later rule may map such a name.
+    /// Like `matches`, but returns `None` if Java's answer is not known, because `\b` here knows only ASCII.
+    /// The caller must then refuse the name instead of trying its next rule.
     pub(crate) fn judge(&self, name: &str) -> Option<bool> {
         (!java_pattern::may_misjudge(&self.whole, name)).then(|| self.matches(name))
     }
 
     /// Replaces the first match, or all with `is_global`. Returns `None` if Java's result is not known, or
-    /// the replacement is invalid. Unlike the crate, Java also replaces an empty match directly after another
-    /// match.
+    /// the replacement is invalid. The loop is written by hand, because Java also replaces an empty match
+    /// directly after another match, and the `regex` crate does not.
     pub fn replace(&self, name: &str, replacement: &str, is_global: bool) -> Option<String> {
         if java_pattern::may_misjudge(&self.anywhere, name) {
             return None;
         }
-        let (mut result, mut copied, mut from) = (String::new(), 0, 0);
+        let mut result = String::new();
+        // `result` covers `name` up to `copied`, and the next search begins at `from`.
+        let (mut copied, mut from) = (0, 0);
         while from <= name.len()
             && let Some(groups) = self.anywhere.captures_at(name.as_bytes(), from)
         {
             let found = groups.get(0)?;
             result += name.get(copied..found.start())?;
-            expand(replacement, &self.anywhere, &groups, &mut result)?;
+            result = with_replacement(result, replacement, &self.anywhere, &groups)?;
             copied = found.end();
             if !is_global {
                 break;
@@ -67,42 +70,57 @@ pub fn case_change(flag: &str) -> Option<fn(&str) -> String> {
     }
 }
 
-/// Appends `replacement` to `result`, with Java's `\x`, `${name}` and `$1` resolved. A group that took no
-/// part in the match stands for nothing. Returns `None` where Java would throw an exception.
-fn expand(mut replacement: &str, regex: &Regex, groups: &Captures<'_>, result: &mut String) -> Option<()> {
+/// Returns `result` followed by `replacement`, with Java's `\x`, `${name}` and `$1` resolved. A group that
+/// took no part in the match stands for nothing. Returns `None` where Java would throw an exception.
+fn with_replacement(
+    mut result: String,
+    mut replacement: &str,
+    regex: &Regex,
+    groups: &Captures<'_>,
+) -> Option<String> {
     while let Some(position) = replacement.find(['\\', '$']) {
-        *result += &replacement[..position];
+        result += &replacement[..position];
         let rest = &replacement[position + 1..];
-        let group;
         if replacement[position..].starts_with('\\') {
             let mut letters = rest.chars();
             result.push(letters.next()?);
-            (group, replacement) = (None, letters.as_str());
+            replacement = letters.as_str();
         } else if let Some(named) = rest.strip_prefix('{') {
             let (name, behind) = named.split_once('}')?;
             let number = regex.capture_names().position(|known| known == Some(name))?;
-            (group, replacement) = (groups.get(number), behind);
+            result += group_text(groups, number)?;
+            replacement = behind;
+        } else if let Some((number, behind)) = split_group_number(rest, groups.len()) {
+            result += group_text(groups, number)?;
+            replacement = behind;
         } else {
-            // The longest number that names a group counts. Kafka keeps any other number as text.
-            let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-            let mut numbers = (1..=digits)
-                .rev()
-                .filter_map(|end| Some((rest[..end].parse::<usize>().ok()?, end)));
-            (group, replacement) = match numbers.find(|(number, _)| *number < groups.len()) {
-                Some((number, end)) => (groups.get(number), &rest[end..]),
-                // A `$` without a number is an error, and so is an unknown number if the pattern has no
-                // group.
-                None if digits == 0 || groups.len() == 1 => return None,
-                None => {
-                    result.push('$');
-                    (None, rest)
-                }
-            };
+            // Kafka keeps a `$` with an unknown number as text, but only if the pattern has a group besides
+            // group 0, the whole match.
+            let has_number = rest.starts_with(|letter: char| letter.is_ascii_digit());
+            if !has_number || groups.len() == 1 {
+                return None;
+            }
+            result.push('$');
+            replacement = rest;
         }
-        *result += str::from_utf8(group.map_or(&[], |group| group.as_bytes())).ok()?;
     }
-    *result += replacement;
-    Some(())
+    Some(result + replacement)
+}
+
+/// Splits off the longest number that names a group. With the groups 0 to 2, `12x` is group 1 and `2x`.
+fn split_group_number(text: &str, group_count: usize) -> Option<(usize, &str)> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    (1..=digits).rev().find_map(|end| {
+        let number: usize = text[..end].parse().ok()?;
+        (number < group_count).then_some((number, &text[end..]))
+    })
+}
+
+fn group_text<'a>(groups: &Captures<'a>, number: usize) -> Option<&'a str> {
+    match groups.get(number) {
+        Some(group) => str::from_utf8(group.as_bytes()).ok(),
+        None => Some(""),
+    }
 }
 
 #[cfg(test)]

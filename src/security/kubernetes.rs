@@ -45,7 +45,7 @@ enum SecretError {
 }
 
 impl SecretError {
-    fn may_pass(&self) -> bool {
+    fn is_transient(&self) -> bool {
         matches!(self, Self::Request(_) | Self::Status(429 | 500..))
     }
 }
@@ -96,8 +96,10 @@ impl ApiServer {
                 false => format!("{host}:{port}"),
             },
             token: account_file("token", variable("KUBERNETES_AUTH_SERVICEACCOUNT_TOKEN"))?,
-            own_namespace: variable("KUBERNETES_NAMESPACE")
-                .map_or_else(|| account_file("namespace", None), Ok)?,
+            own_namespace: match variable("KUBERNETES_NAMESPACE") {
+                Some(namespace) => namespace,
+                None => account_file("namespace", None)?,
+            },
         })
     }
 
@@ -105,7 +107,7 @@ impl ApiServer {
         let began = Instant::now();
         loop {
             match self.read_once(name) {
-                Err(error) if error.may_pass() && began.elapsed() + RETRY_PAUSE < patience => {
+                Err(error) if error.is_transient() && began.elapsed() + RETRY_PAUSE < patience => {
                     std::thread::sleep(RETRY_PAUSE);
                 }
                 result => return result,
@@ -128,10 +130,9 @@ impl ApiServer {
             status @ (401 | 403) => return Err(SecretError::Forbidden(status)),
             status => return Err(SecretError::Status(status)),
         }
-        let (mut body, mut answer) = (
-            response.body_mut().as_reader().take(ANSWER_BYTES_MAX + 1),
-            Vec::new(),
-        );
+        // One byte more than the limit shows that the answer is too long.
+        let mut body = response.body_mut().as_reader().take(ANSWER_BYTES_MAX + 1);
+        let mut answer = Vec::new();
         body.read_to_end(&mut answer).map_err(ureq::Error::from)?;
         if answer.len() as u64 > ANSWER_BYTES_MAX {
             return Err(SecretError::TooLong);

@@ -139,7 +139,7 @@ fn server_that_stalls_is_given_up() {
         let (client, _) = server("127.0.0.1", true, Duration::from_millis(300), vec![answer]);
         let error = client.read(&name("a"), Duration::ZERO).unwrap_err();
         assert!(
-            error.may_pass() && error.to_string().contains("timeout"),
+            error.is_transient() && error.to_string().contains("timeout"),
             "{error}"
         );
     }

@@ -41,7 +41,8 @@ impl Socket {
 
     /// The read that follows may still find nothing. Cancel-safe.
     pub async fn readable(&self) -> io::Result<()> {
-        // A peer can send records faster than they are decrypted, and a readable socket never yields.
+        // A peer can send records faster than they are decrypted, and a readable socket never yields. Using
+        // up tokio's budget makes this task yield to others anyway.
         if self.is_tls() {
             tokio::task::coop::consume_budget().await;
         }
@@ -98,7 +99,7 @@ impl Socket {
     }
 
     /// A read that leaves room has emptied the socket. Telling tokio so saves a call that finds nothing.
-    /// It keeps the socket readable if more bytes were reported since before the read.
+    /// The read runs inside `try_io`, so tokio keeps the socket readable if bytes are reported meanwhile.
     fn read_and_note_if_drained(
         &self,
         room: usize,

@@ -26,8 +26,11 @@ pub(super) fn current() -> Option<Account> {
         found.as_ref()?
     };
     let text = |field: *const c_char| {
+        if field.is_null() {
+            return None;
+        }
         // SAFETY: a field that is not null points to a text in the buffer, which ends with a zero byte.
-        let field = (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) })?;
+        let field = unsafe { CStr::from_ptr(field) };
         Some(field.to_string_lossy().into_owned())
     };
     Some(Account {

@@ -70,16 +70,19 @@ const JAVA_CLASSES: [(&str, &str); 15] = [
 const ANY: &str = r"\x00-\x{10ffff}";
 const VERTICAL_SPACE: &str = r"\n-\r\x85\u2028\u2029";
 const HORIZONTAL_SPACE: &str = r"\t\p{Zs}\u180e";
-/// The translation of a class calls itself for a class within it.
+/// The translation of a class calls itself for a class within it, so this bounds the stack.
 const CLASS_DEPTH_MAX: usize = 32;
+const OUTERMOST_DEPTH: usize = 0;
 
 const LOOK_AROUND: [&str; 4] = ["?=", "?!", "?<=", "?<!"];
 const BOUNDARY: &str = r"(?-u:\b)";
 const NO_BOUNDARY: &str = r"(?-u:\B)";
-/// Java may count these as parts of a word, but the crate is built without the tables for that.
+/// The characters beyond ASCII that Java's `\b` may count as parts of a word. The crate is built without the
+/// tables for that, so its `\b` does not.
 static WORD_BEYOND_ASCII: LazyLock<Option<Regex>> =
     LazyLock::new(|| build(r"[\p{Alphabetic}\p{M}\p{Nd}\p{Pc}\p{Join_Control}&&[^\x00-\x7f]]"));
 
+// The warnings. Each continues the words "The pattern ...".
 const POSSESSIVE: &str = "has a possessive repetition, which kavka runs as a greedy one, so it may match \
     names that it does not match in Apache Kafka";
 const BRACKETED_NAME: &str = "has [[:name:]], which is a list of letters, as in Java, although older \
@@ -89,24 +92,30 @@ const UNICODE_FLAG: &str = "has the flag U, which selects Unicode's classes, as 
 
 /// Returns an expression that finds the pattern anywhere in a text, or `None` if kavka cannot run it.
 pub(crate) fn compile(pattern: &str) -> Option<Regex> {
-    build(&translate(pattern)?.0)
+    build(&translate(pattern)?.expression)
 }
 
 /// Like [`compile`], for an expression that matches only a whole text.
 pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
-    let (expression, _) = translate(pattern)?;
+    let expression = translate(pattern)?.expression;
     build(&format!(r"\A(?:{expression})\z"))
 }
 
-/// Like [`compile`], but it takes look-around too. The returned `Regex` ignores look-around, so it may match
-/// too much. If the pattern has any, the string is the exact expression, for the crate `fancy-regex`.
+/// Like [`compile`], but the pattern may have look-around, which the crate `regex` cannot run. Returns:
+///
+/// - a `Regex` that ignores the look-around, and so may match too much;
+/// - the exact expression for the crate `fancy-regex`, or `None` if the pattern has no look-around.
 pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<String>)> {
-    let (exact, _) = translate_with(pattern, true)?;
-    // `(?=x)` becomes `(?:|x)`, which may match nothing and keeps the numbers of the groups within it.
-    let make_optional =
-        |expression: String, opening: &&str| expression.replace(&format!("({opening}"), "(?:|");
-    let loose = LOOK_AROUND.iter().fold(exact.clone(), make_optional);
-    Some((build(&loose)?, (loose != exact).then_some(exact)))
+    let allows_look_around = true;
+    let exact = translate_with(pattern, allows_look_around)?.expression;
+    let mut loose = exact.clone();
+    for opening in LOOK_AROUND {
+        // `(?=x)` becomes `(?:|x)`, which can match the empty text and so never fails. The `x` stays, so that
+        // the groups keep their numbers.
+        loose = loose.replace(&format!("({opening}"), "(?:|");
+    }
+    let has_look_around = loose != exact;
+    Some((build(&loose)?, has_look_around.then_some(exact)))
 }
 
 /// True if Java might match this text otherwise than the compiled pattern, whose `\b` and `\B` know only
@@ -114,23 +123,29 @@ pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<S
 /// once the boundaries are ignored: `admin\b.*` on `adminé` is an example.
 pub(crate) fn may_misjudge(regex: &Regex, text: &str) -> bool {
     let expression = regex.as_str();
+    let has_boundary = expression.contains(BOUNDARY) || expression.contains(NO_BOUNDARY);
+    // An expression that could not be built counts as a match, which is the cautious answer.
     let may_match = |regex: Option<&Regex>| regex.is_none_or(|regex| regex.is_match(text.as_bytes()));
-    let without_boundaries = || build(&expression.replace(BOUNDARY, "(?:)").replace(NO_BOUNDARY, "(?:)"));
-    (expression.contains(BOUNDARY) || expression.contains(NO_BOUNDARY))
-        && may_match(WORD_BEYOND_ASCII.as_ref())
-        && may_match(without_boundaries().as_ref())
+    if !has_boundary || !may_match(WORD_BEYOND_ASCII.as_ref()) {
+        return false;
+    }
+    let without_boundaries = build(&expression.replace(BOUNDARY, "(?:)").replace(NO_BOUNDARY, "(?:)"));
+    may_match(without_boundaries.as_ref())
 }
 
 /// Returns a warning for each kind of part that may not mean what the pattern's author meant.
 pub(crate) fn warnings(pattern: &str) -> Vec<String> {
-    let doubts = translate(pattern).into_iter().flat_map(|(_, doubts)| doubts);
-    doubts
-        .map(|doubt| format!("The pattern {pattern} {doubt}."))
+    let Some(translation) = translate(pattern) else {
+        return Vec::new();
+    };
+    let warnings = translation.warnings.iter();
+    warnings
+        .map(|warning| format!("The pattern {pattern} {warning}."))
         .collect()
 }
 
 pub(crate) fn has_possessive_repetition(pattern: &str) -> bool {
-    translate(pattern).is_some_and(|(_, doubts)| doubts.contains(POSSESSIVE))
+    translate(pattern).is_some_and(|translation| translation.warnings.contains(POSSESSIVE))
 }
 
 fn build(expression: &str) -> Option<Regex> {
@@ -140,28 +155,38 @@ fn build(expression: &str) -> Option<Regex> {
         .ok()
 }
 
-/// Returns the expression for the crate, and the warnings about the pattern.
-fn translate(pattern: &str) -> Option<(String, BTreeSet<&'static str>)> {
-    translate_with(pattern, false)
+struct PatternTranslation {
+    /// In the syntax of the crate.
+    expression: String,
+    warnings: BTreeSet<&'static str>,
 }
 
-fn translate_with(pattern: &str, allows_look_around: bool) -> Option<(String, BTreeSet<&'static str>)> {
+fn translate(pattern: &str) -> Option<PatternTranslation> {
+    let allows_look_around = false;
+    translate_with(pattern, allows_look_around)
+}
+
+fn translate_with(pattern: &str, allows_look_around: bool) -> Option<PatternTranslation> {
     let pattern = without_quoting(pattern);
     let mut translator = PatternTranslator {
         rest: &pattern,
         allows_look_around,
         flags: String::new(),
         outer_flags: Vec::new(),
-        doubts: BTreeSet::new(),
+        warnings: BTreeSet::new(),
     };
     let mut expression = String::new();
-    while let Some(letter) = translator.next_letter() {
-        expression += &translator.part(letter)?;
+    while let Some(character) = translator.next_character() {
+        expression += &translator.part(character)?;
     }
-    translator
-        .outer_flags
-        .is_empty()
-        .then_some((expression, translator.doubts))
+    let has_unclosed_group = !translator.outer_flags.is_empty();
+    if has_unclosed_group {
+        return None;
+    }
+    Some(PatternTranslation {
+        expression,
+        warnings: translator.warnings,
+    })
 }
 
 /// Replaces each `\Q...\E` by escapes.
@@ -169,52 +194,55 @@ fn without_quoting(mut pattern: &str) -> String {
     let mut result = String::new();
     while let Some((before, escape)) = pattern.split_once('\\') {
         result += before;
-        let mut letters = escape.chars();
-        match letters.next() {
+        let mut characters = escape.chars();
+        match characters.next() {
             Some('Q') => {
-                let quoted = letters.as_str();
+                let quoted = characters.as_str();
                 let (literal, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
                 result.extend(literal.chars().map(escaped));
                 pattern = rest;
             }
-            letter => {
+            character => {
                 result.push('\\');
-                result.extend(letter);
-                pattern = letters.as_str();
+                result.extend(character);
+                pattern = characters.as_str();
             }
         }
     }
     result + pattern
 }
 
-fn escaped(letter: char) -> String {
-    format!(r"\x{{{:x}}}", u32::from(letter))
+fn escaped(character: char) -> String {
+    format!(r"\x{{{:x}}}", u32::from(character))
 }
 
 enum PatternAtom {
-    Letter(char),
-    /// It is in brackets, and so can stand within another class.
+    Character(char),
+    /// The text has its own brackets, so it can stand alone or within another class.
     Class(String),
 }
 
+/// Its methods consume what they read from `rest`. Those that translate return `None` to refuse the pattern.
 struct PatternTranslator<'a> {
     rest: &'a str,
     allows_look_around: bool,
-    /// The letters of the flags in force.
+    /// The letters of the flags in force: `i` ignores case, `u` does so beyond ASCII too, `U` selects
+    /// Unicode's classes, `m` lets `^` and `$` match at each line, `s` lets `.` match line breaks, `d` knows
+    /// only `\n` as a line break, and `x` allows white space and comments.
     flags: String,
     /// The flags that return at the end of each open group.
     outer_flags: Vec<String>,
     /// The texts of the warnings that the pattern has earned so far.
-    doubts: BTreeSet<&'static str>,
+    warnings: BTreeSet<&'static str>,
 }
 
 impl<'a> PatternTranslator<'a> {
-    fn has(&self, flag: char) -> bool {
+    fn has_flag(&self, flag: char) -> bool {
         self.flags.contains(flag)
     }
 
     fn skip_comments(&mut self) {
-        while self.has('x') {
+        while self.has_flag('x') {
             self.rest = self
                 .rest
                 .trim_start_matches([' ', '\t', '\n', '\u{b}', '\u{c}', '\r']);
@@ -223,111 +251,150 @@ impl<'a> PatternTranslator<'a> {
             }
             self.rest = self
                 .rest
-                .trim_start_matches(|letter: char| !matches!(letter, '\n' | '\r'));
+                .trim_start_matches(|character: char| !matches!(character, '\n' | '\r'));
         }
     }
 
-    fn next_letter(&mut self) -> Option<char> {
+    fn next_character(&mut self) -> Option<char> {
         self.skip_comments();
-        self.raw_letter()
+        self.raw_character()
     }
 
-    fn raw_letter(&mut self) -> Option<char> {
-        let mut letters = self.rest.chars();
-        let letter = letters.next()?;
-        self.rest = letters.as_str();
-        Some(letter)
+    /// Like `next_character`, but it skips no white space or comment.
+    fn raw_character(&mut self) -> Option<char> {
+        let mut characters = self.rest.chars();
+        let character = characters.next()?;
+        self.rest = characters.as_str();
+        Some(character)
     }
 
-    fn eat(&mut self, prefix: &str) -> bool {
+    /// Consumes `prefix` if it comes next, and says whether it did.
+    fn consume(&mut self, prefix: &str) -> bool {
         let rest = self.rest.strip_prefix(prefix);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    fn until(&mut self, end: char) -> Option<&'a str> {
+    /// Consumes the text up to and including `end`, and returns it without `end`.
+    fn consume_until(&mut self, end: char) -> Option<&'a str> {
         let (text, rest) = self.rest.split_once(end)?;
         self.rest = rest;
         Some(text)
     }
 
-    /// Translates the part that begins with `letter`, outside of any class.
-    fn part(&mut self, letter: char) -> Option<String> {
-        let fixed = match letter {
+    /// Translates the part that begins with `character`, outside of any class.
+    fn part(&mut self, character: char) -> Option<String> {
+        let fixed = match character {
             '(' => return self.group(),
             ')' => {
                 self.flags = self.outer_flags.pop()?;
                 ")"
             }
-            '[' => return self.class(0),
-            '*' | '+' | '?' => return Some(self.repetition(letter.to_string())),
+            '[' => return self.class(OUTERMOST_DEPTH),
+            '*' | '+' | '?' => return Some(self.repetition(character.to_string())),
             '{' => {
-                let counts = self.until('}')?;
+                let counts = self.consume_until('}')?;
                 let is_valid = counts.bytes().all(|byte| byte.is_ascii_digit() || byte == b',');
-                return is_valid.then(|| self.repetition(format!("{{{counts}}}")));
+                if !is_valid {
+                    return None;
+                }
+                return Some(self.repetition(format!("{{{counts}}}")));
             }
             '|' => "|",
-            '.' if self.has('s') => "(?s:.)",
-            '.' if self.has('d') => ".",
+            '.' if self.has_flag('s') => "(?s:.)",
+            '.' if self.has_flag('d') => ".",
             '.' => r"[^\n\r\x85\u2028\u2029]",
-            '^' if self.has('m') => "(?mR:^)",
-            '$' if self.has('m') => "(?mR:$)",
+            // The crate's flag `R` makes `\r` end a line too.
+            '^' if self.has_flag('m') => "(?mR:^)",
+            '$' if self.has_flag('m') => "(?mR:$)",
             '^' => r"\A",
             // Java also matches before a line break that ends the text, which would need a look-ahead.
             '$' => r"\z",
-            '\\' if self.eat("z") || self.eat("Z") => r"\z",
-            '\\' if self.eat("A") => r"\A",
-            '\\' if self.eat("R") => r"(?:\r\n|[\n-\r\x85\u2028\u2029])",
-            '\\' if self.eat("b") => BOUNDARY,
-            '\\' if self.eat("B") => NO_BOUNDARY,
-            _ => {
-                return Some(match self.atom(letter)? {
-                    PatternAtom::Letter(letter) => format!("[{}]", self.range(letter, letter)?),
-                    PatternAtom::Class(class) => class,
-                });
-            }
+            '\\' => match self.escape_outside_class() {
+                Some(fixed) => fixed,
+                None => return self.atom_as_class(character),
+            },
+            _ => return self.atom_as_class(character),
         };
         Some(fixed.to_owned())
+    }
+
+    /// After a backslash, translates an escape that cannot stand in a class. Any other is left in `rest`.
+    fn escape_outside_class(&mut self) -> Option<&'static str> {
+        let fixed = match self.rest.chars().next()? {
+            'z' | 'Z' => r"\z",
+            'A' => r"\A",
+            'R' => r"(?:\r\n|[\n-\r\x85\u2028\u2029])",
+            'b' => BOUNDARY,
+            'B' => NO_BOUNDARY,
+            _ => return None,
+        };
+        self.raw_character();
+        Some(fixed)
+    }
+
+    /// Even a single character becomes a class, so that it can hold both cases under the flag `i`.
+    fn atom_as_class(&mut self, character: char) -> Option<String> {
+        Some(match self.atom(character)? {
+            PatternAtom::Character(character) => format!("[{}]", self.range(character, character)?),
+            PatternAtom::Class(class) => class,
+        })
     }
 
     /// The crate has no possessive repetition, so that becomes a greedy one.
     fn repetition(&mut self, mut text: String) -> String {
         self.skip_comments();
-        if self.eat("+") {
-            self.doubts.insert(POSSESSIVE);
-        } else if self.eat("?") {
+        if self.consume("+") {
+            self.warnings.insert(POSSESSIVE);
+        } else if self.consume("?") {
             text.push('?');
         }
         text
     }
 
+    /// Translates the opening of a group, whose `(` has been read.
     fn group(&mut self) -> Option<String> {
         self.outer_flags.push(self.flags.clone());
         if self.allows_look_around
-            && let Some(opening) = LOOK_AROUND.into_iter().find(|opening| self.eat(opening))
+            && let Some(opening) = LOOK_AROUND
+                .into_iter()
+                .find(|opening| self.rest.starts_with(*opening))
         {
+            self.consume(opening);
             return Some(format!("({opening}"));
         }
-        if self.eat("?<") || self.eat("?P<") {
-            let name = self.until('>')?;
+        if self.consume("?<") || self.consume("?P<") {
+            let name = self.consume_until('>')?;
             let is_name = name
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
             return is_name.then(|| format!("(?<{name}>"));
         }
-        if !self.eat("?") {
+        if !self.consume("?") {
             return Some("(".to_owned());
         }
-        // What remains are flags: `(?i-s:` sets them for a new group, and `(?i-s)` for the rest of this one.
+        self.inline_flags()
+    }
+
+    /// Reads the flags after `(?`. `(?i-s:` sets them for a new group, and `(?i-s)` for the rest of the
+    /// present one. They are not passed on to the crate, because each later part is translated according to
+    /// them.
+    fn inline_flags(&mut self) -> Option<String> {
         let mut is_on = true;
         loop {
-            match self.next_letter()? {
+            match self.next_character()? {
                 ':' => return Some("(?:".to_owned()),
-                ')' => return self.outer_flags.pop().map(|_| String::new()),
+                ')' => {
+                    // No group was opened after all, so the flags that `group` has saved do not return.
+                    self.outer_flags.pop()?;
+                    return Some(String::new());
+                }
                 '-' => is_on = false,
                 flag if !"idmsuxU".contains(flag) => return None,
                 flag if is_on => {
-                    self.doubts.extend((flag == 'U').then_some(UNICODE_FLAG));
+                    if flag == 'U' {
+                        self.warnings.insert(UNICODE_FLAG);
+                    }
                     self.flags.push(flag);
                 }
                 flag => self.flags.retain(|other| other != flag),
@@ -337,22 +404,19 @@ impl<'a> PatternTranslator<'a> {
 
     /// Translates a class whose opening bracket has been read.
     fn class(&mut self, depth: usize) -> Option<String> {
-        let name = self.rest.strip_prefix(':').and_then(|rest| rest.split_once(":]"));
-        if depth > 0
-            && name.is_some_and(|(name, _)| posix_class(name.trim_start_matches('^'), false).is_some())
-        {
-            self.doubts.insert(BRACKETED_NAME);
+        if depth > OUTERMOST_DEPTH && begins_with_posix_name(self.rest) {
+            self.warnings.insert(BRACKETED_NAME);
         }
-        let negation = if self.eat("^") { "^" } else { "" };
+        let negation = if self.consume("^") { "^" } else { "" };
         // `&&` intersects operands, as in `[a-z&&[^m]]`. A `]` before any member is itself a member.
         let (mut operands, mut members) = (Vec::new(), String::new());
         loop {
-            match self.next_letter()? {
+            match self.next_character()? {
                 ']' if !operands.is_empty() || !members.is_empty() => break,
                 '[' if depth == CLASS_DEPTH_MAX => return None,
                 '[' => members += &self.class(depth + 1)?,
-                '&' if self.eat("&") => operands.push(std::mem::take(&mut members)),
-                letter => members += &self.member(letter)?,
+                '&' if self.consume("&") => operands.push(std::mem::take(&mut members)),
+                character => members += &self.member(character)?,
             }
         }
         operands.push(members);
@@ -360,19 +424,22 @@ impl<'a> PatternTranslator<'a> {
         (!operands.is_empty()).then(|| format!("[{negation}{}]", operands.join("&&")))
     }
 
-    /// Translates one member of a class: a letter, a range such as `a-z`, or a class such as `\d`.
-    fn member(&mut self, letter: char) -> Option<String> {
-        let first = match self.atom(letter)? {
-            PatternAtom::Letter(first) => first,
+    /// Translates one member of a class: a character, a range such as `a-z`, or a class such as `\d`.
+    fn member(&mut self, character: char) -> Option<String> {
+        let first = match self.atom(character)? {
+            PatternAtom::Character(first) => first,
             PatternAtom::Class(class) => return Some(class),
         };
         self.skip_comments();
-        if self.rest.starts_with("-]") || self.rest.starts_with("-[") || !self.eat("-") {
+        // A `-` before a bracket is a member itself.
+        let is_dash_literal = self.rest.starts_with("-]") || self.rest.starts_with("-[");
+        if is_dash_literal || !self.rest.starts_with('-') {
             return self.range(first, first);
         }
-        let letter = self.next_letter()?;
-        match self.atom(letter)? {
-            PatternAtom::Letter(last) => self.range(first, last),
+        self.consume("-");
+        let character = self.next_character()?;
+        match self.atom(character)? {
+            PatternAtom::Character(last) => self.range(first, last),
             PatternAtom::Class(_) => None,
         }
     }
@@ -382,37 +449,40 @@ impl<'a> PatternTranslator<'a> {
     /// then refused.
     fn range(&self, first: char, last: char) -> Option<String> {
         let mut members = format!("{}-{}", escaped(first), escaped(last));
-        if self.has('i') {
-            if !last.is_ascii() && (self.has('u') || self.has('U')) {
+        if self.has_flag('i') {
+            if !last.is_ascii() && (self.has_flag('u') || self.has_flag('U')) {
                 return None;
             }
-            for letter in (first..=last.min('z')).filter(char::is_ascii_alphabetic) {
-                members.extend([letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]);
+            // No ASCII letter comes after `z`, so a long range is not walked to its end.
+            for character in (first..=last.min('z')).filter(char::is_ascii_alphabetic) {
+                members.extend([character.to_ascii_lowercase(), character.to_ascii_uppercase()]);
             }
         }
         Some(members)
     }
 
-    fn atom(&mut self, letter: char) -> Option<PatternAtom> {
-        if letter != '\\' {
-            return Some(PatternAtom::Letter(letter));
+    /// Reads the character, escape or class such as `\d` that begins with `character`.
+    fn atom(&mut self, character: char) -> Option<PatternAtom> {
+        if character != '\\' {
+            return Some(PatternAtom::Character(character));
         }
-        let letter = self.raw_letter()?;
-        let members = match letter.to_ascii_lowercase() {
-            'd' => posix_class("Digit", self.has('U'))?.to_owned(),
-            's' => posix_class("Space", self.has('U'))?.to_owned(),
-            'w' => posix_class("Word", self.has('U'))?.to_owned(),
+        let character = self.raw_character()?;
+        let members = match character.to_ascii_lowercase() {
+            'd' => posix_class("Digit", self.has_flag('U'))?.to_owned(),
+            's' => posix_class("Space", self.has_flag('U'))?.to_owned(),
+            'w' => posix_class("Word", self.has_flag('U'))?.to_owned(),
             'h' => HORIZONTAL_SPACE.to_owned(),
             'v' => VERTICAL_SPACE.to_owned(),
             'p' => self.property()?,
-            _ => return self.escaped_letter(letter).map(PatternAtom::Letter),
+            _ => return self.escaped_character(character).map(PatternAtom::Character),
         };
-        let negation = if letter.is_ascii_uppercase() { "^" } else { "" };
+        // `\D` is the opposite of `\d`, and so on.
+        let negation = if character.is_ascii_uppercase() { "^" } else { "" };
         Some(PatternAtom::Class(format!("[{negation}[{members}]]")))
     }
 
-    fn escaped_letter(&mut self, letter: char) -> Option<char> {
-        char::from_u32(match letter {
+    fn escaped_character(&mut self, character: char) -> Option<char> {
+        char::from_u32(match character {
             't' => 0x09,
             'n' => 0x0a,
             'r' => 0x0d,
@@ -420,8 +490,8 @@ impl<'a> PatternTranslator<'a> {
             'a' => 0x07,
             'e' => 0x1b,
             // A control character, such as `\cA` for the code 1.
-            'c' => u32::from(self.raw_letter()?) ^ 0x40,
-            // An octal number of at most 0377.
+            'c' => u32::from(self.raw_character()?) ^ 0x40,
+            // An octal number of at most 0377, so a third digit counts only after a first one up to 3.
             '0' => {
                 let most = if self.rest.starts_with(['0', '1', '2', '3']) {
                     3
@@ -431,18 +501,19 @@ impl<'a> PatternTranslator<'a> {
                 let digits = self.rest.chars().take(most).take_while(|digit| digit.is_digit(8));
                 self.number(digits.count(), 8)?
             }
-            'x' if self.eat("{") => u32::from_str_radix(self.until('}')?, 16).ok()?,
+            'x' if self.consume("{") => u32::from_str_radix(self.consume_until('}')?, 16).ok()?,
             'x' => self.number(2, 16)?,
             'u' => match self.number(4, 16)? {
                 // The first half of a surrogate pair.
-                high @ 0xd800..0xdc00 if self.eat(r"\u") => {
+                high @ 0xd800..0xdc00 if self.consume(r"\u") => {
                     let units = [high as u16, self.number(4, 16)? as u16];
                     return char::decode_utf16(units).next()?.ok();
                 }
                 code => code,
             },
-            _ if letter.is_ascii_alphanumeric() => return None,
-            _ => u32::from(letter),
+            // Any other escape of a letter or digit, such as a back reference, is unknown here.
+            other if other.is_ascii_alphanumeric() => return None,
+            other => u32::from(other),
         })
     }
 
@@ -454,21 +525,14 @@ impl<'a> PatternTranslator<'a> {
 
     /// Returns the members of the class that follows `\p`.
     fn property(&mut self) -> Option<String> {
-        let name = match self.raw_letter()? {
-            '{' => self.until('}')?.to_owned(),
-            letter => letter.to_string(),
+        let name = match self.raw_character()? {
+            '{' => self.consume_until('}')?.to_owned(),
+            character => character.to_string(),
         };
-        let members = match (name.split_once('='), name.strip_prefix("Is")) {
-            (Some((kind, value)), _) => match kind.to_ascii_lowercase().as_str() {
-                "sc" | "script" => script(value),
-                "gc" | "general_category" => named_class(value, false),
-                _ => None,
-            },
-            (None, Some(name)) => binary_property(name)
-                .or_else(|| named_class(name, true))
-                .or_else(|| script(name)),
-            (None, None) => named_class(&name, self.has('U')),
-        }?;
+        let members = property_members(&name, self.has_flag('U'))?;
+        if !self.has_flag('i') {
+            return Some(members);
+        }
         // With the flag `i`, a class of one case holds all cases.
         let of_all_cases = match members.as_str() {
             "a-z" | "A-Z" => "a-zA-Z",
@@ -476,12 +540,39 @@ impl<'a> PatternTranslator<'a> {
             r"\p{Lowercase}" | r"\p{Uppercase}" => r"\p{Cased}",
             other => other,
         };
-        Some(if self.has('i') {
-            of_all_cases.to_owned()
-        } else {
-            members
-        })
+        Some(of_all_cases.to_owned())
     }
+}
+
+/// The members of `\p{name}`, where the name is like `sc=Greek`, `IsGreek` or `Lu`. `has_unicode_flag` is
+/// `U`.
+fn property_members(name: &str, has_unicode_flag: bool) -> Option<String> {
+    if let Some((kind, value)) = name.split_once('=') {
+        let is_unicode = false;
+        return match kind.to_ascii_lowercase().as_str() {
+            "sc" | "script" => script(value),
+            "gc" | "general_category" => named_class(value, is_unicode),
+            _ => None,
+        };
+    }
+    if let Some(name) = name.strip_prefix("Is") {
+        let is_unicode = true;
+        return binary_property(name)
+            .or_else(|| named_class(name, is_unicode))
+            .or_else(|| script(name));
+    }
+    named_class(name, has_unicode_flag)
+}
+
+/// True for a text such as `:alpha:]` or `:^alpha:]`.
+fn begins_with_posix_name(text: &str) -> bool {
+    let Some((name, _)) = text.strip_prefix(':').and_then(|rest| rest.split_once(":]")) else {
+        return false;
+    };
+    let name = name.trim_start_matches('^');
+    POSIX_CLASSES
+        .iter()
+        .any(|(known, ..)| known.eq_ignore_ascii_case(name))
 }
 
 fn posix_class(name: &str, is_unicode: bool) -> Option<&'static str> {
@@ -498,13 +589,17 @@ fn binary_property(name: &str) -> Option<String> {
 }
 
 fn named_class(name: &str, is_unicode: bool) -> Option<String> {
-    let of_java = JAVA_CLASSES.into_iter().find(|(known, _)| *known == name);
-    if let Some(members) = posix_class(name, is_unicode).or(of_java.map(|(_, members)| members)) {
+    if let Some(members) = posix_class(name, is_unicode) {
         return Some(members.to_owned());
     }
+    if let Some((_, members)) = JAVA_CLASSES.into_iter().find(|(known, _)| *known == name) {
+        return Some(members.to_owned());
+    }
+    // What remains is a general category of Unicode, such as `L` or `Lu`.
     let is_category = match name.as_bytes() {
+        b"LC" => true,
         [major] => b"CLMNPSZ".contains(major),
-        [major, minor] => b"CLMNPSZ".contains(major) && minor.is_ascii_lowercase() || name == "LC",
+        [major, minor] => b"CLMNPSZ".contains(major) && minor.is_ascii_lowercase(),
         _ => false,
     };
     // Without `gc=`, the crate would take a name such as `Ci` for another property.

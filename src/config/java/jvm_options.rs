@@ -41,7 +41,7 @@ const VARIABLES: [(&str, OptionReader); 11] = [
 const DEBUG_OPTIONS: &str = "JAVA_DEBUG_OPTS";
 const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";
 /// The beginnings of the names of the properties that kavka acts on.
-const PROPERTIES_READ: [&str; 9] = [
+const USED_PROPERTIES: [&str; 9] = [
     "com.sun.net.ssl.",
     "http.nonProxyHosts",
     "https.",
@@ -71,7 +71,7 @@ pub(crate) fn variable_of(name: &str) -> Option<&'static str> {
     OPTIONS.properties.get(name).map(|property| property.variable)
 }
 
-/// Returns what follows each `-javaagent:`, after the name of its variable.
+/// Returns a pair for each `-javaagent:` option: the name of its variable, and the text after the colon.
 pub(crate) fn java_agents() -> impl Iterator<Item = (&'static str, &'static str)> {
     OPTIONS
         .agents
@@ -126,13 +126,7 @@ fn path_of_location(
     // those, so the second equals sign is dropped.
     let location = expand_properties(location.strip_prefix('=').unwrap_or(location), properties)
         .ok_or("refers to a system property that is not set")?;
-    let is_url = |(scheme, rest): &(&str, &str)| {
-        let is_known = ["file", "jar"]
-            .iter()
-            .any(|known| scheme.eq_ignore_ascii_case(known));
-        is_known || (rest.starts_with("//") && !scheme.contains('/'))
-    };
-    let Some((scheme, rest)) = location.split_once(':').filter(is_url) else {
+    let Some((scheme, rest)) = split_url(&location) else {
         return Ok(PathBuf::from(&location));
     };
     let (host, path) = match rest.strip_prefix("//") {
@@ -146,16 +140,30 @@ fn path_of_location(
     }
 }
 
+/// Returns the scheme and what follows its colon, or `None` for a path, which may have a colon too.
+fn split_url(location: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = location.split_once(':')?;
+    let is_known = ["file", "jar"]
+        .iter()
+        .any(|known| scheme.eq_ignore_ascii_case(known));
+    let has_host = rest.starts_with("//") && !scheme.contains('/');
+    (is_known || has_host).then_some((scheme, rest))
+}
+
+/// A `%` without two hexadecimal digits stays as it is.
 fn decode_percent_signs(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        match part
+        let encoded = part
             .get(..2)
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-        {
-            Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
-            None => bytes.extend("%".bytes().chain(part.bytes())),
+            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        if let Some(byte) = encoded {
+            bytes.push(byte);
+            bytes.extend(part.bytes().skip(2));
+        } else {
+            bytes.push(b'%');
+            bytes.extend(part.bytes());
         }
     }
     String::from_utf8_lossy(&bytes).into_owned()
@@ -204,8 +212,10 @@ impl JvmOptions {
     fn read(environment: &dyn Fn(&str) -> Option<String>) -> Self {
         let mut options = Self::default();
         for (variable, reader) in VARIABLES {
-            let is_passed = variable != DEBUG_OPTIONS || environment("KAFKA_DEBUG").is_some();
-            let text = environment(variable).filter(|_| is_passed).unwrap_or_default();
+            if variable == DEBUG_OPTIONS && environment("KAFKA_DEBUG").is_none() {
+                continue;
+            }
+            let text = environment(variable).unwrap_or_default();
             match words_of(&text, reader) {
                 Ok(words) => words.iter().for_each(|word| options.define(word, variable)),
                 Err(reason) => {
@@ -231,51 +241,67 @@ impl JvmOptions {
     }
 }
 
-/// Returns the options of a variable, with the content of each file in the place of its name. Java would not
-/// start with a misplaced quote. kavka does, unless that may cost a property that it acts on.
+/// Returns the options of a variable, with the content of each file in the place of its name. A misplaced
+/// quote keeps Java from starting. Here it is an error only if it may hide a property that kavka acts on.
 fn words_of(text: &str, reader: OptionReader) -> Result<Vec<String>, String> {
-    let names_property_read = |text: &str| PROPERTIES_READ.iter().any(|name| text.contains(name));
     let words = match reader {
         OptionReader::Shell => Some(jvm_words::split_as_shell(without_outer_quotes(text))),
         _ => jvm_words::split_with_quotes(text),
     };
     // With a quote that is not closed, all options are lost. That is an error only if they may matter.
     let Some(words) = words else {
-        return match names_property_read(text) || text.split_ascii_whitespace().any(names_file) {
+        return match mentions_used_property(text) || text.split_ascii_whitespace().any(names_file) {
             true => Err("a quote is not closed".to_owned()),
             false => Ok(Vec::new()),
         };
     };
-    // A quote that reaches the JVM, as in `KAFKA_OPTS=-Da=1 "-Db=2"`, costs the option behind it. The first
-    // such fault is noted, and is an error only if some option names a property that kavka acts on.
-    let (mut options, mut quote_fault, mut is_in_quotes) = (Vec::new(), None, false);
-    for (position, word) in (1_usize..).zip(&words) {
-        match with_files(word, reader) {
-            Ok(inserted) => {
-                for option in inserted {
-                    if option.starts_with(['"', '\'']) && names_file(&option[1..]) {
-                        return Err(format!("word {position} names a file, but begins with a quote"));
-                    }
-                    if option.starts_with("\"-D") || option.starts_with("'-D") {
-                        quote_fault
-                            .get_or_insert(format!("an option in word {position} begins with a quote"));
-                    }
-                    options.push(option);
-                }
-            }
+    expand_words(&words, reader)
+}
+
+fn mentions_used_property(text: &str) -> bool {
+    USED_PROPERTIES.iter().any(|name| text.contains(name))
+}
+
+/// Replaces each word that names a file by the options in that file.
+///
+/// A shell does not remove the quotes within a variable. So in `KAFKA_OPTS=-Da=1 "-Db=2"` the second word
+/// begins with a quote, and defines no property. This is a *quote fault*. The first one is noted, and is an
+/// error only if some option names a property that kavka acts on.
+fn expand_words(words: &[String], reader: OptionReader) -> Result<Vec<String>, String> {
+    let (mut options, mut quote_fault) = (Vec::new(), None);
+    let mut is_in_quotes = false;
+    for (position, word) in (1_usize..).zip(words) {
+        let inserted = match with_files(word, reader) {
+            Ok(inserted) => inserted,
             // A word such as `@b"` in `-Da="x @b"` was meant as part of a value, not as a file.
             Err(_) if is_in_quotes => {
                 quote_fault.get_or_insert(format!(
                     "word {position} is no option; quotes do not group words here"
                 ));
+                Vec::new()
             }
             Err(reason) => return Err(format!("word {position} {reason}")),
+        };
+        for option in inserted {
+            if let Some(after_quote) = option.strip_prefix(['"', '\'']) {
+                // This file stays unread, so nobody can tell whether its options matter.
+                if names_file(after_quote) {
+                    return Err(format!("word {position} names a file, but begins with a quote"));
+                }
+                if after_quote.starts_with("-D") {
+                    quote_fault.get_or_insert(format!("an option in word {position} begins with a quote"));
+                }
+            }
+            options.push(option);
         }
         // A shell leaves quotes in the words, so a word with an odd number of them opens or closes a pair.
-        is_in_quotes ^= reader == OptionReader::Shell && word.matches(['"', '\'']).count() % 2 == 1;
+        let has_unpaired_quote = word.matches(['"', '\'']).count() % 2 == 1;
+        if reader == OptionReader::Shell && has_unpaired_quote {
+            is_in_quotes = !is_in_quotes;
+        }
     }
     match quote_fault {
-        Some(reason) if options.iter().any(|option| names_property_read(option)) => Err(reason),
+        Some(reason) if options.iter().any(|option| mentions_used_property(option)) => Err(reason),
         _ => Ok(options),
     }
 }
@@ -293,7 +319,8 @@ fn names_file(word: &str) -> bool {
     word.starts_with('@') || word.starts_with(OPTIONS_FILE)
 }
 
-/// Returns the word itself, or the options in the file that it names.
+/// Returns the word itself, or the options in the file that it names. An `@file` may name a
+/// `-XX:VMOptionsFile`, but files do not nest in any other way.
 fn with_files(word: &str, reader: OptionReader) -> Result<Vec<String>, String> {
     let mut words = vec![word.to_owned()];
     if reader != OptionReader::Machine {
@@ -326,7 +353,8 @@ fn insert_files(
 }
 
 pub(crate) fn read_file(path: &Path) -> std::io::Result<String> {
-    // A pipe would be empty for a process that has restarted itself, as it does for Kerberos.
+    // Only a regular file is taken. kavka restarts itself for Kerberos, and a pipe would be empty the second
+    // time.
     let metadata = std::fs::metadata(path)?;
     if metadata.is_dir() {
         return Err(std::io::Error::other(

@@ -20,10 +20,12 @@ pub(super) fn split_with_quotes(text: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(words)
 }
 
-/// Splits the content of an `@file`. It has comments, and escapes within quotes, which end with their line.
+/// Splits the content of an `@file`. A `#` begins a comment. Within quotes a backslash escapes, and the end
+/// of the line closes an open quote.
 pub(super) fn split_argument_file(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
-    // A comment that begins within a word discards what follows the word's last quote.
+    // The length of `word` at its last closing quote. A comment that begins within a word cuts the word back
+    // to that: of `"a"b#c`, only `a` is left.
     let mut quoted_length = 0;
     let is_line_end = |letter: &char| matches!(letter, '\n' | '\r');
     let mut letters = text.chars().peekable();
@@ -35,6 +37,7 @@ pub(super) fn split_argument_file(text: &str) -> Vec<String> {
             }
             (None, '#') => {
                 word.truncate(quoted_length);
+                // The line break and the white space behind the comment are skipped, so the word goes on.
                 while letters.next_if(|letter| !is_line_end(letter)).is_some() {}
                 while letters.next_if(char::is_ascii_whitespace).is_some() {}
             }

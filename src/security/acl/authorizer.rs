@@ -17,7 +17,8 @@ use super::index::{AclIndex, ClientIdentity};
 use crate::config::{KafkaConfig, authorizer_config};
 use crate::security::Principal;
 
-/// Kafka tries this name to learn whether resources without ACLs are open to a client.
+/// Stands for a resource that no ACL names. Like Kafka, `authorize_by_resource_type` tries this name to
+/// learn whether the client may use resources that have no ACLs of their own.
 const ARBITRARY_NAME: &str = "hardcode";
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -86,7 +87,8 @@ impl Authorizer {
             }
             is_allowed = true;
         }
-        match is_allowed || self.allow_everyone_if_no_acl_found && !acls.has_acls(resource_type, name) {
+        let is_open_to_all = || self.allow_everyone_if_no_acl_found && !acls.has_acls(resource_type, name);
+        match is_allowed || is_open_to_all() {
             true => Ok(()),
             false => Err(Denial::ByDefault),
         }
@@ -118,7 +120,7 @@ impl Authorizer {
     ) -> bool {
         self.is_super_user(client.principal)
             || acls.allows_on_every_resource(client, operation, resource_type)
-            || self.allow_everyone_if_no_acl_found && !acls.has_acls_of_type(resource_type)
+            || (self.allow_everyone_if_no_acl_found && !acls.has_acls_of_type(resource_type))
     }
 
     /// True if the client may perform the operation on at least one resource of the type.

@@ -2,6 +2,8 @@
 //!
 //! No index of ACLs can serve every filter, because a filter may leave out any of its fields. So the filters
 //! are indexed instead, and each ACL is looked up once for each way in which the request leaves fields out.
+//! For example, if some filters name only a principal and the others only a host, each ACL is looked up
+//! twice: by its principal, and by its host.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -20,13 +22,19 @@ struct ExactFields<'a> {
 /// Says which of the [`ExactFields`] a filter has.
 type FilterShape = ([bool; 3], [bool; 2]);
 
-/// A pattern type, a resource name, and the position of the filter that has them.
-type Pattern<'a> = (i8, Option<&'a str>, usize);
+/// The resources that one filter selects. The order of the fields is the order of sorting.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FilterPattern<'a> {
+    pattern_type: i8,
+    name: Option<&'a str>,
+    /// The position of the filter in the request.
+    position: usize,
+}
 
 pub(super) struct FilterSet<'a> {
     shapes: BTreeSet<FilterShape>,
     /// Each list is sorted.
-    patterns: HashMap<ExactFields<'a>, Vec<Pattern<'a>>>,
+    patterns: HashMap<ExactFields<'a>, Vec<FilterPattern<'a>>>,
 }
 
 impl<'a> FilterSet<'a> {
@@ -47,7 +55,11 @@ impl<'a> FilterSet<'a> {
                 (MATCH, None) => ANY,
                 (pattern_type, _) => pattern_type,
             };
-            let pattern = (pattern_type, filter.resource_name, position);
+            let pattern = FilterPattern {
+                pattern_type,
+                name: filter.resource_name,
+                position,
+            };
             patterns.entry(fields).or_default().push(pattern);
         }
         patterns
@@ -74,23 +86,28 @@ impl<'a> FilterSet<'a> {
 
 /// Adds the filters whose pattern type and resource name select the ACL. `patterns` is sorted, so each kind
 /// of match is one run of neighbours.
-fn find_patterns(patterns: &[Pattern<'_>], entry: &AccessControlEntry, found: &mut Vec<usize>) {
+fn find_patterns(patterns: &[FilterPattern<'_>], entry: &AccessControlEntry, found: &mut Vec<usize>) {
+    // Adds the filters of `pattern_type` from the name `first` on, as long as `is_wanted` takes their names.
     let mut add_run = |pattern_type: i8, first: Option<&str>, is_wanted: &dyn Fn(Option<&str>) -> bool| {
-        let start = patterns.partition_point(|(kind, name, _)| (*kind, *name) < (pattern_type, first));
+        let start = patterns.partition_point(|each| (each.pattern_type, each.name) < (pattern_type, first));
         let run = patterns[start..].iter();
-        let run = run.take_while(|(kind, name, _)| *kind == pattern_type && is_wanted(*name));
-        found.extend(run.map(|(_, _, position)| *position));
+        let run = run.take_while(|each| each.pattern_type == pattern_type && is_wanted(each.name));
+        found.extend(run.map(|each| each.position));
     };
     let name = Some(&*entry.resource_name);
-    // These filters have the ACL's own pattern type or ANY, and no name or exactly the ACL's.
-    let own_type = Some(entry.pattern_type).filter(|code| ![ANY, MATCH].contains(code));
-    for pattern_type in own_type.into_iter().chain([ANY]) {
+    // Adds the filters of `pattern_type` that have no name, or exactly the ACL's name.
+    let mut add_exact = |pattern_type: i8| {
         add_run(pattern_type, None, &|wanted| wanted.is_none());
         add_run(pattern_type, name, &|wanted| wanted == name);
+    };
+    // The filters of the types ANY and MATCH are added below, and must not be added twice.
+    if !matches!(entry.pattern_type, ANY | MATCH) {
+        add_exact(entry.pattern_type);
     }
+    add_exact(ANY);
     // A MATCH filter names a resource that the ACL covers. Those names follow each other from the ACL's own
     // name on, or from the start for a wildcard.
-    let first = name.filter(|_| !entry.is_wildcard());
+    let first = if entry.is_wildcard() { None } else { name };
     add_run(MATCH, first, &|wanted| {
         wanted.is_some_and(|wanted| entry.covers_name(wanted))
     });

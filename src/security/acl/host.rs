@@ -23,6 +23,8 @@ impl HostPattern {
         }
         let host = without_zone(host);
         match host.parse() {
+            // Kafka compares the host as text with the client's address, so a short form such as `::1`
+            // matches nobody.
             Ok(IpAddr::V6(address)) if as_java_prints(address) != host => Self::Nobody,
             Ok(address) => Self::Address(address),
             Err(_) => Self::Nobody,
@@ -41,7 +43,7 @@ impl HostPattern {
     }
 }
 
-/// Kafka compares text, and Java prints all eight groups of an IPv6 address, so `::1` matches nobody.
+/// Java prints all eight groups of an IPv6 address.
 pub(super) fn as_java_prints(address: Ipv6Addr) -> String {
     address.segments().map(|group| format!("{group:x}")).join(":")
 }
@@ -67,21 +69,29 @@ impl AddressRange {
         if text.contains(':') {
             return Self::ipv6(text, address, length);
         }
+        Self::ipv4(text, address, length)
+    }
+
+    fn ipv4(text: &str, address: &str, length: &str) -> Result<Self, String> {
         let number = |digits: &str, digits_max: usize| {
             let is_number = digits.len() <= digits_max && digits.bytes().all(|byte| byte.is_ascii_digit());
-            digits.parse::<u32>().ok().filter(|_| is_number)
+            if is_number {
+                digits.parse::<u32>().ok()
+            } else {
+                None
+            }
         };
         let octets: Option<Vec<u32>> = address.split('.').map(|octet| number(octet, 3)).collect();
-        let (octets, length) = octets
-            .filter(|octets| octets.len() == 4)
-            .zip(number(length, 2))
-            .ok_or_else(|| format!("Could not parse [{text}]"))?;
+        let (Some(&[first, second, third, fourth]), Some(length)) = (octets.as_deref(), number(length, 2))
+        else {
+            return Err(format!("Could not parse [{text}]"));
+        };
         let at_most = |value: u32, max: u32| match value <= max {
             true => Ok(value),
             false => Err(format!("Value [{value}] not in range [0,{max}]")),
         };
         let mut bits = 0;
-        for octet in octets {
+        for octet in [first, second, third, fourth] {
             bits = (bits << 8) | at_most(octet, 255)?;
         }
         Ok(Self {

@@ -1,7 +1,7 @@
 //! Finds the ACLs that apply to a client and a resource. Pure.
 //!
-//! A decision takes time by the lengths of the principal and the name, however many ACLs concern other
-//! principals or other names. It does not allocate.
+//! The time of a decision grows with the lengths of the principal and the name, but not with the number of
+//! ACLs for other principals or other names. A decision does not allocate.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -68,6 +68,21 @@ fn position_of(acls: &[Arc<IndexedAcl>], id: Uuid, entry: &AccessControlEntry) -
 
 fn resource_key(resource_type: i8, name: &str) -> impl Iterator<Item = u8> {
     iter::once(resource_type as u8).chain(name.bytes())
+}
+
+/// The ACLs of one principal that apply to a resource: any ACL on the whole name, a PREFIXED one on a shorter
+/// prefix, and a LITERAL `*`.
+fn acls_on_resource<'a>(
+    acls: &'a AclsByResource,
+    resource_type: ResourceType,
+    name: &str,
+) -> impl Iterator<Item = &'a Arc<IndexedAcl>> {
+    let named = acls
+        .prefixes(resource_key(resource_type as i8, name))
+        .flat_map(|(acls, is_whole)| acls.iter().filter(move |acl| is_whole || !acl.entry.is_literal()));
+    let on_star = acls.get(resource_key(resource_type as i8, WILDCARD));
+    let wildcards = on_star.into_iter().flatten().filter(|acl| acl.entry.is_literal());
+    named.chain(wildcards)
 }
 
 /// Clones are cheap, and a change of one does not show in the other.
@@ -150,8 +165,8 @@ impl AclIndex {
             None => self.by_principal.values().collect(),
         };
         let filter_set = FilterSet::new(filters);
-        let (mut matches, mut positions, mut room) =
-            (vec![Vec::new(); filters.len()], Vec::new(), matches_max);
+        let mut matches = vec![Vec::new(); filters.len()];
+        let (mut positions, mut room) = (Vec::new(), matches_max);
         for acl in principals.into_iter().flat_map(|acls| acls.values()).flatten() {
             filter_set.find(&acl.entry, &mut positions);
             room = room.checked_sub(positions.len())?;
@@ -191,7 +206,7 @@ impl AclIndex {
             .chain(self.by_principal.get(WILDCARD_PRINCIPAL.bytes()))
     }
 
-    /// Returns the ACLs that allow or deny this.
+    /// Returns the ACLs that allow or deny the client this operation on this resource.
     pub(super) fn applicable(
         &self,
         client: ClientIdentity<'_>,
@@ -199,23 +214,8 @@ impl AclIndex {
         resource_type: ResourceType,
         name: &str,
     ) -> impl Iterator<Item = &AccessControlEntry> {
-        // Three kinds apply: any ACL on the whole name, a PREFIXED one on a shorter prefix, and a LITERAL
-        // `*`.
-        let of_resource = self.acls_of(client.principal).flat_map(move |acls| {
-            let named =
-                acls.prefixes(resource_key(resource_type as i8, name))
-                    .flat_map(|(acls, is_whole)| {
-                        acls.iter().filter(move |acl| is_whole || !acl.entry.is_literal())
-                    });
-            let wildcards = acls.get(resource_key(resource_type as i8, WILDCARD));
-            named.chain(
-                wildcards
-                    .into_iter()
-                    .flatten()
-                    .filter(|acl| acl.entry.is_literal()),
-            )
-        });
-        of_resource
+        self.acls_of(client.principal)
+            .flat_map(move |acls| acls_on_resource(acls, resource_type, name))
             .filter(move |acl| acl.covers(client, operation))
             .map(|acl| &*acl.entry)
     }
@@ -230,6 +230,22 @@ impl AclIndex {
         acls.any(|acl| acl.entry.resource_type == resource_type as i8)
     }
 
+    /// Returns the ACLs that allow or deny the client this operation on any resource of the type.
+    fn applicable_to_type(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> impl Iterator<Item = &AccessControlEntry> {
+        self.acls_of(client.principal)
+            .flat_map(|acls| acls.values())
+            .flatten()
+            .filter(move |acl| {
+                acl.entry.resource_type == resource_type as i8 && acl.covers(client, operation)
+            })
+            .map(|acl| &*acl.entry)
+    }
+
     /// True if a wildcard allows the operation, and no ACL denies it on any resource of the type.
     pub(super) fn allows_on_every_resource(
         &self,
@@ -237,18 +253,12 @@ impl AclIndex {
         operation: AclOperation,
         resource_type: ResourceType,
     ) -> bool {
-        let acls = self
-            .acls_of(client.principal)
-            .flat_map(|acls| acls.values())
-            .flatten();
         let mut has_wildcard = false;
-        for acl in
-            acls.filter(|acl| acl.entry.resource_type == resource_type as i8 && acl.covers(client, operation))
-        {
-            if !acl.entry.allows() {
+        for entry in self.applicable_to_type(client, operation, resource_type) {
+            if !entry.allows() {
                 return false;
             }
-            has_wildcard |= acl.entry.is_wildcard();
+            has_wildcard |= entry.is_wildcard();
         }
         has_wildcard
     }
@@ -271,12 +281,8 @@ impl AclIndex {
                     denied.is_wildcard() || (!allowed.is_wildcard() && covers_pattern)
                 })
         };
-        let acls = self
-            .acls_of(client.principal)
-            .flat_map(|acls| acls.values())
-            .flatten();
-        acls.filter(|acl| acl.entry.resource_type == resource_type as i8 && acl.covers(client, operation))
-            .any(|acl| acl.entry.allows() && !is_overruled(&acl.entry))
+        self.applicable_to_type(client, operation, resource_type)
+            .any(|entry| entry.allows() && !is_overruled(entry))
     }
 }
 

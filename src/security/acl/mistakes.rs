@@ -1,4 +1,6 @@
-//! Finds the parts of an ACL that cannot match what their author meant. Kafka stores them all. Pure.
+//! Finds the parts of an ACL that cannot match what their author meant. Pure.
+//!
+//! Kafka stores an ACL even if it has these mistakes.
 
 use core::net::IpAddr;
 
@@ -6,7 +8,7 @@ use super::entry::{AccessControlEntry, ResourceType, WILDCARD};
 use super::host::{HostPattern, as_java_prints};
 
 impl AccessControlEntry {
-    /// Returns a sentence or two for each such part.
+    /// Returns a sentence or two for each of the name, the principal and the host that has a mistake.
     pub(crate) fn mistakes(&self) -> impl Iterator<Item = String> {
         let mistakes = [
             self.mistake_in_name(),
@@ -17,21 +19,20 @@ impl AccessControlEntry {
     }
 
     fn mistake_in_name(&self) -> Option<String> {
-        let (name, is_topic) = (
-            &*self.resource_name,
-            self.resource_type == ResourceType::Topic as i8,
-        );
+        if self.is_wildcard() {
+            return None;
+        }
+        let name = &*self.resource_name;
+        let is_topic = self.resource_type == ResourceType::Topic as i8;
         let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        let advice = match name.find(WILDCARD) {
-            _ if self.is_wildcard() => return None,
-            Some(0) => "Only the literal name * stands for all.".to_owned(),
-            Some(star) => format!("Use the pattern type prefixed with the name {:?}.", &name[..star]),
-            None if is_topic && !name.chars().all(is_legal) => {
-                return Some(format!(
-                    "No topic can have the name {name:?}, so this ACL never matches."
-                ));
-            }
-            None => return None,
+        let Some(star) = name.find(WILDCARD) else {
+            let is_impossible = is_topic && !name.chars().all(is_legal);
+            return is_impossible
+                .then(|| format!("No topic can have the name {name:?}, so this ACL never matches."));
+        };
+        let advice = match star {
+            0 => "Only the literal name * stands for all.".to_owned(),
+            _ => format!("Use the pattern type prefixed with the name {:?}.", &name[..star]),
         };
         let kind = if self.is_literal() {
             "literal name"
@@ -46,11 +47,15 @@ impl AccessControlEntry {
 
 fn in_principal(principal: &str) -> Option<String> {
     let (principal_type, name) = principal.split_once(':')?;
-    let cause = match name {
-        _ if principal_type != "User" => "the type of a client's principal is User, in just this spelling",
-        _ if name.is_empty() || name.trim() != name => "its name is empty, or begins or ends with a blank",
-        _ if name != WILDCARD && name.ends_with(WILDCARD) => "a star stands for all users only in User:*",
-        _ => return None,
+    let cause = if principal_type != "User" {
+        "the type of a client's principal is User, in just this spelling"
+    } else if name.is_empty() || name.trim() != name {
+        "its name is empty, or begins or ends with a blank"
+    } else if name != WILDCARD && name.ends_with(WILDCARD) {
+        // A star elsewhere in the name is no mistake, as in the certificate name `CN=*.example.com`.
+        "a star stands for all users only in User:*"
+    } else {
+        return None;
     };
     Some(format!(
         "The principal {principal:?} matches no client, because {cause}."

@@ -12,7 +12,7 @@ pub(super) struct PrefixTree<V> {
     /// The bytes between the parent and this node. Only the root has none.
     label: Box<[u8]>,
     value: Option<V>,
-    /// The children are sorted by the first byte of their labels.
+    /// Each child comes with the first byte of its label, by which they are sorted.
     children: Vec<(u8, Arc<Self>)>,
 }
 
@@ -47,6 +47,7 @@ impl<V: Clone + Default> PrefixTree<V> {
         let mut node = self;
         while let Some(first) = key.next() {
             node = &node.children[node.position(first).ok()?].1;
+            // The first byte of the label has been compared in choosing the child.
             if !node.label.iter().skip(1).all(|byte| key.next() == Some(*byte)) {
                 return None;
             }
@@ -68,15 +69,18 @@ impl<V: Clone + Default> PrefixTree<V> {
     pub fn get_or_insert_default(&mut self, mut key: &[u8]) -> &mut V {
         let mut node = self;
         while let Some(&first) = key.first() {
-            let position = node.position(first).unwrap_or_else(|position| {
-                let leaf = Self {
-                    label: key.into(),
-                    value: None,
-                    children: Vec::new(),
-                };
-                node.children.insert(position, (first, Arc::new(leaf)));
-                position
-            });
+            let position = match node.position(first) {
+                Ok(position) => position,
+                Err(position) => {
+                    let leaf = Self {
+                        label: key.into(),
+                        value: None,
+                        children: Vec::new(),
+                    };
+                    node.children.insert(position, (first, Arc::new(leaf)));
+                    position
+                }
+            };
             node = Arc::make_mut(&mut node.children[position].1);
             let shared = node
                 .label
@@ -92,6 +96,7 @@ impl<V: Clone + Default> PrefixTree<V> {
         node.value.get_or_insert_default()
     }
 
+    /// Keeps `length` bytes of the label. A new only child gets the rest, with the value and the children.
     fn split_at(&mut self, length: usize) {
         let lower = Self {
             label: self.label[length..].into(),

@@ -30,7 +30,10 @@ pub(crate) fn could_be_evaded(acl: &AccessControlEntry, address: Option<IpAddr>)
     match HostPattern::of(&acl.host) {
         // These treat all addresses alike. `Nobody` is a text such as a host name, which is never resolved.
         HostPattern::Any | HostPattern::Nobody => false,
-        host => !(acl.allows() && address.is_some_and(|address| host.matches(address))),
+        host => {
+            let allows_own_address = acl.allows() && address.is_some_and(|address| host.matches(address));
+            !allows_own_address
+        }
     }
 }
 

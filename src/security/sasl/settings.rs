@@ -46,8 +46,9 @@ impl MechanismKind {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns an error for each setting that names a *foreign* class: a Java class other than Kafka's own,
-    /// whose work kavka has built in. OAUTHBEARER and GSSAPI judge their classes themselves.
+    /// Returns an error for each setting that names a *foreign* class. kavka has the work of Kafka's own Java
+    /// classes built in, and any other class is foreign. OAUTHBEARER and GSSAPI check their classes in their
+    /// own modules.
     fn foreign_classes(self, settings: &ListenerSettings<'_>) -> Vec<ConfigError> {
         let mut faults = Vec::new();
         let server_handler = match self {
@@ -68,15 +69,15 @@ impl MechanismKind {
             ("sasl.login.class", "authenticator.DefaultLogin"),
         ] {
             // Kafka's classes for OAUTHBEARER and Kerberos pass too, because a key without a mechanism in its
-            // name may be meant for those.
+            // name may be meant for one of these two mechanisms.
             let is_kafkas = |name: &str| {
                 name == default || name.starts_with("oauthbearer.") || name.starts_with("kerberos.")
             };
-            if let Some(class) = settings.text(key).filter(|class| !class.is_empty())
-                && !class
-                    .strip_prefix("org.apache.kafka.common.security.")
-                    .is_some_and(is_kafkas)
-            {
+            let Some(class) = settings.text(key).filter(|class| !class.is_empty()) else {
+                continue;
+            };
+            let name = class.strip_prefix("org.apache.kafka.common.security.");
+            if !name.is_some_and(is_kafkas) {
                 faults.push(ConfigError::invalid(
                     &settings.name_in_force(key),
                     class,
@@ -153,9 +154,9 @@ impl SaslServer {
         }
         sort_as_java_hash_map(&mut mechanisms, |mechanism| &mechanism.name);
         let max_receive_size: i32 = settings.get("sasl.server.max.receive.size")?;
-        // Kafka takes -1 for no limit.
         Ok(Self {
             mechanisms,
+            // Kafka takes -1 for no limit.
             max_receive_size: usize::try_from(max_receive_size).unwrap_or(i32::MAX as usize),
         })
     }
@@ -227,7 +228,8 @@ impl SaslClient {
     }
 }
 
-/// The mechanism, the name and the password with which a node logs in, if that mechanism is SCRAM.
+/// The mechanism, the user's name and the password with which a node logs in. Returns `None` for a mechanism
+/// other than SCRAM, for a delegation token, and for a login that is incomplete.
 pub(crate) fn scram_login_of_node(
     settings: &ListenerSettings<'_>,
     key: &str,
@@ -278,13 +280,16 @@ pub(crate) fn validate_request(
         return Ok(());
     }
     // A fault is old only if the running configuration has it, and the changed one still has it without the
-    // SASL keys of the request.
+    // SASL keys of the request. So replacing one malformed JAAS line by another is refused.
     let mut untouched = changed.dynamic_broker().clone();
     untouched.retain(|key, _| !(concerns_sasl(key) && set_keys.contains(&key.as_str())));
     let of_untouched = faults_of(&changed.with_dynamic(changed.dynamic_default(), &untouched)?);
     let before = faults_of(current);
-    let is_new = |fault: &ConfigError| !before.contains(fault) || !of_untouched.contains(fault);
-    faults.into_iter().find(is_new).map_or(Ok(()), Err)
+    let is_old = |fault: &ConfigError| before.contains(fault) && of_untouched.contains(fault);
+    faults
+        .into_iter()
+        .find(|fault| !is_old(fault))
+        .map_or(Ok(()), Err)
 }
 
 fn concerns_sasl(key: &str) -> bool {
@@ -309,25 +314,31 @@ fn faults_of(config: &KafkaConfig) -> Vec<ConfigError> {
                 faults.extend(value::parse(key, text).err());
             }
         }
-        let settings = ListenerSettings::new(config, &endpoint.listener_name);
-        let key = settings.name_in_force(ENABLED_MECHANISMS);
-        let names = enabled_mechanisms(&settings).unwrap_or_else(|fault| {
-            faults.push(fault);
-            Vec::new()
-        });
-        for name in names {
-            let settings = settings.for_mechanism(&name);
-            match MechanismKind::parse(&key, &name) {
-                Ok(kind) => faults.extend(kind.foreign_classes(&settings)),
-                Err(fault) => faults.push(fault),
-            }
-            faults.extend(modules_of_node(&settings, &key, &name).err());
-        }
+        add_mechanism_faults(
+            &ListenerSettings::new(config, &endpoint.listener_name),
+            &mut faults,
+        );
         if endpoint.listener_name == config.inter_broker_listener_name {
             faults.extend(inter_broker_mechanism(config).err());
         }
     }
     faults
+}
+
+fn add_mechanism_faults(listener: &ListenerSettings<'_>, faults: &mut Vec<ConfigError>) {
+    let key = listener.name_in_force(ENABLED_MECHANISMS);
+    let names = match enabled_mechanisms(listener) {
+        Ok(names) => names,
+        Err(fault) => return faults.push(fault),
+    };
+    for name in names {
+        let settings = listener.for_mechanism(&name);
+        match MechanismKind::parse(&key, &name) {
+            Ok(kind) => faults.extend(kind.foreign_classes(&settings)),
+            Err(fault) => faults.push(fault),
+        }
+        faults.extend(modules_of_node(&settings, &key, &name).err());
+    }
 }
 
 fn enabled_mechanisms(settings: &ListenerSettings<'_>) -> Result<Vec<String>, ConfigError> {

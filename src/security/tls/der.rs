@@ -32,11 +32,15 @@ impl<'a> DerElement<'a> {
 
     /// Returns `None` for a number that is too large, or negative, as the top bit of its first byte shows.
     pub(super) fn small_integer(&self) -> Option<u16> {
-        let add_digit = |sum: u16, digit: &u8| Some(sum.checked_mul(256)? | u16::from(*digit));
-        let digits = self
-            .unsigned_integer()
-            .filter(|_| matches!(self.content, [0..=0x7f, ..]))?;
-        digits.iter().try_fold(0, add_digit)
+        if !matches!(self.content, [0..=0x7f, ..]) {
+            return None;
+        }
+        match *self.unsigned_integer()? {
+            [] => Some(0),
+            [low] => Some(u16::from(low)),
+            [high, low] => Some(u16::from_be_bytes([high, low])),
+            _ => None,
+        }
     }
 }
 
@@ -47,7 +51,8 @@ pub(super) fn without_trailer(bytes: &[u8]) -> &[u8] {
 
 /// Returns the elements of a SEQUENCE or SET.
 pub(super) fn children(encoded: &[u8]) -> Option<Vec<DerElement<'_>>> {
-    let mut rest = Any::from_der(encoded).ok()?.1.data;
+    let (_, parent) = Any::from_der(encoded).ok()?;
+    let mut rest = parent.data;
     let mut elements = Vec::new();
     while let Some(&tag) = rest.first() {
         let (behind, element) = Any::from_der(rest).ok()?;
@@ -69,7 +74,8 @@ pub(super) fn fields<const N: usize>(encoded: &[u8]) -> Option<[DerElement<'_>; 
 pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = content.len().to_be_bytes();
-    let digits = &length[content.len().leading_zeros() as usize / 8..];
+    let zero_bytes = content.len().leading_zeros() as usize / 8;
+    let digits = &length[zero_bytes..];
     // A length below 128 is one byte. A longer one follows a byte with the top bit and its number of bytes.
     match content.len() {
         short @ ..0x80 => [&[tag, short as u8][..], &content].concat(),

@@ -118,7 +118,11 @@ impl DisabledEntry {
         // A space ends the name, except in the names of curves such as `NIST P-256`, which take no
         // conditions.
         let has_space_in_name = text.starts_with("NIST ") || text.starts_with("X9.62 ");
-        let split = text.split_once(' ').filter(|_| !has_space_in_name);
+        let split = if has_space_in_name {
+            None
+        } else {
+            text.split_once(' ')
+        };
         let name = split.map_or(text, |(name, _)| name);
         let mut entry = Self {
             list,
@@ -163,15 +167,16 @@ impl DisabledEntry {
             return false;
         };
         let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-        let inner = suite.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
-        let end_of_first = |rest: &'_ str, part: &str| rest.find(part).map(|at| at + part.len());
-        inner.is_some_and(|inner| {
-            // The parts between the stars must follow each other. `at` is where the previous one has ended.
-            let mut parts = middle.split('*');
-            parts
-                .try_fold(0, |at, part| Some(at + end_of_first(&inner[at..], part)?))
-                .is_some()
-        })
+        let Some(mut unmatched) = suite.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else {
+            return false;
+        };
+        for part in middle.split('*') {
+            match unmatched.split_once(part) {
+                Some((_, behind)) => unmatched = behind,
+                None => return false,
+            }
+        }
+        true
     }
 }
 
@@ -253,11 +258,13 @@ impl DisabledAlgorithms {
         let of_exchange: Vec<_> = exchange.split('_').chain([exchange, suite]).collect();
         let hmac = format!("Hmac{hash}");
         let mut of_protection = vec![cipher, hash, &hmac];
+        // The only ciphers of kavka are AES in GCM mode and ChaCha20-Poly1305.
         match cipher.starts_with("AES") {
             true => of_protection.extend(["AES", "GCM", "NoPadding"]),
             false => of_protection.push("ChaCha20-Poly1305"),
         }
-        // The list for certificates does not reach the cipher or its hash.
+        // Both lists can forbid the key exchange or the whole suite. Only the `tls` list can forbid the
+        // cipher or the hash, or match with stars.
         let of_protection = AlgorithmUse::of(&of_protection);
         self.against(&AlgorithmUse::of(&of_exchange)).or_else(|| {
             self.in_list(AlgorithmList::Tls)
@@ -299,6 +306,7 @@ impl DisabledAlgorithms {
         let mut names: Vec<&str> = name.split("with").chain([name.as_str()]).collect();
         // This use has nothing but names, so no condition holds for it.
         let unconditional = self.against(&AlgorithmUse::of(&names));
+        // The second step also knows the chain, and the hash that the name `RSASSA-PSS` does not show.
         if let SignatureMethod::RsaPss(parameters) = method {
             names.push(parameters.hash.java_name());
         }

@@ -24,8 +24,9 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 const UTF8_STRING: u8 = 0x0c;
 const PRINTABLE_STRING: u8 = 0x13;
-/// T61String, IA5String and GeneralString.
-const OTHER_BYTE_STRINGS: [u8; 3] = [0x14, 0x16, 0x1b];
+const T61_STRING: u8 = 0x14;
+const IA5_STRING: u8 = 0x16;
+const GENERAL_STRING: u8 = 0x1b;
 const UNIVERSAL_STRING: u8 = 0x1c;
 const BMP_STRING: u8 = 0x1e;
 
@@ -54,7 +55,7 @@ impl NameAttribute<'_> {
                 .chunks(4)
                 .map(|unit| char::from_u32(u32::from_be_bytes(unit.try_into().ok()?)))
                 .collect(),
-            _ if matches!(tag, UTF8_STRING | PRINTABLE_STRING) || OTHER_BYTE_STRINGS.contains(&tag) => {
+            UTF8_STRING | PRINTABLE_STRING | T61_STRING | IA5_STRING | GENERAL_STRING => {
                 Some(String::from_utf8(content.to_vec()).unwrap_or_else(latin1))
             }
             _ => None,
@@ -62,17 +63,17 @@ impl NameAttribute<'_> {
     }
 
     fn printed(&self) -> String {
-        // Like Java, it writes all other values in hexadecimal.
-        let is_printed = self.keyword().is_some() && self.value.tag != UNIVERSAL_STRING;
-        let value = match self.text().filter(|_| is_printed) {
-            Some(text) => escape(&text),
-            None => hexadecimal(self.value.encoded),
+        // As in Java, the value is hexadecimal if the attribute has no keyword or holds a UniversalString.
+        let is_written_as_text = self.keyword().is_some() && self.value.tag != UNIVERSAL_STRING;
+        let value = match self.text() {
+            Some(text) if is_written_as_text => escape(&text),
+            _ => hexadecimal(self.value.encoded),
         };
         format!("{}={value}", self.keyword().unwrap_or(&self.oid))
     }
 
-    /// The form in which Java compares the attribute. Java applies `fold` only to these two types of string,
-    /// and only for the attributes that have a keyword.
+    /// The form in which Java compares the attribute. Java applies `fold` only to a UTF8String or a
+    /// PrintableString, and only if the attribute has a keyword.
     fn canonical(&self) -> (String, CanonicalValue) {
         let value = match self.keyword().is_some() && matches!(self.value.tag, UTF8_STRING | PRINTABLE_STRING)
         {
@@ -88,10 +89,11 @@ impl NameAttribute<'_> {
         // that more values count as equal.
         let may_fold_alike = |one: &str, other: &str| fold(&fold(one)) == fold(&fold(other));
         let [own_bytes, other_bytes] = [self, other].map(|one| String::from_utf8_lossy(one.value.content));
-        let mut texts = self.text().zip(other.text()).into_iter();
-        self.oid == other.oid
-            && (may_fold_alike(&own_bytes, &other_bytes)
-                || texts.any(|(one, other)| may_fold_alike(&one, &other)))
+        let may_texts_agree = || match (self.text(), other.text()) {
+            (Some(own_text), Some(other_text)) => may_fold_alike(&own_text, &other_text),
+            _ => false,
+        };
+        self.oid == other.oid && (may_fold_alike(&own_bytes, &other_bytes) || may_texts_agree())
     }
 }
 
@@ -141,7 +143,7 @@ pub(super) enum CanonicalValue {
 /// The sorted attributes of one relative name.
 pub(super) type CanonicalPart = Vec<(String, CanonicalValue)>;
 
-/// If these parts are the same, Java takes two names for the same. The most general part comes first.
+/// Java takes two names for equal if this returns the same parts for both. The most general part comes first.
 pub(super) fn canonical(name: &X509Name<'_>) -> Vec<CanonicalPart> {
     let Some(parts) = relative_names(name) else {
         return vec![vec![(
@@ -157,8 +159,8 @@ pub(super) fn canonical(name: &X509Name<'_>) -> Vec<CanonicalPart> {
     parts.iter().map(sorted).collect()
 }
 
-/// For the subtrees that a name constraint excludes, where a doubt must count as a match. False only if the
-/// name is certainly not below `base`, in whatever type of string or form of Unicode.
+/// False only if `name` is certainly not below `base`, in whatever type of string or form of Unicode. `base`
+/// is a subtree that a name constraint excludes, so a doubt must count as a match.
 pub(super) fn may_be_within(name: &X509Name<'_>, base: &X509Name<'_>) -> bool {
     let (Some(name), Some(base)) = (relative_names(name), relative_names(base)) else {
         return true;
@@ -188,15 +190,16 @@ fn hexadecimal(bytes: &[u8]) -> String {
 fn escape(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
     // Blanks at the start and at the end are escaped, so this is the range between them.
-    let inner = text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
+    let leading_blanks = text.len() - text.trim_start_matches(BLANKS).len();
+    let inner = leading_blanks..text.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
     for (position, letter) in text.char_indices() {
-        match letter {
-            '\0' => escaped.push_str("\\00"),
-            _ if ",=+<>#;\"\\".contains(letter) || !inner.contains(&position) => {
-                escaped.extend(['\\', letter])
-            }
-            _ => escaped.push(letter),
+        if letter == '\0' {
+            escaped.push_str("\\00");
+        } else if ",=+<>#;\"\\".contains(letter) || !inner.contains(&position) {
+            escaped.extend(['\\', letter]);
+        } else {
+            escaped.push(letter);
         }
     }
     escaped

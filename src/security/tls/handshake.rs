@@ -144,29 +144,44 @@ async fn complete(tcp: &TcpStream, side: &mut impl HandshakeSide) -> Result<(), 
         let mut outgoing = Vec::new();
         let advanced = advance(side, &mut received, &mut outgoing);
         // The bytes are sent before a failure is reported, because they may end with its alert.
-        let sent = send_all(tcp, &outgoing, false, None).await;
+        let sent = send_now(tcp, &outgoing).await;
         advanced?;
         sent?;
         if !side.common().is_handshaking() {
+            // The session reads only from the socket, so bytes that rustls has left here would be lost.
             return match received.is_empty() {
                 true => Ok(()),
                 false => Err(HandshakeError::Io(RecordError::Unexpected.into())),
             };
         }
-        let start = received.len();
-        read_until(tcp, &mut received, start + HEADER_BYTES).await?;
-        // The first record of any TLS peer has one of these types, and the major version 3.
-        if received_bytes == 0 && !matches!(received[..], [record::ALERT | record::HANDSHAKE, 3, ..]) {
-            let _ = send_all(tcp, &ANSWER_TO_PLAINTEXT, false, None).await;
-            return Err(HandshakeError::NotTls);
-        }
-        let length = record::record_length(&received[start..]).unwrap_or(HEADER_BYTES);
-        received_bytes += length;
-        if length > RECORD_BYTES_MAX || received_bytes > RECEIVED_BYTES_MAX {
-            return Err(HandshakeError::TooLarge);
-        }
-        read_until(tcp, &mut received, start + length).await?;
+        received_bytes += read_record(tcp, &mut received, received_bytes).await?;
     }
+}
+
+/// Appends one record to `received`, and returns its length. The peer has sent `earlier_bytes` before it.
+async fn read_record(
+    tcp: &TcpStream,
+    received: &mut Vec<u8>,
+    earlier_bytes: usize,
+) -> Result<usize, HandshakeError> {
+    let start = received.len();
+    read_until(tcp, received, start + HEADER_BYTES).await?;
+    // The first record of any TLS peer has one of these types, and the major version 3.
+    if earlier_bytes == 0 && !matches!(received[..], [record::ALERT | record::HANDSHAKE, 3, ..]) {
+        let _ = send_now(tcp, &ANSWER_TO_PLAINTEXT).await;
+        return Err(HandshakeError::NotTls);
+    }
+    let length = record::record_length(&received[start..]).unwrap_or(HEADER_BYTES);
+    if length > RECORD_BYTES_MAX || earlier_bytes + length > RECEIVED_BYTES_MAX {
+        return Err(HandshakeError::TooLarge);
+    }
+    read_until(tcp, received, start + length).await?;
+    Ok(length)
+}
+
+async fn send_now(tcp: &TcpStream, bytes: &[u8]) -> io::Result<()> {
+    let (has_more, byte_counter) = (false, None);
+    send_all(tcp, bytes, has_more, byte_counter).await
 }
 
 /// Lets rustls process what has been received. After a failure, `outgoing` ends with the alert.
@@ -188,6 +203,7 @@ fn advance(
                     outgoing.resize(start + size.required_size, 0);
                 }
             }
+            // After a failure, any other state means that the alert has been collected.
             _ if result.is_err() => break,
             Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
             Ok(ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_)) => needs_input = true,

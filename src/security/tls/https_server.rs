@@ -15,8 +15,13 @@ pub(crate) struct HttpsServerTls {
     options: TlsOptions,
     stores: StoreSettings,
     alias: Option<String>,
-    /// The sizes and times that the files had when they were last read, and the configuration in use.
-    in_force: Mutex<(FileStamps, Arc<ServerConfig>)>,
+    in_force: Mutex<LoadedStores>,
+}
+
+struct LoadedStores {
+    /// The sizes and times that the files had when they were last read, even if that has failed.
+    stamps: FileStamps,
+    config: Arc<ServerConfig>,
 }
 
 impl HttpsServerTls {
@@ -27,9 +32,15 @@ impl HttpsServerTls {
     ) -> Result<Self, ConfigError> {
         let config = KafkaConfig::of_client(properties)?;
         let settings = ListenerSettings::new(&config, "HTTPS");
-        // `false` says that the port has no SASL.
-        let (options, stores) = (TlsOptions::new(&settings, false)?, StoreSettings::new(&settings)?);
-        let in_force = Mutex::new((stores.stamps(), load(&options, &stores, alias.as_deref())?));
+        let has_sasl = false;
+        let (options, stores) = (
+            TlsOptions::new(&settings, has_sasl)?,
+            StoreSettings::new(&settings)?,
+        );
+        let in_force = Mutex::new(LoadedStores {
+            stamps: stores.stamps(),
+            config: load(&options, &stores, alias.as_deref())?,
+        });
         Ok(Self {
             options,
             stores,
@@ -41,13 +52,14 @@ impl HttpsServerTls {
     /// Reads the stores again if their files have changed. Those that cannot be read replace nothing.
     pub(crate) fn config(&self) -> Arc<ServerConfig> {
         let (stamps, mut in_force) = (self.stores.stamps(), self.in_force.lock());
-        if std::mem::replace(&mut in_force.0, stamps) != stamps {
+        if in_force.stamps != stamps {
+            in_force.stamps = stamps;
             match load(&self.options, &self.stores, self.alias.as_deref()) {
-                Ok(config) => in_force.1 = config,
+                Ok(config) => in_force.config = config,
                 Err(error) => tracing::warn!("a port for HTTPS keeps its old stores: {error}"),
             }
         }
-        in_force.1.clone()
+        in_force.config.clone()
     }
 }
 

@@ -1,8 +1,9 @@
 //! What the client of a remote store trusts: the system's authorities and the JVM's trust store together.
 //!
-//! A server passes by the rules of the web, as with the clouds' own tools, or by those of Java in `trust`,
-//! which also take a self-signed certificate that is itself trusted. So the JVM's options can only add to
-//! the servers that pass, and options that cannot be used are no reason to refuse the start.
+//! A server passes if either of two verifiers accepts it. The first follows the rules of the web, as the
+//! clouds' own tools do. The second follows Java's rules, which also take a self-signed certificate that is
+//! itself trusted. Only the second uses the JVM's options, so the options can only add to the servers that
+//! pass. An option that cannot be used is therefore no reason to refuse the start.
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub(crate) struct HttpsTrust {
     /// `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's own certificates.
     of_system: Vec<CertificateDer<'static>>,
     of_jvm: Vec<Vec<u8>>,
+    /// The JVM's restrictions on certificates. If they cannot be read, only the rules of the web apply.
     guards: Option<Arc<JvmGuards>>,
 }
 
@@ -36,7 +38,9 @@ impl HttpsTrust {
                 "An option of the JVM cannot be used for the remote store, whose certificate may therefore be refused: {error}"
             );
         };
-        let stores = StoreSettings::of_jvm().load(true).inspect_err(warn);
+        // This makes an empty trust store an error, so that it gets a warning.
+        let verifies_peers = true;
+        let stores = StoreSettings::of_jvm().load(verifies_peers).inspect_err(warn);
         let anchors = stores.unwrap_or_default().anchors.unwrap_or_default();
         let of_jvm = anchors
             .certificates()
@@ -61,8 +65,8 @@ impl HttpsTrust {
     ) -> Result<ClientConfig, Error> {
         let provider = Arc::new(default_provider());
         let further = CertificateDer::pem_slice_iter(further_pem.as_bytes()).flatten();
-        let of_system = self.of_system.iter().filter(|_| trusts_system).cloned();
-        let certificates: Vec<_> = of_system.chain(further).collect();
+        let of_system: &[CertificateDer<'static>] = if trusts_system { &self.of_system } else { &[] };
+        let certificates: Vec<_> = of_system.iter().cloned().chain(further).collect();
 
         let mut verifiers: Vec<Arc<dyn ServerCertVerifier>> = Vec::new();
         let mut roots = RootCertStore::empty();
@@ -74,16 +78,18 @@ impl HttpsTrust {
             verifiers.push(verifier);
         }
         if let Some(guards) = self.guards.clone() {
-            // Java's rules ignore the name constraints of an anchor, so they would let it sign any host.
+            // Java's rules ignore the name constraints of an anchor and would let it sign any host, so a
+            // certificate with such constraints is left out here.
             let encoded = certificates
                 .iter()
                 .map(|certificate| certificate.to_vec())
                 .filter(|encoded| may_sign_any_name(encoded));
             let anchors = TrustAnchors::new(encoded.chain(self.of_jvm.iter().cloned()));
+            let checks_host = true;
             verifiers.push(Arc::new(PeerVerifier::of_servers(
                 Some(Arc::new(anchors)),
                 guards,
-                true,
+                checks_host,
             )));
         }
         let schemes = provider.signature_verification_algorithms.supported_schemes();

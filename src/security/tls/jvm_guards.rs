@@ -1,8 +1,8 @@
 //! What the operator has forbidden to Java's TLS by system and security properties.
 //!
 //! Such a property is called a *guard*. kavka either obeys it, or refuses to start and names it. None may be
-//! dropped silently. A function whose name begins with `against` returns the guard that forbids something, if
-//! there is one.
+//! dropped silently. A function whose name begins with `against` returns the text of the guard that forbids
+//! something, for use in a message, or `None` if it is permitted.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -14,7 +14,7 @@ use super::disabled_algorithms::{AlgorithmUsage, AlgorithmUse, DisabledAlgorithm
 use super::key_exchange::{self, ExchangeGroup};
 use super::scheme::{SCHEMES, Scheme};
 use super::session::TLS13_KEY_BYTES_MAX;
-use super::signature::{HashFunction, SignatureMethod};
+use super::signature::{HashFunction, KeyType, SignatureMethod};
 use super::trust::PeerRole;
 use crate::config::ConfigError;
 use crate::config::java::java_security::security_property;
@@ -64,7 +64,7 @@ impl SystemProperty {
         java_list(&self.value).position(|listed| listed.eq_ignore_ascii_case(name))
     }
 
-    /// If this list lacks the name, that is the reason against it.
+    /// The value is taken as a list of what is permitted, so it forbids each name that it lacks.
     pub(super) fn against(&self, name: &str) -> Option<String> {
         self.position_of(name).is_none().then(|| self.to_string())
     }
@@ -122,6 +122,7 @@ pub(super) struct SideGuards {
     pub suites: Option<SystemProperty>,
     /// The schemes with which either side may sign the handshake.
     pub schemes: Vec<&'static Scheme>,
+    /// `jdk.tls.{side}.SignatureSchemes`, which forbids the schemes that it does not list.
     listed_schemes: Option<SystemProperty>,
     /// How many certificates the peer may send.
     pub chain_length_max: usize,
@@ -137,10 +138,8 @@ impl SideGuards {
         let mut chain_length_max = CHAIN_LENGTH_MAX;
         // The limit of one side overrides the general one.
         let general = SystemProperty::find(system, "jdk.tls.maxCertificateChainLength");
-        for limit in general
-            .into_iter()
-            .chain(property("maxInboundCertificateChainLength"))
-        {
+        let of_side = property("maxInboundCertificateChainLength");
+        for limit in [general, of_side].into_iter().flatten() {
             chain_length_max = limit.limit()?.unwrap_or(chain_length_max);
         }
         let mut guards = Self {
@@ -151,7 +150,9 @@ impl SideGuards {
             chain_length_max,
         };
         let against = |scheme: &&Scheme| guards.against(scheme, AlgorithmUsage::HandshakeSignature, disabled);
-        // At least one scheme that can sign a handshake must be left. The others are only named to clients.
+        // At least one scheme that can sign a handshake must be left. A listener also names the permitted
+        // schemes that cannot sign one. A client whose key fits only those then shows its certificate and is
+        // refused, instead of being anonymous.
         let (usable, others): (Vec<_>, Vec<_>) =
             SCHEMES.iter().partition(|scheme| scheme.can_sign_handshake());
         let mut schemes = permitted("signature scheme", usable, against)?;
@@ -166,10 +167,8 @@ impl SideGuards {
         usage: AlgorithmUsage,
         disabled: &DisabledAlgorithms,
     ) -> Option<String> {
-        if let Some(reason) = self
-            .listed_schemes
-            .as_ref()
-            .and_then(|list| list.against(scheme.name))
+        if let Some(list) = &self.listed_schemes
+            && let Some(reason) = list.against(scheme.name)
         {
             return Some(reason);
         }
@@ -180,31 +179,21 @@ impl SideGuards {
                 .map(ToString::to_string);
         };
         // An entry of the disabled algorithms may name the scheme, its type of key or its algorithm, such as
-        // `SHA256withRSA`. It may also name a part of that algorithm, or the curve. `key` has the name of the
-        // key's type, and then those of its curve.
-        let (algorithm, key) = (method.java_name(), key_type.java_names());
+        // `SHA256withRSA`. It may also name a part of that algorithm, such as `SHA256`, or the curve.
+        let (algorithm, key_type_name) = (method.java_name(), key_type.java_names()[0]);
         let for_usage = AlgorithmUse {
-            names: &[scheme.name, key[0], &algorithm],
+            names: &[scheme.name, key_type_name, &algorithm],
             usage: Some(usage),
             ..AlgorithmUse::default()
         };
         let parts: Vec<_> = algorithm.split("with").collect();
-        // Forbidding a curve forbids its scheme of ECDSA. `ecdsa_sha1` is tied to no curve.
-        let of_curve = || {
-            let is_tied = matches!(method, SignatureMethod::Ecdsa(hash) if hash != HashFunction::Sha1);
-            let group = key_exchange::groups()
-                .into_iter()
-                .find(|group| group.curve.0 == key);
-            let (names, bits) = group.filter(|_| is_tied)?.curve;
-            disabled.against(&AlgorithmUse {
-                key_bits: Some(bits),
-                ..AlgorithmUse::of(names)
-            })
-        };
         let entry = disabled
             .against(&for_usage)
             .or_else(|| disabled.against(&AlgorithmUse::of(&parts)));
-        entry.or_else(of_curve).map(ToString::to_string)
+        match entry {
+            Some(entry) => Some(entry.to_string()),
+            None => against_curve(method, key_type, disabled),
+        }
     }
 
     /// Java accepts the signature of a certificate only if a permitted scheme has its algorithm.
@@ -213,15 +202,40 @@ impl SideGuards {
         method: SignatureMethod,
         disabled: &DisabledAlgorithms,
     ) -> Option<String> {
+        // All signatures of RSA-PSS have one algorithm, `RSASSA-PSS`, whatever their parameters are.
         let is_alike = |scheme: &&Scheme| match (scheme.signing, method) {
             (Some((SignatureMethod::RsaPss(_), _)), SignatureMethod::RsaPss(_)) => true,
             (signing, _) => signing.is_some_and(|(own, _)| own == method),
         };
-        let against = |scheme| self.against(scheme, AlgorithmUsage::CertificateSignature, disabled);
-        // This is `None` as soon as one of these schemes is permitted.
-        let reasons: Option<Vec<_>> = SCHEMES.iter().filter(is_alike).map(against).collect();
-        reasons?.pop()
+        let mut last_reason = None;
+        for scheme in SCHEMES.iter().filter(is_alike) {
+            // A permitted scheme has no reason against it, so `?` then returns `None`.
+            let reason = self.against(scheme, AlgorithmUsage::CertificateSignature, disabled)?;
+            last_reason = Some(reason);
+        }
+        last_reason
     }
+}
+
+/// Forbidding a curve forbids its scheme of ECDSA. `ecdsa_sha1` is tied to no curve.
+fn against_curve(
+    method: SignatureMethod,
+    key_type: KeyType,
+    disabled: &DisabledAlgorithms,
+) -> Option<String> {
+    let is_tied_to_curve = matches!(method, SignatureMethod::Ecdsa(hash) if hash != HashFunction::Sha1);
+    if !is_tied_to_curve {
+        return None;
+    }
+    // The key exchange on the same curve knows the curve's size.
+    let group = key_exchange::groups()
+        .into_iter()
+        .find(|group| group.curve_names == key_type.java_names())?;
+    let curve = AlgorithmUse {
+        key_bits: Some(group.curve_bits),
+        ..AlgorithmUse::of(group.curve_names)
+    };
+    disabled.against(&curve).map(ToString::to_string)
 }
 
 #[derive(Debug)]
@@ -266,8 +280,8 @@ impl JvmGuards {
         }
         check_key_limits(&security(KEY_LIMITS)?.unwrap_or_default())?;
         let disabled = DisabledAlgorithms::new(security)?;
-        // This one does not stop the start. Every copy of the JDK's own `java.security` sets it, and it never
-        // concerns a client of this node.
+        // kavka cannot obey the distrust policies, but only warns of them. Every copy of the JDK's own
+        // `java.security` sets them, and they never concern a client of this node.
         let distrusted = security(DISTRUST_POLICIES)?.filter(|text| java_list(text).next().is_some());
         Ok(Self {
             warning: distrusted.map(|_| {
@@ -297,6 +311,7 @@ impl JvmGuards {
 }
 
 /// An entry such as `AES/GCM/NoPadding KeyUpdate 2^37` limits the bytes that one key of TLS 1.3 protects.
+/// kavka's own limit is fixed, so an entry that is lower or unreadable is an error.
 fn check_key_limits(text: &str) -> Result<(), ConfigError> {
     let bytes = |entry: &str| {
         let size = entry.split_whitespace().nth(2)?;
@@ -321,13 +336,12 @@ fn groups(
     now_seconds: i64,
 ) -> Result<Vec<&'static dyn SupportedKxGroup>, ConfigError> {
     let against = |group: &ExchangeGroup| {
-        let (names, bits) = group.curve;
-        let mut names = [names, &[group.name]].concat();
+        let mut names = [group.curve_names, &[group.name]].concat();
         if group.name.contains("MLKEM") {
             names.push("ML-KEM");
         }
         let used = AlgorithmUse {
-            key_bits: Some(bits),
+            key_bits: Some(group.curve_bits),
             now_seconds: Some(now_seconds),
             ..AlgorithmUse::of(&names)
         };

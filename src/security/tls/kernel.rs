@@ -42,6 +42,7 @@ pub(super) fn set_key(tcp: &TcpStream, key: &RecordKey) -> io::Result<()> {
         Cipher::Aes256Gcm => (52, 4),
         Cipher::ChaCha20Poly1305 => (54, 0),
     };
+    // An explicit nonce is sent with each record, and the kernel counts up from the one that it is given.
     let nonce = if key.has_explicit_nonce() {
         key.nonce()
     } else {

@@ -34,7 +34,9 @@ impl SigningKey for GuardedKey {
 }
 
 #[derive(Debug)]
-pub(super) struct KeyChooser(Vec<Arc<CertifiedKey>>);
+pub(super) struct KeyChooser {
+    keys: Vec<Arc<CertifiedKey>>,
+}
 
 impl KeyChooser {
     pub(super) fn new(keys: &[Arc<CertifiedKey>], schemes: &[&Scheme]) -> Self {
@@ -45,11 +47,13 @@ impl KeyChooser {
             };
             Arc::new(CertifiedKey::new(certified.cert.clone(), Arc::new(key)))
         };
-        Self(keys.iter().map(guarded).collect())
+        Self {
+            keys: keys.iter().map(guarded).collect(),
+        }
     }
 
     /// Returns the keys that the peer can verify, the best first. The dates are looked at for each handshake,
-    /// so a renewed certificate takes over while the node runs.
+    /// so a renewed certificate takes over while the node runs. `role` is this node's own.
     fn usable(
         &self,
         schemes: &[SignatureScheme],
@@ -66,7 +70,7 @@ impl KeyChooser {
                 host.is_some_and(|host| host_name::is_for_host(&leaf, host)),
             ))
         };
-        let mut keys: Vec<_> = self.0.iter().collect();
+        let mut keys: Vec<_> = self.keys.iter().collect();
         keys.retain(|key| key.key.choose_scheme(schemes).is_some());
         keys.sort_by_cached_key(|key| std::cmp::Reverse(merits(key)));
         keys
@@ -77,7 +81,7 @@ impl ResolvesServerCert for KeyChooser {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let keys = self.usable(hello.signature_schemes(), PeerRole::Server, hello.server_name());
         // If no key is usable, any is returned. rustls then sends handshake_failure, as Java does.
-        keys.first().copied().or(self.0.first()).cloned()
+        keys.first().copied().or(self.keys.first()).cloned()
     }
 }
 
@@ -99,7 +103,7 @@ impl ResolvesClientCert for KeyChooser {
     }
 
     fn has_certs(&self) -> bool {
-        !self.0.is_empty()
+        !self.keys.is_empty()
     }
 }
 

@@ -12,8 +12,9 @@ use super::signature::KeyType;
 pub(super) struct ExchangeGroup {
     pub name: &'static str,
     pub group: &'static dyn SupportedKxGroup,
-    /// The names and the size of its elliptic curve.
-    pub curve: (&'static [&'static str], u32),
+    /// Java's names for the group's elliptic curve.
+    pub curve_names: &'static [&'static str],
+    pub curve_bits: u32,
 }
 
 /// In the order of preference.
@@ -23,7 +24,12 @@ pub(super) fn groups() -> [ExchangeGroup; 7] {
         (KeyType::P256.java_names(), 256),
         (KeyType::P384.java_names(), 384),
     );
-    let group = |name, group: &'static dyn SupportedKxGroup, curve| ExchangeGroup { name, group, curve };
+    let group = |name, group: &'static dyn SupportedKxGroup, (curve_names, curve_bits)| ExchangeGroup {
+        name,
+        group,
+        curve_names,
+        curve_bits,
+    };
     [
         group("X25519MLKEM768", kx_group::X25519MLKEM768, x25519),
         group("x25519", kx_group::X25519, x25519),

@@ -30,8 +30,12 @@ use crate::security::{Principal, Socket};
 
 /// Files that were refused are tried again after this many looks, because a certificate may become valid.
 const LOOKS_BETWEEN_RETRIES: u64 = 60;
-/// The log names at most this many hosts whose clients may be anonymous against their will.
+/// The warning of `warn_of_anonymous` is logged for at most this many hosts.
 const ANONYMOUS_HOSTS_MAX: usize = 1_000;
+/// SASL changes only whether a listener asks for certificates, so the options of a client ignore it.
+const CLIENT_HAS_SASL: bool = false;
+/// A client always verifies its server, so its trust store must not be empty.
+const CLIENT_VERIFIES_PEERS: bool = true;
 
 /// Makes TLS connections to other nodes.
 pub struct TlsClient {
@@ -45,28 +49,32 @@ impl fmt::Debug for TlsClient {
 }
 
 impl TlsClient {
-    /// Returns a client whose stores are read once. For each client, the options are those without SASL
-    /// (`false`), and the stores are loaded for one that verifies its peers (`true`).
+    /// Returns a client whose stores are read once.
     pub fn new(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
-        Self::with_options(settings, &TlsOptions::new(settings, false)?)
+        Self::with_options(settings, &TlsOptions::new(settings, CLIENT_HAS_SASL)?)
     }
 
-    /// Returns a client that also keeps Java's guards for https.
+    /// Returns a client that also obeys the JVM's `https.protocols` and `https.cipherSuites`.
     pub(crate) fn for_https(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
-        Self::with_options(settings, &TlsOptions::new(settings, false)?.for_https()?)
+        Self::with_options(
+            settings,
+            &TlsOptions::new(settings, CLIENT_HAS_SASL)?.for_https()?,
+        )
     }
 
     /// Returns a client that trusts as these settings say, but shows none of their certificates.
     pub(crate) fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
-        let mut stores = StoreSettings::new(settings)?.load(true)?;
+        let mut stores = StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?;
         stores.keys.clear();
         Ok(Self {
-            config: TlsOptions::new(settings, false)?.client_config(&stores)?.into(),
+            config: TlsOptions::new(settings, CLIENT_HAS_SASL)?
+                .client_config(&stores)?
+                .into(),
         })
     }
 
     fn with_options(settings: &ListenerSettings<'_>, options: &TlsOptions) -> Result<Self, ConfigError> {
-        let config = options.client_config(&StoreSettings::new(settings)?.load(true)?)?;
+        let config = options.client_config(&StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?)?;
         Ok(Self {
             config: config.into(),
         })
@@ -88,8 +96,9 @@ struct ListenerState {
     stores: Stores,
     /// The latest settings, even if their stores were refused.
     settings: StoreSettings,
-    /// The state of the files when they were last read, and when they were last looked at.
+    /// The stamps of the files when they were last read.
     stamps_read: FileStamps,
+    /// The stamps of the files at the last look.
     stamps_seen: FileStamps,
     /// While the latest stores are refused, this counts the looks at their files.
     looks_since_refusal: Option<u64>,
@@ -114,7 +123,7 @@ pub struct ListenerTls {
     /// True if certificates are optional and no SASL login follows, so that a client without one is
     /// anonymous.
     requests_certificates: AtomicBool,
-    /// The log has said of these hosts that a client showed no certificate in TLS 1.2.
+    /// The hosts for which `warn_of_anonymous` has logged its warning.
     anonymous_hosts: Mutex<BTreeSet<IpAddr>>,
     /// This node listens under this name itself.
     pub(super) is_bound: bool,
@@ -145,7 +154,9 @@ impl ListenerTls {
         let settings = ListenerSettings::new(config, name);
         let has_sasl = config.listener_security_protocol_map.get(name) == Some(&SecurityProtocol::SaslSsl);
         let is_inter_broker = config.is_broker() && name == config.inter_broker_listener_name;
-        let (options, stores) = (TlsOptions::new(&settings, has_sasl)?, Stores::trusting_nobody());
+        let options = TlsOptions::new(&settings, has_sasl)?;
+        // These empty stores stand in until `reload` below has read the real ones.
+        let stores = Stores::trusting_nobody();
         let rules: String = settings.get(RULES)?;
         let delay_ms: i32 = settings.get("connection.failed.authentication.delay.ms")?;
         let listener = Self {
@@ -181,13 +192,17 @@ impl ListenerTls {
             }),
         };
         let mut state = listener.state.lock();
-        state.start_failure = listener.reload(&mut state, true).err();
+        let is_start = true;
+        state.start_failure = listener.reload(&mut state, is_start).err();
         drop(state);
         Ok(listener)
     }
 
     pub(super) fn check_started(&self) -> Result<(), ConfigError> {
-        self.state.lock().start_failure.clone().map_or(Ok(()), Err)
+        match &self.state.lock().start_failure {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Describes the suites, keys and authorities that Java would use and kavka leaves out.
@@ -216,8 +231,11 @@ impl ListenerTls {
     pub async fn accept(&self, socket: &mut Socket) -> Result<Principal, HandshakeError> {
         let result = self.identify(socket).await;
         let counter = match &result {
-            Ok(_) if !self.has_sasl => &self.authenticated,
-            Ok(_) | Err(HandshakeError::Io(_)) => return result,
+            // The SASL login counts this client.
+            Ok(_) if self.has_sasl => return result,
+            Ok(_) => &self.authenticated,
+            // A connection that has broken was not refused.
+            Err(HandshakeError::Io(_)) => return result,
             Err(_) => &self.refused,
         };
         counter.fetch_add(1, Ordering::Relaxed);
@@ -233,8 +251,9 @@ impl ListenerTls {
             self.warn_of_anonymous(peer.ip());
         }
         socket.start_session(session);
-        let Some(certificate) = certificate.filter(|_| !self.has_sasl) else {
-            return Ok(Principal::anonymous());
+        let certificate = match certificate {
+            Some(certificate) if !self.has_sasl => certificate,
+            _ => return Ok(Principal::anonymous()),
         };
         let subject = rfc2253(trust::parse(&certificate).map_err(rustls::Error::from)?.subject());
         self.mapper
@@ -243,14 +262,19 @@ impl ListenerTls {
             .ok_or(HandshakeError::NoPrincipal(subject))
     }
 
-    /// A client keeps a certificate to itself if the server has not asked for its kind of key. Only in
-    /// TLS 1.2 does Java ask for kinds that kavka cannot.
+    /// A client does not show its certificate if the server has not asked for its kind of key. In TLS 1.2,
+    /// kavka cannot ask for all kinds that Java does, so a client may be anonymous although it has one.
     fn warn_of_anonymous(&self, host: IpAddr) {
-        let is_new = || {
-            let mut hosts = self.anonymous_hosts.lock();
-            hosts.len() < ANONYMOUS_HOSTS_MAX && hosts.insert(host)
-        };
-        if self.requests_certificates.load(Ordering::Relaxed) && is_new() {
+        if !self.requests_certificates.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut hosts = self.anonymous_hosts.lock();
+        if hosts.len() >= ANONYMOUS_HOSTS_MAX {
+            return;
+        }
+        let is_new = hosts.insert(host);
+        drop(hosts);
+        if is_new {
             tracing::warn!(
                 listener = self.name,
                 %host,
@@ -267,10 +291,11 @@ impl ListenerTls {
         TlsOptions::new(&settings, self.has_sasl)?;
         let settings = StoreSettings::new(&settings)?;
         let state = self.state.lock();
-        match settings == state.settings {
-            true => Ok(()),
-            false => self.load_checked(&state, &settings, false).map(drop),
+        if settings == state.settings {
+            return Ok(());
         }
+        let is_start = false;
+        self.load_checked(&state, &settings, is_start).map(drop)
     }
 
     /// Applies dynamic configs. As in Kafka, only the stores change after the start.
@@ -306,13 +331,19 @@ impl ListenerTls {
     pub(super) fn look_at_files(&self) -> Result<(), ConfigError> {
         let mut state = self.state.lock();
         let stamps = state.settings.stamps();
-        let is_settled = std::mem::replace(&mut state.stamps_seen, stamps) == stamps;
+        let is_settled = stamps == state.stamps_seen;
+        state.stamps_seen = stamps;
         state.looks_since_refusal = state.looks_since_refusal.map(|looks| looks + 1);
-        let is_due = stamps != state.stamps_read || state.looks_since_refusal >= Some(LOOKS_BETWEEN_RETRIES);
-        match is_settled && is_due && state.start_failure.is_none() {
-            true => self.reload(&mut state, false),
-            false => Ok(()),
+        let has_changed = stamps != state.stamps_read;
+        let is_retry_due = state
+            .looks_since_refusal
+            .is_some_and(|looks| looks >= LOOKS_BETWEEN_RETRIES);
+        let has_started = state.start_failure.is_none();
+        if has_started && is_settled && (has_changed || is_retry_due) {
+            let is_start = false;
+            self.reload(&mut state, is_start)?;
         }
+        Ok(())
     }
 
     /// Reads the stores that the latest settings name, and puts them in force if they pass the checks.
@@ -322,13 +353,20 @@ impl ListenerTls {
         state.looks_since_refusal = Some(0);
         let stores = self.load_checked(state, &state.settings, is_start)?;
         self.publish(&state.options, &stores)?;
-        for warning in state
-            .options
-            .warnings
-            .iter()
-            .chain(&state.options.lacking_suites)
-            .chain(&stores.warnings)
-        {
+        self.log_new_stores(&state.options, &stores, is_start);
+        *self.certificate_end.lock() = stores.last_end_ms().map(|expires_ms| CertificateEnd {
+            expires_ms,
+            file: state.settings.key_store_file(),
+        });
+        state.stores = stores;
+        state.looks_since_refusal = None;
+        state.start_failure = None;
+        Ok(())
+    }
+
+    fn log_new_stores(&self, options: &TlsOptions, stores: &Stores, is_start: bool) {
+        let of_options = options.warnings.iter().chain(&options.lacking_suites);
+        for warning in of_options.chain(&stores.warnings) {
             tracing::warn!(listener = self.name, "{warning}");
         }
         if self.is_bound && stores.keys.is_empty() {
@@ -343,14 +381,9 @@ impl ListenerTls {
                 "new connections use the new key store and trust store"
             );
         }
-        *self.certificate_end.lock() = stores.last_end_ms().map(|expires_ms| CertificateEnd {
-            expires_ms,
-            file: state.settings.key_store_file(),
-        });
-        (state.stores, state.looks_since_refusal, state.start_failure) = (stores, None, None);
-        Ok(())
     }
 
+    /// Makes new connections use these options and stores.
     fn publish(&self, options: &TlsOptions, stores: &Stores) -> Result<(), ConfigError> {
         self.server.store(options.server_config(stores)?);
         self.client.config.store(options.client_config(stores)?);
@@ -366,7 +399,8 @@ impl ListenerTls {
         is_start: bool,
     ) -> Result<Stores, ConfigError> {
         let (options, old) = (&state.options, &state.stores);
-        let new = settings.load(self.is_outbound || options.client_auth != ClientAuth::None)?;
+        let verifies_peers = self.is_outbound || options.client_auth != ClientAuth::None;
+        let new = settings.load(verifies_peers)?;
         if !is_start {
             self.rules.check(old, &new)?;
         }
@@ -386,6 +420,7 @@ impl ListenerTls {
     /// Tries a handshake in memory between a client and a server with these stores.
     fn rehearse(&self, options: &TlsOptions, client: &Stores, server: &Stores) -> Result<(), ConfigError> {
         let mut options = options.clone();
+        // A handshake in memory has no real host whose name the certificate could match.
         options.checks_host = false;
         let reason = match handshake::rehearse(options.client_config(client)?, options.server_config(server)?)
         {

@@ -21,8 +21,10 @@ pub(super) fn allow(
 ) -> bool {
     // The host itself is checked first, because a wildcard may lie outside of all excluded names and still
     // match an excluded host.
-    let is_matched_dns_name = |host: &&str| host.parse::<IpAddr>().is_err() && is_for_host(certificate, host);
-    if let Some(host) = host.filter(is_matched_dns_name) {
+    if let Some(host) = host
+        && host.parse::<IpAddr>().is_err()
+        && is_for_host(certificate, host)
+    {
         let host = GeneralName::DNSName(host.trim_end_matches('.'));
         if compare(&host, constraints.excluded_subtrees.as_deref(), is_within).contains(&Some(true)) {
             return false;
@@ -46,9 +48,8 @@ pub(super) fn allow(
 
     // The common name stands in for the type of alternative name that it looks like, if there is none.
     let mut names = alternatives.to_vec();
-    if let Some(octets) = address
-        .as_deref()
-        .filter(|octets| !has_address && !octets.is_empty())
+    if let Some(AddressLiteral::Octets(octets)) = &address
+        && !has_address
     {
         names.push(GeneralName::IPAddress(octets));
     }
@@ -61,30 +62,41 @@ pub(super) fn allow(
     if subject.iter().next().is_some() {
         names.push(GeneralName::DirectoryName(subject.clone()));
     }
-    // Each name must lie in a permitted subtree, if there is any of its type, and certainly in no excluded
-    // one.
-    names.iter().all(|name| {
-        let permitted = compare(name, constraints.permitted_subtrees.as_deref(), is_within);
-        let excluded = compare(name, constraints.excluded_subtrees.as_deref(), is_excluded_by);
-        !matches!(name, GeneralName::Invalid(..))
-            && (permitted.is_empty() || permitted.contains(&Some(true)))
-            && excluded.iter().all(|is_within| *is_within == Some(false))
-    })
+    names.iter().all(|name| allows_name(constraints, name))
 }
 
-/// Returns the octets if Java takes the text for an address. A single number is one, but yields no octets.
-fn address_literal(text: &str) -> Option<Vec<u8>> {
+/// A name must lie in a permitted subtree, if there is any of its type, and certainly in no excluded one.
+fn allows_name(constraints: &NameConstraints<'_>, name: &GeneralName<'_>) -> bool {
+    let in_permitted = compare(name, constraints.permitted_subtrees.as_deref(), is_within);
+    let in_excluded = compare(name, constraints.excluded_subtrees.as_deref(), is_excluded_by);
+    let is_permitted = in_permitted.is_empty() || in_permitted.contains(&Some(true));
+    let may_be_excluded = in_excluded
+        .iter()
+        .any(|answer| matches!(answer, Some(true) | None));
+    let is_readable = !matches!(name, GeneralName::Invalid(..));
+    is_readable && is_permitted && !may_be_excluded
+}
+
+/// A text that Java takes for an IP address.
+enum AddressLiteral {
+    Octets(Vec<u8>),
+    /// A number without dots. It is checked neither as an address nor, unless it names the host, as a name.
+    SingleNumber,
+}
+
+fn address_literal(text: &str) -> Option<AddressLiteral> {
+    // A zone may follow an IPv6 address, as in `fe80::1%eth0`.
     if let Ok(address) = text.split('%').next()?.parse::<Ipv6Addr>() {
-        return Some(match address.to_canonical() {
+        return Some(AddressLiteral::Octets(match address.to_canonical() {
             IpAddr::V4(mapped) => mapped.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
-        });
+        }));
     }
     if text.len() > IPV4_TEXT_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return None;
     }
     let Some((front, last)) = text.rsplit_once('.') else {
-        return text.parse::<u32>().ok().map(|_| Vec::new());
+        return text.parse::<u32>().ok().map(|_| AddressLiteral::SingleNumber);
     };
     // The last number fills all octets that are left, so 10.1 is 10.0.0.1.
     let front: Vec<u8> = front
@@ -93,7 +105,8 @@ fn address_literal(text: &str) -> Option<Vec<u8>> {
         .collect::<Option<_>>()?;
     let last = last.parse::<u32>().ok()?.to_be_bytes();
     let (overflow, rest) = last.split_at_checked(front.len())?;
-    (!rest.is_empty() && overflow.iter().all(|octet| *octet == 0)).then(|| [&front[..], rest].concat())
+    let last_fits = !rest.is_empty() && overflow.iter().all(|octet| *octet == 0);
+    last_fits.then(|| AddressLiteral::Octets([&front[..], rest].concat()))
 }
 
 fn is_dns_name(text: &str) -> bool {
@@ -105,7 +118,7 @@ fn is_dns_name(text: &str) -> bool {
     })
 }
 
-/// Compares a name with the subtrees of its own type.
+/// Returns the answer of `judge` for each subtree of the name's own type. `None` means that it cannot tell.
 fn compare<'a>(
     name: &GeneralName<'a>,
     subtrees: Option<&[GeneralSubtree<'a>]>,
@@ -129,7 +142,7 @@ fn is_excluded_by(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool
     }
 }
 
-/// Returns `None` if it cannot tell, which refuses the certificate.
+/// Returns `None` if it cannot tell. `allows_name` counts that as excluded, and as not permitted.
 fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     use GeneralName::{DNSName, DirectoryName, IPAddress, RFC822Name, URI};
     Some(match (name, base) {
@@ -138,11 +151,17 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
         }
         (DirectoryName(name), DirectoryName(base)) => canonical(name).starts_with(&canonical(base)),
         (RFC822Name(name), RFC822Name(base)) => {
-            name.eq_ignore_ascii_case(base) || is_at(name.rsplit_once('@')?.1, base)
+            if name.eq_ignore_ascii_case(base) {
+                return Some(true);
+            }
+            let (_mailbox, host) = name.rsplit_once('@')?;
+            is_at(host, base)
         }
         (URI(name), URI(base)) => {
-            let authority = name.split_once("://")?.1.split(['/', '?', '#']).next()?;
-            is_at(authority.rsplit('@').next()?.split(':').next()?, base)
+            let (_scheme, rest) = name.split_once("://")?;
+            let authority = rest.split(['/', '?', '#']).next()?;
+            let host_and_port = authority.rsplit('@').next()?;
+            is_at(host_and_port.split(':').next()?, base)
         }
         (IPAddress(address), IPAddress(range)) => {
             let (network, mask) = range.split_at(range.len() / 2);

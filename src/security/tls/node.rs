@@ -16,16 +16,17 @@ const FILE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub struct NodeTls {
-    /// The listeners of the configuration with which this was made.
-    listeners: Vec<Arc<ListenerTls>>,
-    /// The same after the changes of `listeners` on the running broker.
+    /// The listeners of the configuration that `new` was given.
+    initial: Vec<Arc<ListenerTls>>,
+    /// The listeners that there are now. A running broker adds and removes some as its configs change.
     current: Mutex<Vec<Arc<ListenerTls>>>,
     is_watching: AtomicBool,
 }
 
 impl NodeTls {
-    /// If the node `may_have_stored_configs`, those may name better stores than the file does. Bad stores
-    /// of a broker's listener are then left for [`Self::check_started`].
+    /// Fails if a listener has no usable key store or trust store. With `may_have_stored_configs`, a broker's
+    /// listener gets only a warning, because its dynamic configs may name better stores than the file does.
+    /// The caller then applies those configs, and calls [`Self::check_started`].
     pub fn new(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<Self, ConfigError> {
         let bound = config
             .listeners
@@ -56,7 +57,7 @@ impl NodeTls {
         }
         Ok(Self {
             current: Mutex::new(listeners.clone()),
-            listeners,
+            initial: listeners,
             is_watching: AtomicBool::new(false),
         })
     }
@@ -86,7 +87,7 @@ impl NodeTls {
         self.current.lock().retain(|listener| listener.name != name);
     }
 
-    /// Like [`Self::bound_listeners`], after the changes on the running broker.
+    /// The listeners on which the node accepts connections now.
     pub(crate) fn open_listeners(&self) -> Vec<Arc<ListenerTls>> {
         self.current()
             .into_iter()
@@ -94,10 +95,10 @@ impl NodeTls {
             .collect()
     }
 
-    /// The listeners on which the node accepts connections by the configuration that this was made with. The
-    /// checks of a configuration use it, and a running node uses `open_listeners`.
+    /// The listeners on which the node accepts connections by the configuration that `new` was given. This
+    /// method is for the checks of a configuration. A running node uses `open_listeners`.
     pub fn bound_listeners(&self) -> impl Iterator<Item = &Arc<ListenerTls>> {
-        self.listeners.iter().filter(|listener| listener.is_bound)
+        self.initial.iter().filter(|listener| listener.is_bound)
     }
 
     /// Fails if a listener has no usable key store or trust store.
@@ -133,10 +134,14 @@ impl NodeTls {
         self.change_each(|listener| listener.reconfigure(config, is_start));
     }
 
-    /// Starts the one thread that reads changed stores until this value is dropped. A node without TLS has
-    /// none.
+    /// Starts a thread that reads changed stores until this value is dropped. Does nothing if that thread
+    /// runs already, or if no listener has TLS.
     pub fn watch_files(self: &Arc<Self>) -> io::Result<()> {
-        if self.current().is_empty() || self.is_watching.swap(true, Ordering::Relaxed) {
+        if self.current().is_empty() {
+            return Ok(());
+        }
+        let was_watching = self.is_watching.swap(true, Ordering::Relaxed);
+        if was_watching {
             return Ok(());
         }
         let node = Arc::downgrade(self);
@@ -146,11 +151,12 @@ impl NodeTls {
                 std::thread::sleep(FILE_LOOK_INTERVAL);
             }
         };
-        std::thread::Builder::new()
-            .name("kavka-tls-files".to_owned())
-            .spawn(watch)
-            .map(drop)
-            .inspect_err(|_| self.is_watching.store(false, Ordering::Relaxed))
+        let thread = std::thread::Builder::new().name("kavka-tls-files".to_owned());
+        if let Err(error) = thread.spawn(watch) {
+            self.is_watching.store(false, Ordering::Relaxed);
+            return Err(error);
+        }
+        Ok(())
     }
 
     fn change_each(&self, change: impl Fn(&ListenerTls) -> Result<(), ConfigError>) {

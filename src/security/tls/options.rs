@@ -37,7 +37,8 @@ pub fn crypto_provider() -> CryptoProvider {
 
 /// Checks a listener's settings apart from its stores, and names the configured suites that kavka lacks.
 pub(crate) fn lacking_suites(settings: &ListenerSettings<'_>) -> Result<Option<String>, ConfigError> {
-    Ok(TlsOptions::new(settings, false)?.lacking_suites)
+    let has_sasl = false;
+    Ok(TlsOptions::new(settings, has_sasl)?.lacking_suites)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +51,7 @@ pub(super) enum ClientAuth {
 #[derive(Debug, Clone)]
 struct SharedGuards(Arc<JvmGuards>);
 
-/// A process has one set of guards, so they are never part of a change.
+/// A process has one set of guards, which never changes. So comparing the pointers is enough.
 impl PartialEq for SharedGuards {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -81,65 +82,36 @@ impl TlsOptions {
         guards: Arc<JvmGuards>,
     ) -> Result<Self, ConfigError> {
         let mut warnings = Vec::from_iter(guards.warning.clone());
-        let mut client_auth = match &*settings.get::<String>(CLIENT_AUTH)?.to_lowercase() {
-            "none" => ClientAuth::None,
-            "requested" => ClientAuth::Requested,
-            _ => ClientAuth::Required,
-        };
-        // `name_in_force` is the name under which the key is set, so this finds one without a listener's
-        // prefix.
-        if has_sasl && client_auth != ClientAuth::None && settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH {
-            client_auth = ClientAuth::None;
-            warnings.push(format!(
-                "{CLIENT_AUTH} applies to a SASL_SSL listener only as listener.name.{}.{CLIENT_AUTH}",
-                settings.listener_name().to_lowercase()
-            ));
-        }
-        let checks_host = match &*settings.text(IDENTIFICATION).unwrap_or("https").to_lowercase() {
-            "" => false,
-            "https" | "ldap" | "ldaps" => true,
-            _ => {
-                // Java fails only when it connects, so a listener that never does may have any value.
-                let key = settings.name_in_force(IDENTIFICATION);
-                warnings.push(format!(
-                    "{key} is taken as https; only an empty value switches the check off"
-                ));
-                true
-            }
-        };
-        let mut lacking_suites = None;
-        let suites = cipher_suites(settings, &mut lacking_suites)?;
+        let client_auth = read_client_auth(settings, has_sasl, &mut warnings)?;
+        let checks_host = read_host_check(settings, &mut warnings);
+        let enabled = cipher_suites(settings)?;
         // The properties `jdk.tls.{server,client}.cipherSuites` and `.protocols` are only defaults, which
-        // apply if Kafka's own list is empty. That of protocols also needs an `ssl.protocol` without a
-        // version, such as `TLS`.
+        // apply if Kafka's own list is empty. `.protocols` applies only if, besides, `ssl.protocol` names no
+        // version: `TLS` does not, but `TLSv1.3` does.
         let is_unset = |key| settings.get::<Vec<String>>(key).map(|names| names.is_empty());
         let has_no_version = settings
             .text("ssl.protocol")
             .is_some_and(|name| !name.starts_with("TLSv"));
-        let (uses_jvm_protocols, uses_jvm_suites) =
-            (is_unset(PROTOCOLS)? && has_no_version, is_unset(CIPHER_SUITES)?);
+        let uses_jvm_protocols = is_unset(PROTOCOLS)? && has_no_version;
+        let uses_jvm_suites = is_unset(CIPHER_SUITES)?;
         let [server_suites, client_suites] = [&guards.server, &guards.client].map(|side| {
-            let protocols = side.protocols.as_ref().filter(|_| uses_jvm_protocols);
-            permitted_suites(
-                &suites,
-                &guards,
-                protocols,
-                side.suites.as_ref().filter(|_| uses_jvm_suites),
-            )
+            let listed_protocols = side.protocols.as_ref().filter(|_| uses_jvm_protocols);
+            let listed_suites = side.suites.as_ref().filter(|_| uses_jvm_suites);
+            permitted_suites(&enabled.suites, &guards, listed_protocols, listed_suites)
         });
         Ok(Self {
             server_suites: server_suites?,
             client_suites: client_suites?,
             guards: SharedGuards(guards),
-            lacking_suites,
+            lacking_suites: enabled.warning,
             client_auth,
             checks_host,
             warnings,
         })
     }
 
-    /// For a client of https. Java's ignores Kafka's `ssl.` lists, so the lists in the JVM's properties apply
-    /// even if Kafka's are set.
+    /// Narrows the suites for a client of https. Java's https client ignores Kafka's `ssl.` lists, so the
+    /// lists in the JVM's properties apply even if Kafka's are set.
     pub(super) fn for_https(mut self) -> Result<Self, ConfigError> {
         let guards = &*self.guards.0;
         let protocols = guards
@@ -203,12 +175,49 @@ impl TlsOptions {
     }
 }
 
+fn read_client_auth(
+    settings: &ListenerSettings<'_>,
+    has_sasl: bool,
+    warnings: &mut Vec<String>,
+) -> Result<ClientAuth, ConfigError> {
+    let client_auth = match &*settings.get::<String>(CLIENT_AUTH)?.to_lowercase() {
+        "none" => return Ok(ClientAuth::None),
+        "requested" => ClientAuth::Requested,
+        _ => ClientAuth::Required,
+    };
+    let lacks_listener_prefix = settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH;
+    if has_sasl && lacks_listener_prefix {
+        warnings.push(format!(
+            "{CLIENT_AUTH} applies to a SASL_SSL listener only as listener.name.{}.{CLIENT_AUTH}",
+            settings.listener_name().to_lowercase()
+        ));
+        return Ok(ClientAuth::None);
+    }
+    Ok(client_auth)
+}
+
+/// True if a server's certificate must be for its host.
+fn read_host_check(settings: &ListenerSettings<'_>, warnings: &mut Vec<String>) -> bool {
+    match &*settings.text(IDENTIFICATION).unwrap_or("https").to_lowercase() {
+        "" => false,
+        "https" | "ldap" | "ldaps" => true,
+        _ => {
+            // Java fails only when it connects, so a listener that never does may have any value.
+            let key = settings.name_in_force(IDENTIFICATION);
+            warnings.push(format!(
+                "{key} is taken as https; only an empty value switches the check off"
+            ));
+            true
+        }
+    }
+}
+
 fn versions(suites: &[SupportedCipherSuite]) -> Vec<&'static SupportedProtocolVersion> {
     suites.iter().map(SupportedCipherSuite::version).collect()
 }
 
 /// Keeps the suites that the JVM's properties neither disable nor leave out of a list. Each `against` gives
-/// the reason to drop a suite, if there is one. It fails if no suite is left.
+/// the reason to drop a suite, if there is one. If no suite is left, the error names those reasons.
 fn permitted_suites(
     suites: &[SupportedCipherSuite],
     guards: &JvmGuards,
@@ -269,16 +278,23 @@ fn java_name(suite: &SupportedCipherSuite) -> String {
         .replace("TLS13_", "TLS_")
 }
 
-fn cipher_suites(
-    settings: &ListenerSettings<'_>,
-    warning: &mut Option<String>,
-) -> Result<Vec<SupportedCipherSuite>, ConfigError> {
+/// The suites that Kafka's settings enable.
+struct EnabledSuites {
+    suites: Vec<SupportedCipherSuite>,
+    /// Names the configured suites that kavka lacks.
+    warning: Option<String>,
+}
+
+fn cipher_suites(settings: &ListenerSettings<'_>) -> Result<EnabledSuites, ConfigError> {
     let versions = protocols(settings)?;
     let is_enabled = |suite: &SupportedCipherSuite| versions.contains(&suite.version());
     let available: Vec<_> = ALL_CIPHER_SUITES.iter().copied().filter(is_enabled).collect();
     let names: Vec<String> = settings.get(CIPHER_SUITES)?;
     if names.is_empty() {
-        return Ok(available);
+        return Ok(EnabledSuites {
+            suites: available,
+            warning: None,
+        });
     }
     let (mut suites, mut lacking) = (Vec::new(), Vec::new());
     for name in &names {
@@ -293,12 +309,12 @@ fn cipher_suites(
         let expected = format!("for the enabled protocols, kavka has {}", names.join(", "));
         return Err(invalid(settings, CIPHER_SUITES, expected));
     }
-    if !lacking.is_empty() {
+    let warning = (!lacking.is_empty()).then(|| {
         let key = settings.name_in_force(CIPHER_SUITES);
-        *warning = Some(format!(
+        format!(
             "kavka does not offer these suites of {key}: {}",
             lacking.join(", ")
-        ));
-    }
-    Ok(suites)
+        )
+    });
+    Ok(EnabledSuites { suites, warning })
 }

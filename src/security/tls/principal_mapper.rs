@@ -41,23 +41,23 @@ impl PrincipalMapper {
         }
     }
 
-    /// Returns the result of the first rule that matches the whole name. As in Kafka, it replaces all
-    /// matches. If Java might match the name otherwise than kavka, `judge` returns `None`, and the name is
-    /// refused.
+    /// Returns the result of the first rule that matches the whole name. `None` refuses the name.
     pub(super) fn map(&self, name: &str) -> Option<String> {
         for rule in &self.rules {
-            match rule {
-                MappingRule::Default => return Some(name.to_owned()),
-                MappingRule::Replace {
-                    pattern,
-                    replacement,
-                    change_case,
-                } if pattern.judge(name)? => {
-                    return pattern
-                        .replace(name, replacement, true)
-                        .map(|name| change_case(&name));
-                }
-                MappingRule::Replace { .. } => {}
+            let MappingRule::Replace {
+                pattern,
+                replacement,
+                change_case,
+            } = rule
+            else {
+                return Some(name.to_owned());
+            };
+            // If it is not known whether Java would match the name, no later rule may map it either.
+            let is_match = pattern.judge(name)?;
+            if is_match {
+                // As in Kafka, all matches are replaced.
+                let is_global = true;
+                return Some(change_case(&pattern.replace(name, replacement, is_global)?));
             }
         }
         None
@@ -81,9 +81,10 @@ fn parse_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
     let invalid = || MappingRuleError::Syntax(text.to_owned());
     let Some(rule) = text.strip_prefix("RULE:") else {
         let (word, rest) = text.split_once(',').unwrap_or((text, ""));
-        return (word.trim_end() == "DEFAULT")
-            .then_some((MappingRule::Default, rest))
-            .ok_or_else(invalid);
+        return match word.trim_end() {
+            "DEFAULT" => Ok((MappingRule::Default, rest)),
+            _ => Err(invalid()),
+        };
     };
     let (pattern, rest) = split_at_slash(rule).ok_or_else(invalid)?;
     let (replacement, rest) = split_at_slash(rest).ok_or_else(invalid)?;

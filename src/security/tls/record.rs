@@ -11,20 +11,25 @@ use rustls::AlertDescription;
 
 pub const HEADER_BYTES: usize = 5;
 pub const CONTENT_BYTES_MAX: usize = 16 * 1024;
+/// TLS 1.3 lets encryption add at most 256 bytes to the content.
 pub const RECORD_BYTES_MAX: usize = HEADER_BYTES + CONTENT_BYTES_MAX + 256;
 const TAG_BYTES: usize = 16;
 const EXPLICIT_NONCE_BYTES: usize = 8;
 
+// The content types of records.
 pub const ALERT: u8 = 21;
 pub const HANDSHAKE: u8 = 22;
 pub const APPLICATION_DATA: u8 = 23;
 
+// The types of handshake messages.
 const NEW_SESSION_TICKET: u8 = 4;
 pub const KEY_UPDATE: u8 = 24;
+
+// The descriptions of alerts.
 const CLOSE_NOTIFY: u8 = 0;
 const USER_CANCELED: u8 = 90;
 
-/// A peer cannot keep a worker busy with records that carry no data.
+/// This limit keeps a peer from occupying a worker with records that carry no data.
 const RECORDS_WITHOUT_DATA_MAX: u32 = 64;
 const HANDSHAKE_MESSAGE_BYTES_MAX: usize = 128 * 1024;
 
@@ -53,7 +58,7 @@ pub enum Cipher {
 pub struct RecordKey {
     pub(super) cipher: Cipher,
     pub(super) is_tls13: bool,
-    /// The kernel needs these bytes if it takes over.
+    /// The bytes of `key`. Linux needs them if it takes over the encryption (kTLS).
     pub(super) secret: Vec<u8>,
     pub(super) iv: [u8; 12],
     pub(super) sequence: u64,
@@ -91,8 +96,8 @@ impl RecordKey {
         self.prefix_bytes() + usize::from(self.is_tls13) + TAG_BYTES
     }
 
-    /// The first 4 bytes of the IV are fixed, and the sequence number goes into the other 8. An explicit
-    /// nonce counts up, as the kernel's does, so that none is repeated when it takes over.
+    /// The first 4 bytes of the IV are fixed, and the sequence number goes into the other 8. For an explicit
+    /// nonce it is added instead of XORed, as Linux does, so that no nonce is repeated when kTLS takes over.
     pub(super) fn nonce(&self) -> [u8; 12] {
         let [_, _, _, _, counter @ ..] = self.iv;
         let counter = match self.has_explicit_nonce() {
@@ -105,7 +110,7 @@ impl RecordKey {
     }
 
     /// Returns the additional data of the next record, and counts that record.
-    fn next_aad<'a>(&mut self, record: &[u8], aad: &'a mut [u8; 13]) -> Result<Aad<&'a [u8]>, RecordError> {
+    fn take_aad<'a>(&mut self, record: &[u8], aad: &'a mut [u8; 13]) -> Result<Aad<&'a [u8]>, RecordError> {
         // In TLS 1.3 this data is the header. TLS 1.2 puts the sequence number (8 bytes) before it, and
         // replaces the length in its last 2 bytes by that of the content.
         aad[..8].copy_from_slice(&self.sequence.to_be_bytes());
@@ -127,13 +132,14 @@ impl RecordKey {
         // Both protocols write the version of TLS 1.2, which is (3, 3).
         record[..HEADER_BYTES].copy_from_slice(&[content_type, 3, 3, high, low]);
         if self.is_tls13 {
+            // TLS 1.3 hides the true type: it follows the content, and is encrypted with it.
             record[0] = APPLICATION_DATA;
             record[end - 1] = content_type;
         } else if self.has_explicit_nonce() {
             record[HEADER_BYTES..start].copy_from_slice(&nonce[4..]);
         }
         let mut aad = [0; 13];
-        let aad = self.next_aad(record, &mut aad)?;
+        let aad = self.take_aad(record, &mut aad)?;
         let nonce = Nonce::assume_unique_for_key(nonce);
         let tag = self
             .key
@@ -164,7 +170,7 @@ impl RecordKey {
             nonce[4..].copy_from_slice(&record[HEADER_BYTES..self.prefix_bytes()]);
         }
         let mut aad = [0; 13];
-        let aad = self.next_aad(record, &mut aad)?;
+        let aad = self.take_aad(record, &mut aad)?;
         let nonce = Nonce::assume_unique_for_key(nonce);
         let content = self
             .key
@@ -196,7 +202,7 @@ pub struct RecordReader {
     records_without_data: u32,
     /// The peer has asked this side to replace its key, too.
     pub owes_key_update: bool,
-    /// `Ok` stands for the peer's close_notify. No record is read after either end.
+    /// Why no more records are read: `Ok` for the peer's close_notify, or `Err` for a fault.
     pub end: Option<Result<(), RecordError>>,
 }
 
@@ -216,30 +222,30 @@ impl RecordReader {
     }
 
     /// Decrypts the complete records in `buffer`, so that their data lies at its front without gaps. Returns
-    /// the length of that data, and the position of the incomplete record that is left.
+    /// the length of that data, and the position of the incomplete record that is left. Once `self.end` is
+    /// set, nothing is left, and that position is the end of `buffer`.
     pub fn open_all(&mut self, buffer: &mut [u8], next_key: NextKey<'_>) -> (usize, usize) {
         let (mut data_end, mut position) = (0, 0);
         while self.end.is_none()
             && let Some(length) = record_length(&buffer[position..])
         {
-            let opened = match buffer.get_mut(data_end..position + length) {
-                _ if length > RECORD_BYTES_MAX => Err(RecordError::TooLarge),
-                Some(window) => self.open_one(window, position - data_end, next_key),
-                None => break,
+            if length > RECORD_BYTES_MAX {
+                self.end = Some(Err(RecordError::TooLarge));
+                break;
+            }
+            // The window reaches from where the record's data must go to the record's end.
+            let Some(window) = buffer.get_mut(data_end..position + length) else {
+                break;
             };
-            match opened {
+            match self.open_one(window, position - data_end, next_key) {
                 Ok(data_bytes) => (data_end, position) = (data_end + data_bytes, position + length),
                 Err(error) => self.end = Some(Err(error)),
             }
         }
-        (
-            data_end,
-            if self.end.is_some() {
-                buffer.len()
-            } else {
-                position
-            },
-        )
+        if self.end.is_some() {
+            position = buffer.len();
+        }
+        (data_end, position)
     }
 
     /// Decrypts the record `window[start..]` to the front of `window`. Returns the length of its data, which
@@ -281,8 +287,10 @@ impl RecordReader {
         while let Some((&[message_type, a, b, c], behind)) = rest.split_first_chunk::<4>() {
             let length = u32::from_be_bytes([0, a, b, c]) as usize;
             match (message_type, length, behind) {
+                // The one byte of its body is still to come.
                 (KEY_UPDATE, 1, []) => break,
-                // Nothing may follow a KeyUpdate under the old key.
+                // That byte says whether this side must replace its key, too. It must be the last byte,
+                // because nothing may follow a KeyUpdate under the old key.
                 (KEY_UPDATE, 1, [is_requested @ (0 | 1)]) => {
                     self.owes_key_update |= *is_requested == 1;
                     self.key = next_key().ok_or(RecordError::NoKey)?;

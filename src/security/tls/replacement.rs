@@ -26,20 +26,26 @@ impl ReplacementRules {
     }
 
     pub(super) fn check(self, old: &Stores, new: &Stores) -> Result<(), ConfigError> {
-        let refusal = match (old.keys.is_empty(), new.keys.is_empty()) {
-            (true, false) => {
-                "Cannot add SSL keystore to an existing listener for which no keystore was configured."
-            }
-            (false, true) => {
-                "Cannot remove the SSL keystore from an existing listener for which a keystore was configured."
-            }
-            _ if old.anchors.is_none() && new.anchors.is_some() => {
-                "Cannot add SSL truststore to an existing listener for which no truststore was configured."
-            }
-            _ if self.allows_dn_changes && self.allows_san_changes => return Ok(()),
-            _ => return self.check_entries(&entries(old), &entries(new)),
-        };
-        Err(ConfigError::rule(refusal))
+        let refuse = |reason: &str| Err(ConfigError::rule(reason));
+        if old.keys.is_empty() && !new.keys.is_empty() {
+            return refuse(
+                "Cannot add SSL keystore to an existing listener for which no keystore was configured.",
+            );
+        }
+        if !old.keys.is_empty() && new.keys.is_empty() {
+            return refuse(
+                "Cannot remove the SSL keystore from an existing listener for which a keystore was configured.",
+            );
+        }
+        if old.anchors.is_none() && new.anchors.is_some() {
+            return refuse(
+                "Cannot add SSL truststore to an existing listener for which no truststore was configured.",
+            );
+        }
+        if self.allows_dn_changes && self.allows_san_changes {
+            return Ok(());
+        }
+        self.check_entries(&entries(old), &entries(new))
     }
 
     fn check_entries(self, old: &[NamedEntry<'_>], new: &[NamedEntry<'_>]) -> Result<(), ConfigError> {
@@ -56,16 +62,17 @@ impl ReplacementRules {
                     "Keystore {what} not match:  existing={{alias={old_alias}, {old}}}, new={{alias={new_alias}, {new}}}"
                 )))
             };
-            // Kafka also accepts a name that only prints the same, as after a change of its type of string.
+            // Kafka also accepts a name that only prints the same, as when its ASN.1 string type changes.
             let is_same_name = canonical(old.subject()) == canonical(new.subject())
                 || rfc2253(old.subject()).to_lowercase() == rfc2253(new.subject()).to_lowercase();
             if !self.allows_dn_changes && !is_same_name {
                 return mismatch("DistinguishedName does", subject_text(old), subject_text(new));
             }
-            let (old, new) = (alternative_name_texts(old), alternative_name_texts(new));
-            if !self.allows_san_changes && !old.iter().all(|name| new.contains(name)) {
+            // The new certificate may add alternative names, but must not lose any.
+            let (old_names, new_names) = (alternative_name_texts(old), alternative_name_texts(new));
+            if !self.allows_san_changes && !old_names.iter().all(|name| new_names.contains(name)) {
                 let text = |names: Vec<String>| format!("SAN=[{}]", names.join(", "));
-                return mismatch("SubjectAltNames do", text(old), text(new));
+                return mismatch("SubjectAltNames do", text(old_names), text(new_names));
             }
         }
         Ok(())
@@ -85,7 +92,8 @@ fn subject_text(certificate: &X509Certificate<'_>) -> String {
     format!("DN={}", rfc2253(certificate.subject()).replace(',', ", "))
 }
 
-/// Java shows a hash set of lists, each with the number of a name's type and its text.
+/// Returns the names as Kafka's message shows them, such as `[2, host]`. Each is a list of the number of the
+/// name's type and its text, and Java keeps these lists in a `HashSet`.
 fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
     let typed = |name: &GeneralName<'_>| match name {
         GeneralName::RFC822Name(mail) => (1_u32, mail.to_string()),
@@ -98,7 +106,8 @@ fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
         other => (0, format!("{other:?}")),
     };
     let mut names: Vec<_> = alternative_names(certificate).iter().map(typed).collect();
-    // This is the order of Java's `HashSet`. The hash of the list `[a, b]` is `31 * (31 + a) + b`.
+    // A `HashSet` is printed in the order of its buckets. It has at least 16, and is at most 3/4 full. It
+    // folds the upper half of a hash into the lower. The hash of the list `[a, b]` is `31 * (31 + a) + b`.
     let buckets = (names.len() * 4 / 3 + 1).next_power_of_two().max(16);
     names.stable_sort_by_key(|(name_type, text)| {
         let hash = java_hash(text).wrapping_add(31 * (31 + name_type));

@@ -34,8 +34,9 @@ const fn pkcs1(code: u16, name: &'static str, hash: HashFunction) -> Scheme {
     scheme(code, name, SignatureMethod::RsaPkcs1(hash), KeyType::Rsa)
 }
 
-/// In the order of preference. A client shows no certificate for which the server has named no scheme, and
-/// would be taken for anonymous. So a listener also names the last three, with which no handshake succeeds.
+/// The schemes in the order of preference. No handshake succeeds with the last three, but a listener names
+/// them all the same. A client whose certificate fits none of the named schemes sends no certificate, and
+/// would then be taken for anonymous instead of being refused.
 pub(super) static SCHEMES: [Scheme; 16] = [
     ecdsa(0x0503, "ecdsa_secp384r1_sha384", Sha384, KeyType::P384),
     ecdsa(0x0403, "ecdsa_secp256r1_sha256", Sha256, KeyType::P256),
@@ -78,14 +79,17 @@ impl Scheme {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), SignatureFault> {
-        let signing = self.signing.filter(|_| self.can_sign_handshake());
-        let (method, key_type) = signing.ok_or(SignatureFault::Unsupported)?;
+        let (method, wanted_key_type) = match self.signing {
+            Some(signing) if self.can_sign_handshake() => signing,
+            _ => return Err(SignatureFault::Unsupported),
+        };
         let fits = match (method, key.key_type) {
             (SignatureMethod::RsaPkcs1(_), _) if is_tls13 => false,
             // TLS 1.2 does not tie the hash to a curve.
             (SignatureMethod::Ecdsa(_), _) if !is_tls13 => true,
-            (_, KeyType::RsaPss(_)) => key_type == KeyType::RsaPss(None),
-            (_, actual) => key_type == actual,
+            // The key's own parameters do not matter here, because `key.verify` checks them.
+            (_, KeyType::RsaPss(_)) => wanted_key_type == KeyType::RsaPss(None),
+            (_, actual) => wanted_key_type == actual,
         };
         match fits {
             true => key.verify(method, message, signature),

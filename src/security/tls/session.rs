@@ -36,6 +36,7 @@ const WARNING: u8 = 1;
 const FATAL: u8 = 2;
 
 thread_local! {
+    /// A session borrows this buffer, and gives it back as soon as all its data is taken.
     static SPARE_READ_AHEAD: Cell<BytesMut> = Cell::default();
 }
 
@@ -118,7 +119,8 @@ struct SessionState {
     /// How much `write_key` has encrypted.
     written_bytes: u64,
     kernel: KernelUse,
-    /// If a write fails or is cancelled, this stays set, because the stream may stand within a record.
+    /// True from `begin_message` to `end_message`. If a write fails or is cancelled, it stays true and
+    /// forbids further writes, because only a part of a record may have been sent.
     is_writing: bool,
 }
 
@@ -132,8 +134,11 @@ impl SessionState {
     /// Reads once, and appends the decrypted data to `buffer`. `room` must exceed the size of a record.
     fn read_in_place(&mut self, tcp: &TcpStream, buffer: &mut BytesMut, room: usize) -> io::Result<usize> {
         if let Some(end) = self.reader.end {
-            // After the peer's close_notify each read returns 0, and after a fault that fault.
-            return Ok(end.map(|()| 0)?);
+            // Nothing more is read after the peer's close_notify (`Ok`) or after a fault (`Err`).
+            return match end {
+                Ok(()) => Ok(0),
+                Err(fault) => Err(fault.into()),
+            };
         }
         let start = buffer.len();
         buffer.extend_from_slice(&self.incomplete_record);
@@ -142,7 +147,8 @@ impl SessionState {
             room - self.incomplete_record.len(),
         ));
         if !matches!(read, Ok(1..)) {
-            // Frames carry their size, so an end without close_notify cannot shorten one unnoticed.
+            // Nothing has arrived. An end of the stream without close_notify passes as a normal end, because
+            // each frame of Kafka carries its size and so cannot be cut short unnoticed.
             buffer.truncate(start);
             return read;
         }
@@ -155,8 +161,10 @@ impl SessionState {
         self.incomplete_record = records[rest..].to_vec();
         buffer.truncate(start + data_bytes);
         match (data_bytes, self.reader.end) {
+            // The connection goes on, but no complete record had data.
             (0, None) => Err(io::ErrorKind::WouldBlock.into()),
             (0, Some(Err(error))) => Err(error.into()),
+            // If data came before a fault, the next read reports the fault. A result of 0 is close_notify.
             _ => Ok(data_bytes),
         }
     }
@@ -269,14 +277,18 @@ impl TlsSession {
         let usage = length as u64 + MESSAGE_OVERHEAD_BYTES;
         {
             let mut state = self.state.lock();
-            if std::mem::replace(&mut state.is_writing, true) {
+            if state.is_writing {
                 return Err(io::Error::other("an earlier write did not finish"));
             }
+            state.is_writing = true;
             state.written_bytes += usage;
-            let limit = state.schedule.key_bytes_max();
-            if !std::mem::take(&mut state.reader.owes_key_update) && state.written_bytes <= limit {
+            let is_used_up = state.written_bytes > state.schedule.key_bytes_max();
+            let needs_new_key = is_used_up || state.reader.owes_key_update;
+            if !needs_new_key {
                 return Ok(());
             }
+            state.reader.owes_key_update = false;
+            // This message is the first under the new key.
             state.written_bytes = usage;
         }
         Box::pin(self.replace_write_key(tcp)).await
@@ -305,7 +317,8 @@ impl TlsSession {
             kernel::set_key(tcp, &next).map_err(|_| RecordError::NoKey)?;
         } else {
             let sealed = self.with_write_key(|key| key.seal_to_vec(record::HANDSHAKE, key_update))?;
-            writer::send_all(tcp, &sealed, false, None).await?;
+            let (has_more, bytes_moved) = (false, None);
+            writer::send_all(tcp, &sealed, has_more, bytes_moved).await?;
         }
         self.state.lock().write_key = next;
         Ok(())
@@ -314,9 +327,11 @@ impl TlsSession {
     /// Sends close_notify, or the alert for a bad record, if the socket takes it without waiting.
     pub(crate) fn send_last_alert(&self, tcp: &TcpStream) {
         let mut state = self.state.lock();
+        if state.is_writing {
+            return;
+        }
         let fatal = |description: AlertDescription| [FATAL, u8::from(description)];
         let alert = match state.reader.end {
-            _ if state.is_writing => return,
             None | Some(Ok(())) => [WARNING, u8::from(AlertDescription::CloseNotify)],
             Some(Err(RecordError::Alert(_))) => return,
             Some(Err(RecordError::BadMac)) => fatal(AlertDescription::BadRecordMac),
@@ -327,7 +342,8 @@ impl TlsSession {
         if state.kernel == KernelUse::Encrypts {
             let _ = platform::send_kernel_tls_record(tcp, record::ALERT, &alert);
         } else if let Ok(sealed) = state.write_key.seal_to_vec(record::ALERT, &alert) {
-            let _ = platform::send(tcp, &sealed, false);
+            let has_more = false;
+            let _ = platform::send(tcp, &sealed, has_more);
         }
     }
 }

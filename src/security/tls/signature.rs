@@ -1,7 +1,8 @@
 //! Reads public keys and signature algorithms by what they mean, not by their bytes, and verifies. Pure.
 //!
 //! aws-lc-rs verifies all that it can. It refuses RSA keys of less than 2048 bits, but some generators leave
-//! the top bits of such a key empty, so the crate `rsa` verifies with those. That crate never signs.
+//! the top bits of a 2048-bit key empty. Where aws-lc-rs has no algorithm for such a *short* key, the crate
+//! `rsa` verifies. That crate never signs.
 
 use aws_lc_rs::digest;
 use aws_lc_rs::rsa::KeySize;
@@ -101,19 +102,23 @@ impl PssParameters {
     /// Reads RSASSA-PSS-params (RFC 4055). The mask must be made with the hash of the message.
     fn parse(parameters: DerElement<'_>) -> Option<Self> {
         const MGF1: &str = "1.2.840.113549.1.1.8";
-        // The tags 0xa0 to 0xa3 are the hash, the mask, the length of the salt (by default 20), and the
-        // trailer, which must be 1.
-        let (mut hash, mut mask_hash, mut salt_bytes) = (None, None, 20);
+        const HASH_TAG: u8 = 0xa0;
+        const MASK_TAG: u8 = 0xa1;
+        const SALT_LENGTH_TAG: u8 = 0xa2;
+        const TRAILER_TAG: u8 = 0xa3;
+        const DEFAULT_SALT_BYTES: u16 = 20;
+        let (mut hash, mut mask_hash, mut salt_bytes) = (None, None, DEFAULT_SALT_BYTES);
         for field in der::children(parameters.encoded)? {
             let [value] = der::fields(field.encoded)?;
             match field.tag {
-                0xa0 => hash = HashFunction::parse(value.encoded),
-                0xa1 => {
+                HASH_TAG => hash = HashFunction::parse(value.encoded),
+                MASK_TAG => {
                     let (_, of_mask) = algorithm_identifier(value.encoded).filter(|(oid, _)| oid == MGF1)?;
                     mask_hash = HashFunction::parse(of_mask?.encoded);
                 }
-                0xa2 => salt_bytes = value.small_integer()?,
-                0xa3 if value.small_integer() == Some(1) => {}
+                SALT_LENGTH_TAG => salt_bytes = value.small_integer()?,
+                // The RFC allows no other trailer than 1.
+                TRAILER_TAG if value.small_integer() == Some(1) => {}
                 _ => return None,
             }
         }
@@ -131,7 +136,8 @@ pub(super) enum SignatureMethod {
 }
 
 impl SignatureMethod {
-    /// Returns `None` if kavka lacks the algorithm, or if the signed part names another than the rest does.
+    /// A certificate names its algorithm twice, inside and outside of its signed part. Returns `None` if the
+    /// two differ, or if kavka lacks the algorithm.
     pub(super) fn of(certificate: &X509Certificate<'_>) -> Option<Self> {
         let [signed, outer] = der::fields(certificate.as_raw())?;
         let fields = der::children(signed.encoded)?;
@@ -258,9 +264,12 @@ impl<'a> SubjectKey<'a> {
         use HashFunction::{Sha1, Sha256, Sha384, Sha512};
         use KeyType::{Ed25519, P256, P384, P521, Rsa};
         use SignatureMethod::{Ecdsa, RsaPkcs1, RsaPss};
-        let verdict = |is_right: bool| is_right.then_some(()).ok_or(SignatureFault::Wrong);
-        let of_rsa = |padding, hash: HashFunction| {
-            RsaParameters::get(padding, hash.digest(), KeySize::Rsa2048).ok_or(SignatureFault::Unsupported)
+        let verdict = |is_right: bool| {
+            if is_right {
+                Ok(())
+            } else {
+                Err(SignatureFault::Wrong)
+            }
         };
         let is_short = self.bits < AWS_LC_RSA_BITS_MIN;
         // Java lets a key of PSS without parameters sign certificates with PKCS#1 padding, too.
@@ -269,6 +278,7 @@ impl<'a> SubjectKey<'a> {
         } else {
             self.key_type
         };
+        // This owns the algorithm of PSS, the only one that is not a static.
         let with_salt;
         // The legacy algorithms of aws-lc-rs take short keys, but there is none for SHA-384 or PSS.
         let algorithm: &dyn VerificationAlgorithm = match (key_type, method) {
@@ -276,14 +286,15 @@ impl<'a> SubjectKey<'a> {
             (Rsa, RsaPkcs1(Sha256)) => &aws::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY,
             (Rsa, RsaPkcs1(Sha512)) => &aws::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY,
             (Rsa, RsaPkcs1(Sha384)) if is_short => {
-                return verdict(verify_short_sha384(self.encoded, message, signature).is_some());
+                return verdict(short_sha384_is_right(self.encoded, message, signature));
             }
             (Rsa, RsaPkcs1(Sha384)) => &aws::RSA_PKCS1_2048_8192_SHA384,
             (_, RsaPss(pss)) if self.allows_pss(pss) && is_short => {
-                return verdict(verify_short_pss(self.encoded, pss, message, signature).is_some());
+                return verdict(short_pss_is_right(self.encoded, pss, message, signature));
             }
             (_, RsaPss(pss)) if self.allows_pss(pss) => {
-                with_salt = of_rsa(RsaSignaturePadding::PSS, pss.hash)?
+                with_salt = RsaParameters::get(RsaSignaturePadding::PSS, pss.hash.digest(), KeySize::Rsa2048)
+                    .ok_or(SignatureFault::Unsupported)?
                     .copy_with_pss_salt_length(RsaPssSaltLength::Custom(pss.salt_bytes));
                 &with_salt
             }
@@ -321,23 +332,26 @@ fn short_key(encoded: &[u8]) -> Option<rsa::PublicKey> {
     rsa::PublicKey::new(modulus, exponent).ok()
 }
 
-fn verify_short_pss(key: &[u8], pss: PssParameters, message: &[u8], signature: &[u8]) -> Option<()> {
-    let (key, salt_bytes) = (short_key(key)?, usize::from(pss.salt_bytes));
+fn short_pss_is_right(key: &[u8], pss: PssParameters, message: &[u8], signature: &[u8]) -> bool {
+    let Some(key) = short_key(key) else {
+        return false;
+    };
+    let salt_bytes = usize::from(pss.salt_bytes);
     let hash = digest::digest(pss.hash.digest(), message);
     let hash = hash.as_ref();
     let verified = match pss.hash {
-        HashFunction::Sha1 => return None,
+        HashFunction::Sha1 => return false,
         HashFunction::Sha256 => key.verify(Pss::<sha2::Sha256>::new_with_salt(salt_bytes), hash, signature),
         HashFunction::Sha384 => key.verify(Pss::<sha2::Sha384>::new_with_salt(salt_bytes), hash, signature),
         HashFunction::Sha512 => key.verify(Pss::<sha2::Sha512>::new_with_salt(salt_bytes), hash, signature),
     };
-    verified.ok()
+    verified.is_ok()
 }
 
-fn verify_short_sha384(key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
+fn short_sha384_is_right(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     let hash = digest::digest(&digest::SHA384, message);
     let padding = Pkcs1v15Sign::new::<sha2::Sha384>();
-    short_key(key)?.verify(padding, hash.as_ref(), signature).ok()
+    short_key(key).is_some_and(|key| key.verify(padding, hash.as_ref(), signature).is_ok())
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ pub(super) struct TrustDemands<'a> {
     pub public_anchors: Option<&'a TrustAnchors>,
 }
 
-/// The certificates of a trust store.
+/// The certificates of a trust store, which are called *anchors*.
 #[derive(Debug, Default)]
 pub(super) struct TrustAnchors {
     /// Each certificate comes with its canonical subject.
@@ -150,16 +150,19 @@ impl TrustAnchors {
         if intermediates.len() >= demands.guards.towards(demands.role).chain_length_max {
             return Err(CertificateFault::LongChain.of(leaf));
         }
+        // This fails if kavka cannot verify with the key.
         key_of(leaf)?;
         // Only the very certificate of the trust store needs no path. It is not enough that its key is
         // trusted, because the holder of that key could write any host into another certificate for it.
         if !self.contains(leaf) {
             self.find_path(leaf, intermediates, demands)?;
         }
-        match demands.host.filter(|host| !host_name::is_for_host(leaf, host)) {
-            Some(host) => Err(CertificateFault::WrongHost(host.to_owned()).of(leaf)),
-            None => Ok(()),
+        if let Some(host) = demands.host
+            && !host_name::is_for_host(leaf, host)
+        {
+            return Err(CertificateFault::WrongHost(host.to_owned()).of(leaf));
         }
+        Ok(())
     }
 
     fn find_path(
@@ -208,33 +211,20 @@ impl<'a> PathSearch<'a> {
         let mut failure = None;
         let (anchors, intermediates) = (self.anchors, self.intermediates);
         for anchor in anchors.named(&issuer_name) {
-            let found = self.check_signature(certificate, &anchor).and_then(|()| {
-                match anchor.version() == X509Version::V1 || may_issue(&anchor) {
-                    true => self.check_algorithms(&path, &anchor),
-                    false => Err(CertificateFault::NoAuthority.of(&anchor)),
-                }
-            });
-            match found {
+            match self.try_anchor(certificate, &anchor, &path) {
                 Ok(()) => return Ok(()),
-                // This anchor has signed, so its fault says more than that of one with the same name.
+                // Several anchors can have the issuer's name. `BadSignature` only says that this is not the
+                // one that has signed, so any other fault is reported in preference.
                 Err(error) if error.fault != CertificateFault::BadSignature => failure = Some(error),
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
         for issuer in intermediates {
-            if path.iter().any(|used| used.as_raw() == issuer.as_raw())
-                || canonical(issuer.subject()) != issuer_name
-            {
+            let is_in_path = path.iter().any(|used| used.as_raw() == issuer.as_raw());
+            if is_in_path || canonical(issuer.subject()) != issuer_name {
                 continue;
             }
-            // Constraints can be costly, so they are read only once the issuer is known to be trusted.
-            let found = self
-                .check_signature(certificate, issuer)
-                .and_then(|()| self.find_issuer(issuer, &path))
-                .and_then(|()| {
-                    check_intermediate(issuer, &path, self.demands.host).map_err(|fault| fault.of(issuer))
-                });
-            match found {
+            match self.try_intermediate(certificate, issuer, &path) {
                 Ok(()) => return Ok(()),
                 Err(error) => failure = failure.or(Some(error)),
             }
@@ -243,6 +233,33 @@ impl<'a> PathSearch<'a> {
             .unwrap_or_else(|| CertificateFault::UnknownIssuer(shown(certificate.issuer())).of(certificate)))
     }
 
+    /// `path` leads from the peer's own certificate up to `certificate`.
+    fn try_anchor(
+        &mut self,
+        certificate: &X509Certificate<'_>,
+        anchor: &X509Certificate<'_>,
+        path: &[&X509Certificate<'_>],
+    ) -> Result<(), TrustError> {
+        self.check_signature(certificate, anchor)?;
+        if anchor.version() != X509Version::V1 && !may_issue(anchor) {
+            return Err(CertificateFault::NoAuthority.of(anchor));
+        }
+        self.check_algorithms(path, anchor)
+    }
+
+    fn try_intermediate(
+        &mut self,
+        certificate: &X509Certificate<'_>,
+        issuer: &'a X509Certificate<'a>,
+        path: &[&'a X509Certificate<'a>],
+    ) -> Result<(), TrustError> {
+        self.check_signature(certificate, issuer)?;
+        self.find_issuer(issuer, path)?;
+        // Constraints can be costly, so they are read only once the issuer is known to be trusted.
+        check_intermediate(issuer, path, self.demands.host).map_err(|fault| fault.of(issuer))
+    }
+
+    /// Each call counts towards `SIGNATURE_CHECKS_MAX`.
     fn check_signature(
         &mut self,
         certificate: &X509Certificate<'_>,
@@ -268,7 +285,7 @@ impl<'a> PathSearch<'a> {
         anchor: &X509Certificate<'_>,
     ) -> Result<(), TrustError> {
         let TrustDemands { role, guards, .. } = *self.demands;
-        let chain = AlgorithmUse {
+        let context = AlgorithmUse {
             usage: Some(match role {
                 PeerRole::Client => AlgorithmUsage::TlsClient,
                 PeerRole::Server => AlgorithmUsage::TlsServer,
@@ -280,33 +297,30 @@ impl<'a> PathSearch<'a> {
                 .is_some_and(|public| public.contains(anchor)),
             ..AlgorithmUse::default()
         };
-        // A `reason` names the setting that forbids the algorithm, and `None` allows it.
-        let verdict = |reason: Option<String>, certificate: &X509Certificate<'_>| {
-            reason.map_or(Ok(()), |reason| {
-                Err(CertificateFault::Forbidden(reason).of(certificate))
-            })
-        };
-        let check_key = |certificate: &X509Certificate<'_>, is_anchor| {
-            let entry = guards
+        // Each `against` function returns the setting that forbids the algorithm, or `None` to allow it.
+        let check_key = |certificate: &X509Certificate<'_>, is_anchor: bool| -> Result<(), TrustError> {
+            match guards
                 .disabled
-                .against_key(&key_of(certificate)?, is_anchor, chain);
-            verdict(entry.map(ToString::to_string), certificate)
+                .against_key(&key_of(certificate)?, is_anchor, context)
+            {
+                Some(entry) => Err(CertificateFault::Forbidden(entry.to_string()).of(certificate)),
+                None => Ok(()),
+            }
         };
         for certificate in path {
-            check_key(certificate, false)?;
+            let is_anchor = false;
+            check_key(certificate, is_anchor)?;
             let method = method_of(certificate)?;
-            let entry = guards
-                .disabled
-                .against_signature(method, chain)
-                .map(ToString::to_string);
-            let reason = entry.or_else(|| {
-                guards
-                    .towards(role)
-                    .against_certificate_signature(method, &guards.disabled)
-            });
-            verdict(reason, certificate)?;
+            if let Some(entry) = guards.disabled.against_signature(method, context) {
+                return Err(CertificateFault::Forbidden(entry.to_string()).of(certificate));
+            }
+            let side = guards.towards(role);
+            if let Some(reason) = side.against_certificate_signature(method, &guards.disabled) {
+                return Err(CertificateFault::Forbidden(reason).of(certificate));
+            }
         }
-        check_key(anchor, true)
+        let is_anchor = true;
+        check_key(anchor, is_anchor)
     }
 }
 
@@ -327,8 +341,12 @@ fn has_all_its_subtrees(extension: &X509Extension<'_>) -> bool {
     };
     let parsed = [&constraints.permitted_subtrees, &constraints.excluded_subtrees];
     let parsed: usize = parsed.into_iter().flatten().map(Vec::len).sum();
+    let Some(lists) = der::children(extension.value) else {
+        return false;
+    };
     let count = |list: &der::DerElement<'_>| Some(der::children(list.encoded)?.len());
-    der::children(extension.value).and_then(|lists| lists.iter().map(count).sum()) == Some(parsed)
+    let in_raw_bytes: Option<usize> = lists.iter().map(count).sum();
+    in_raw_bytes == Some(parsed)
 }
 
 fn check_by_itself(certificate: &X509Certificate<'_>, now_seconds: i64) -> Result<(), CertificateFault> {
@@ -340,13 +358,13 @@ fn check_by_itself(certificate: &X509Certificate<'_>, now_seconds: i64) -> Resul
         ));
     }
     // An extension that restricts the certificate must not be lost because it is repeated or unreadable.
-    let is_well_formed = certificate.extensions_map().is_ok()
-        && certificate.key_usage().is_ok()
-        && certificate.extended_key_usage().is_ok()
-        && certificate.name_constraints().is_ok()
+    let has_no_repeats = certificate.extensions_map().is_ok();
+    let are_usages_readable = certificate.key_usage().is_ok() && certificate.extended_key_usage().is_ok();
+    let are_names_readable = certificate.name_constraints().is_ok()
         && certificate.extensions().iter().all(has_all_its_subtrees)
-        && certificate.subject_alternative_name().is_ok()
-        && (certificate.version() == X509Version::V3 || certificate.extensions().is_empty());
+        && certificate.subject_alternative_name().is_ok();
+    let fits_version = certificate.version() == X509Version::V3 || certificate.extensions().is_empty();
+    let is_well_formed = has_no_repeats && are_usages_readable && are_names_readable && fits_version;
     if !is_well_formed {
         return Err(CertificateFault::Malformed);
     }
@@ -367,6 +385,7 @@ fn is_honoured(extension: &X509Extension<'_>) -> bool {
         // Policies restrict nothing unless a certificate requires an explicit one.
         ParsedExtension::PolicyConstraints(constraints) => constraints.require_explicit_policy.is_none(),
         _ if !extension.critical => true,
+        // The rest are critical, and so must be understood. kavka interprets no qualifier of a policy.
         ParsedExtension::CertificatePolicies(policies) => {
             policies.iter().all(|policy| policy.policy_qualifiers.is_none())
         }
@@ -411,28 +430,26 @@ fn check_intermediate(
     if !may_issue(issuer) {
         return Err(CertificateFault::NoAuthority);
     }
-    // `below[0]` is the peer's certificate, and the others are authorities. One that certifies its own next
-    // key adds no level (RFC 5280).
-    let mut counted = below[1..].to_vec();
+    let (leaf, authorities) = (below[0], &below[1..]);
+    // An authority that certifies its own next key adds no level (RFC 5280).
+    let mut counted = authorities.to_vec();
     counted.retain(|authority| canonical(authority.subject()) != canonical(authority.issuer()));
     let is_met = |extension: &X509Extension<'_>| match extension.parsed_extension() {
         ParsedExtension::BasicConstraints(constraints) => constraints
             .path_len_constraint
             .is_none_or(|max| counted.len() <= max as usize),
         ParsedExtension::NameConstraints(constraints) => {
-            name_constraints::allow(constraints, below[0], host)
+            name_constraints::allow(constraints, leaf, host)
                 && counted
                     .iter()
                     .all(|authority| name_constraints::allow(constraints, authority, None))
         }
         _ => true,
     };
-    issuer
-        .extensions()
-        .iter()
-        .all(is_met)
-        .then_some(())
-        .ok_or(CertificateFault::Constrained)
+    match issuer.extensions().iter().all(is_met) {
+        true => Ok(()),
+        false => Err(CertificateFault::Constrained),
+    }
 }
 
 /// A stranger chooses the names that appear in the log, so they are cut short.

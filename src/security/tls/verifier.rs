@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerMisbehaved,
-    SignatureScheme,
+    ProtocolVersion, SignatureScheme,
 };
 
 use super::jvm_guards::JvmGuards;
@@ -64,7 +64,8 @@ impl PeerVerifier {
         guards: Arc<JvmGuards>,
         requires_certificate: bool,
     ) -> Self {
-        let mut verifier = Self::of_servers(anchors, guards, false);
+        let checks_host = false;
+        let mut verifier = Self::of_servers(anchors, guards, checks_host);
         verifier.requires_certificate = requires_certificate;
         let names: Vec<_> = verifier
             .anchors()
@@ -94,8 +95,8 @@ impl PeerVerifier {
         host: Option<&str>,
         now: UnixTime,
     ) -> Result<(), TrustError> {
-        // A rule with the condition `jdkCA` applies only to public authorities, for which the system's stand
-        // in.
+        // Java's properties can forbid an algorithm only below the authorities that come with Java (`jdkCA`).
+        // kavka takes the system's authorities for those, and loads them only if there is such a rule.
         let asks_for_public = self.guards.disabled.asks_for_public_authorities();
         let demands = TrustDemands {
             role,
@@ -112,7 +113,7 @@ impl PeerVerifier {
     fn verify_handshake(
         &self,
         role: PeerRole,
-        is_tls13: bool,
+        version: ProtocolVersion,
         message: &[u8],
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
@@ -121,6 +122,7 @@ impl PeerVerifier {
         let scheme = schemes.find(|scheme| scheme.id() == signed.scheme);
         let scheme = scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         let leaf = trust::parse(leaf)?;
+        let is_tls13 = version == ProtocolVersion::TLSv1_3;
         match scheme.verify(&trust::key_of(&leaf)?, is_tls13, message, signed.signature()) {
             Ok(()) => Ok(HandshakeSignatureValid::assertion()),
             Err(SignatureFault::Wrong) => Err(CertificateError::BadSignature.into()),
@@ -149,7 +151,7 @@ impl ServerCertVerifier for PeerVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(PeerRole::Server, false, message, leaf, signed)
+        self.verify_handshake(PeerRole::Server, ProtocolVersion::TLSv1_2, message, leaf, signed)
     }
 
     fn verify_tls13_signature(
@@ -158,7 +160,7 @@ impl ServerCertVerifier for PeerVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(PeerRole::Server, true, message, leaf, signed)
+        self.verify_handshake(PeerRole::Server, ProtocolVersion::TLSv1_3, message, leaf, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -195,7 +197,7 @@ impl ClientCertVerifier for PeerVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(PeerRole::Client, false, message, leaf, signed)
+        self.verify_handshake(PeerRole::Client, ProtocolVersion::TLSv1_2, message, leaf, signed)
     }
 
     fn verify_tls13_signature(
@@ -204,9 +206,11 @@ impl ClientCertVerifier for PeerVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(PeerRole::Client, true, message, leaf, signed)
+        self.verify_handshake(PeerRole::Client, ProtocolVersion::TLSv1_3, message, leaf, signed)
     }
 
+    /// This includes the schemes that cannot sign a handshake. A client with such a key then shows its
+    /// certificate and is refused. Otherwise it would show none, and be taken for anonymous.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.guards
             .server

@@ -26,7 +26,9 @@ pub struct RecordWriter<'a> {
     session: &'a TlsSession,
     bytes_moved: Option<&'a AtomicU64>,
     buffer: Vec<u8>,
+    /// How much content waits in `buffer`, over all its records.
     content_bytes: usize,
+    /// The bytes of a record before its content, and those before and after it together.
     prefix_bytes: usize,
     overhead_bytes: usize,
 }
@@ -63,25 +65,24 @@ impl<'a> RecordWriter<'a> {
         read: impl FnOnce(&mut [IoSliceMut<'_>]) -> io::Result<usize>,
     ) -> io::Result<usize> {
         if self.content_bytes == CAPACITY {
-            self.flush(true).await?;
+            let has_more = true;
+            self.flush(has_more).await?;
         }
-        // `buffer` is a row of full-sized records. Each that has room gives `read` the free part of its
-        // content. Only the first of them may be partly `used`, and the rest of the array gets empty slices.
+        // `buffer` holds full-sized records one after another. `read` gets the free part of the content of
+        // each record that has room. Only the first of those may be partly `used`.
+        let full_records = self.content_bytes / CONTENT_BYTES_MAX;
+        let mut used = self.content_bytes % CONTENT_BYTES_MAX;
         let records = self
             .buffer
             .chunks_exact_mut(CONTENT_BYTES_MAX + self.overhead_bytes);
-        let mut records = records
-            .take(RECORDS_TOGETHER)
-            .skip(self.content_bytes / CONTENT_BYTES_MAX);
-        let mut used = self.content_bytes % CONTENT_BYTES_MAX;
-        let mut places: [_; RECORDS_TOGETHER] = std::array::from_fn(|_| {
-            let Some(record) = records.next() else {
-                return IoSliceMut::new(&mut []);
-            };
+        let with_room = records.take(RECORDS_TOGETHER).skip(full_records);
+        let mut places: [_; RECORDS_TOGETHER] = std::array::from_fn(|_| IoSliceMut::new(&mut []));
+        for (place, record) in places.iter_mut().zip(with_room) {
             let length = limit.min(CONTENT_BYTES_MAX - used);
+            *place = IoSliceMut::new(&mut record[self.prefix_bytes + used..][..length]);
             limit -= length;
-            IoSliceMut::new(&mut record[self.prefix_bytes + std::mem::take(&mut used)..][..length])
-        });
+            used = 0;
+        }
         let count = read(&mut places)?;
         self.content_bytes += count;
         Ok(count)
@@ -89,7 +90,8 @@ impl<'a> RecordWriter<'a> {
 
     async fn flush(&mut self, has_more: bool) -> io::Result<()> {
         let content_bytes = std::mem::take(&mut self.content_bytes);
-        let length = content_bytes + content_bytes.div_ceil(CONTENT_BYTES_MAX) * self.overhead_bytes;
+        let record_count = content_bytes.div_ceil(CONTENT_BYTES_MAX);
+        let length = content_bytes + record_count * self.overhead_bytes;
         let mut records = self.buffer[..length].chunks_mut(CONTENT_BYTES_MAX + self.overhead_bytes);
         self.session
             .with_write_key(|key| records.try_for_each(|record| key.seal(APPLICATION_DATA, record)))?;
@@ -97,7 +99,8 @@ impl<'a> RecordWriter<'a> {
     }
 
     pub async fn finish(mut self) -> io::Result<()> {
-        self.flush(false).await?;
+        let has_more = false;
+        self.flush(has_more).await?;
         SPARE_BUFFERS.with_borrow_mut(|spare| {
             if spare.len() < SPARE_BUFFERS_MAX {
                 spare.push(self.buffer);

@@ -55,8 +55,10 @@ impl KerberosClientExchange {
         let credential = self.login.for_initiating()?;
         let mut ask_for = |server: Result<GssName, GssError>| -> Result<_, GssError> {
             let server = server?;
+            // Each attempt begins with a fresh context.
             self.context = gss.context();
-            Ok((self.context.initiate(&credential, &server, &[])?.0, server))
+            let (token, _) = self.context.initiate(&credential, &server, &[])?;
+            Ok((token, server))
         };
         let (token, server) = ask_for(gss.principal(&format!("{service}/{host}")))
             .or_else(|_| ask_for(gss.service(service, host)))?;
@@ -69,11 +71,11 @@ impl ClientExchange for KerberosClientExchange {
         let (token, sent) = match &self.sent {
             SentToken::Nothing => self.ticket()?,
             SentToken::Ticket(credential, server) => {
-                // The flag says whether the server's proof has established the context.
-                match self.context.initiate(credential, server, challenge)? {
-                    (token, true) => (token, SentToken::Acknowledgement),
-                    (_, false) => return Err(invalid("the other node has not proved its identity")),
+                let (token, is_established) = self.context.initiate(credential, server, challenge)?;
+                if !is_established {
+                    return Err(invalid("the other node has not proved its identity"));
                 }
+                (token, SentToken::Acknowledgement)
             }
             SentToken::Acknowledgement => {
                 check_security_layers(&self.context.unwrap_message(challenge)?)?;

@@ -39,7 +39,8 @@ const BUILT_IN_CLASSES: [(&str, &str); 4] = [
     ),
 ];
 
-/// A renewal empties the ticket cache, so two must not overlap.
+/// Held while a credential is acquired from the keytab, which may renew the node's ticket. A renewal empties
+/// the cache in memory that has this ticket, so two must not overlap.
 static RENEWAL: Mutex<()> = Mutex::new(());
 const RENEWAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -48,7 +49,8 @@ pub struct KerberosLogin {
     pub service_name: String,
     principal: Option<String>,
     keytab: Option<String>,
-    /// The settings by which the library finds the ticket cache. An empty list stands for the user's default.
+    /// The settings by which the library finds the ticket cache, or `None` if no such cache is to be used.
+    /// An empty list stands for the user's default cache.
     ticket_cache: Option<Vec<(&'static CStr, String)>>,
 }
 
@@ -59,30 +61,23 @@ impl KerberosLogin {
         modules: &[LoginModule],
         usage: CredentialUsage,
     ) -> Result<Self, ConfigError> {
-        for (key, class) in BUILT_IN_CLASSES {
-            // A key without a mechanism in its name may be meant for OAUTHBEARER.
-            if !settings
-                .text(key)
-                .is_some_and(|name| name.starts_with(OAUTH_PACKAGE))
-            {
-                built_in_class(settings, key, &[class])?;
-            }
-        }
+        refuse_foreign_classes(settings)?;
         let options = ModuleOptions::find(settings, modules, KERBEROS_MODULE)?;
         let service_name = service_name(settings, &options)?;
-        let keytab = options
-            .is_true("useKeyTab")
-            .then(|| keytab(&options))
-            .transpose()?;
-        let ticket_cache = options.is_true("useTicketCache").then(|| {
-            Vec::from_iter(
-                options
-                    .text("ticketCache")
-                    .map(|name| (c"ccache", name.to_owned())),
-            )
-        });
-        // Accepting logins needs a keytab. Logging in needs a keytab or a ticket cache.
-        if keytab.is_none() && (ticket_cache.is_none() || matches!(usage, CredentialUsage::Accept)) {
+        let keytab = match options.is_true("useKeyTab") {
+            true => Some(keytab(&options)?),
+            false => None,
+        };
+        let ticket_cache = match (options.is_true("useTicketCache"), options.text("ticketCache")) {
+            (true, Some(name)) => Some(vec![(c"ccache", name.to_owned())]),
+            (true, None) => Some(Vec::new()),
+            (false, _) => None,
+        };
+        let has_credentials = match usage {
+            CredentialUsage::Accept => keytab.is_some(),
+            CredentialUsage::Initiate => keytab.is_some() || ticket_cache.is_some(),
+        };
+        if !has_credentials {
             return Err(options.error(
                 "useKeyTab",
                 "must be true, because the node takes its key from a keytab",
@@ -108,10 +103,10 @@ impl KerberosLogin {
     pub fn for_accepting(&self, replay_cache: &str) -> Result<GssCredential, GssError> {
         let mut store = vec![(c"rcache", replay_cache.to_owned())];
         store.extend(self.keytab.clone().map(|keytab| (c"keytab", keytab)));
-        Ok(self
+        let (credential, _) = self
             .gss
-            .acquire(self.principal.as_deref(), CredentialUsage::Accept, &store)?
-            .0)
+            .acquire(self.principal.as_deref(), CredentialUsage::Accept, &store)?;
+        Ok(credential)
     }
 
     /// As in Java, a valid ticket in the ticket cache comes before the keytab.
@@ -119,14 +114,17 @@ impl KerberosLogin {
         let principal = self.principal.as_deref();
         let acquire =
             |store: &[(&CStr, String)]| self.gss.acquire(principal, CredentialUsage::Initiate, store);
-        match (self.ticket_cache.as_deref().map(acquire), &self.keytab) {
-            (Some(Ok((credential, seconds))), _) if seconds > 0 => Ok(credential),
+        let from_ticket_cache = self.ticket_cache.as_deref().map(acquire);
+        match (from_ticket_cache, &self.keytab) {
+            (Some(Ok((credential, seconds_left))), _) if seconds_left > 0 => Ok(credential),
             (_, Some(keytab)) => {
+                // The holder of the lock may be waiting for the KDC, which is blamed if the lock stays taken.
                 let _renewal = RENEWAL
                     .try_lock_for(RENEWAL_WAIT_MAX)
                     .ok_or_else(|| invalid("the KDC does not answer"))?;
                 let cache = format!("MEMORY:{}", principal.unwrap_or_default());
-                Ok(acquire(&[(c"client_keytab", keytab.clone()), (c"ccache", cache)])?.0)
+                let (credential, _) = acquire(&[(c"client_keytab", keytab.clone()), (c"ccache", cache)])?;
+                Ok(credential)
             }
             (Some(Err(error)), None) => Err(error.into()),
             (_, None) => Err(invalid("the ticket in the ticket cache has expired")),
@@ -153,6 +151,19 @@ pub fn replay_cache() -> Result<String, &'static io::Error> {
     static PATH: LazyLock<io::Result<PathBuf>> =
         LazyLock::new(|| platform::file_in_memory("kerberos-replay-cache"));
     Ok(format!("file2:{}", PATH.as_ref()?.display()))
+}
+
+fn refuse_foreign_classes(settings: &ListenerSettings) -> Result<(), ConfigError> {
+    for (key, class) in BUILT_IN_CLASSES {
+        // A key without a mechanism in its name may be meant for OAUTHBEARER.
+        let is_for_oauth = settings
+            .text(key)
+            .is_some_and(|name| name.starts_with(OAUTH_PACKAGE));
+        if !is_for_oauth {
+            built_in_class(settings, key, &[class])?;
+        }
+    }
+    Ok(())
 }
 
 fn service_name(settings: &ListenerSettings, options: &ModuleOptions) -> Result<String, ConfigError> {

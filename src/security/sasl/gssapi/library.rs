@@ -18,6 +18,8 @@ const MUTUAL_AND_INTEGRITY: u32 = 2 | 32;
 /// This and the next tell `gss_display_status` which kind of status it gets.
 const MAJOR_CODE: c_int = 1;
 const MINOR_CODE: c_int = 2;
+/// An error shows at most this many characters of the library's text.
+const ERROR_TEXT_MAX: usize = 500;
 
 /// The object identifiers of the mechanism (1.2.840.113554.1.2.2) and of two types of name, in DER.
 const KERBEROS: &Oid = &Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
@@ -39,7 +41,7 @@ pub enum GssError {
 
 type Raw = *mut c_void;
 
-/// This and the next four are the library's structures of a length or a count, and a pointer.
+/// A length, and a pointer to that many bytes.
 #[repr(C)]
 struct Oid(u32, *const u8);
 
@@ -49,12 +51,15 @@ impl Oid {
     }
 }
 
+/// A count, and a pointer to the first element.
 #[repr(C)]
 struct OidSet(usize, &'static Oid);
 
+/// A count, and a pointer to the first pair of a key and a value.
 #[repr(C)]
 struct KeyValueSet(u32, *const [*const c_char; 2]);
 
+/// A length, and a pointer to that many bytes.
 #[repr(C)]
 struct InBuffer<'a>(usize, *const u8, PhantomData<&'a [u8]>);
 
@@ -63,13 +68,16 @@ fn input(bytes: &[u8]) -> InBuffer<'_> {
 }
 
 #[repr(C)]
-struct OutBuffer(usize, *mut u8);
+struct OutBuffer {
+    length: usize,
+    bytes: *mut u8,
+}
 
 /// Declares the functions. Each takes the minor status before these parameters and returns the major status.
 macro_rules! functions {
-    ($($name:ident($($parameter:ty),*);)*) => {
+    ($($name:ident($($parameter:ident: $kind:ty),*);)*) => {
         pub struct Gss {
-            $($name: unsafe extern "C" fn(&mut u32, $($parameter),*) -> u32,)*
+            $($name: unsafe extern "C" fn(minor: &mut u32, $($parameter: $kind),*) -> u32,)*
             _library: libloading::Library,
         }
 
@@ -84,39 +92,54 @@ macro_rules! functions {
 }
 
 functions! {
-    gss_import_name(&InBuffer, &Oid, &mut Raw);
-    gss_canonicalize_name(Raw, &Oid, &mut Raw);
-    gss_display_name(Raw, &mut OutBuffer, Raw);
-    gss_display_status(u32, c_int, *const Oid, &mut u32, &mut OutBuffer);
-    gss_acquire_cred_from(Raw, u32, &OidSet, c_int, Option<&KeyValueSet>, &mut Raw, Raw, &mut u32);
-    gss_init_sec_context(Raw, &mut Raw, Raw, &Oid, u32, u32, Raw, &InBuffer, Raw, &mut OutBuffer, Raw, Raw);
-    gss_accept_sec_context(&mut Raw, Raw, &InBuffer, Raw, &mut Raw, Raw, &mut OutBuffer, Raw, Raw, Raw);
-    gss_wrap(Raw, c_int, u32, &InBuffer, Raw, &mut OutBuffer);
-    gss_unwrap(Raw, &InBuffer, &mut OutBuffer, Raw, Raw);
-    gss_release_buffer(&mut OutBuffer);
-    gss_release_name(&mut Raw);
-    gss_release_cred(&mut Raw);
-    gss_delete_sec_context(&mut Raw, Raw);
+    gss_import_name(text: &InBuffer, name_type: &Oid, name: &mut Raw);
+    gss_canonicalize_name(name: Raw, mechanism: &Oid, canonical: &mut Raw);
+    gss_display_name(name: Raw, text: &mut OutBuffer, name_type: Raw);
+    gss_display_status(code: u32, kind: c_int, mechanism: *const Oid, next: &mut u32, text: &mut OutBuffer);
+    gss_acquire_cred_from(
+        name: Raw, lifetime: u32, mechanisms: &OidSet, usage: c_int, store: Option<&KeyValueSet>,
+        credential: &mut Raw, actual_mechanisms: Raw, actual_lifetime: &mut u32
+    );
+    gss_init_sec_context(
+        credential: Raw, context: &mut Raw, server: Raw, mechanism: &Oid, flags: u32, lifetime: u32,
+        channel_bindings: Raw, token: &InBuffer, actual_mechanism: Raw, output: &mut OutBuffer,
+        actual_flags: Raw, actual_lifetime: Raw
+    );
+    gss_accept_sec_context(
+        context: &mut Raw, credential: Raw, token: &InBuffer, channel_bindings: Raw, client: &mut Raw,
+        mechanism: Raw, output: &mut OutBuffer, flags: Raw, lifetime: Raw, delegated_credential: Raw
+    );
+    gss_wrap(
+        context: Raw, encrypts: c_int, quality: u32, message: &InBuffer, is_encrypted: Raw,
+        token: &mut OutBuffer
+    );
+    gss_unwrap(context: Raw, token: &InBuffer, message: &mut OutBuffer, is_encrypted: Raw, quality: Raw);
+    gss_release_buffer(buffer: &mut OutBuffer);
+    gss_release_name(name: &mut Raw);
+    gss_release_cred(credential: &mut Raw);
+    gss_delete_sec_context(context: &mut Raw, output: Raw);
 }
 
 /// An optional parameter that is left out, or a handle that is still empty. Where the calls below pass 0 for
 /// a lifetime or a quality of protection, they ask for the library's default.
 const NONE: Raw = null_mut();
 
-/// Declares the owner of a handle. `.0` is the library, and `.1` the handle, which is null until a call fills
-/// it.
+/// Declares the owner of a handle. `raw` is null until a call fills it.
 macro_rules! handle {
     ($name:ident, $release:ident $(, $extra:expr)?) => {
-        pub struct $name(&'static Gss, Raw);
+        pub struct $name {
+            gss: &'static Gss,
+            raw: Raw,
+        }
 
         // SAFETY: the library ties no handle to a thread.
         unsafe impl Send for $name {}
 
         impl Drop for $name {
             fn drop(&mut self) {
-                if !self.1.is_null() {
+                if !self.raw.is_null() {
                     // SAFETY: the library has made the handle, and this is its only owner.
-                    unsafe { (self.0.$release)(&mut 0, &mut self.1 $(, $extra)?) };
+                    unsafe { (self.gss.$release)(&mut 0, &mut self.raw $(, $extra)?) };
                 }
             }
         }
@@ -147,10 +170,10 @@ impl Gss {
     /// A principal without a realm gets the default realm.
     pub fn principal(&'static self, text: &str) -> Result<GssName, GssError> {
         let imported = self.import(text, PRINCIPAL_NAME)?;
-        let mut name = GssName(self, NONE);
+        let mut name = GssName { gss: self, raw: NONE };
         // SAFETY: `imported` is a live name, and `name` owns the new one.
         self.call(|minor, _| unsafe {
-            (self.gss_canonicalize_name)(minor, imported.1, KERBEROS, &mut name.1)
+            (self.gss_canonicalize_name)(minor, imported.raw, KERBEROS, &mut name.raw)
         })?;
         Ok(name)
     }
@@ -160,15 +183,18 @@ impl Gss {
         self.import(&format!("{service}@{host}"), HOST_BASED_NAME)
     }
 
-    /// `store` says where the keys and tickets are. It asks for the default lifetime, and returns the
-    /// credential and the seconds that it lasts.
+    /// Returns a credential with the default lifetime, and the seconds that it lasts. `store` says where the
+    /// keys and tickets are.
     pub fn acquire(
         &'static self,
         principal: Option<&str>,
         usage: CredentialUsage,
         store: &[(&CStr, String)],
     ) -> Result<(GssCredential, u32), GssError> {
-        let name = principal.map_or(Ok(GssName(self, NONE)), |text| self.principal(text))?;
+        let name = match principal {
+            Some(text) => self.principal(text)?,
+            None => GssName { gss: self, raw: NONE },
+        };
         let values = store
             .iter()
             .map(|(_, value)| CString::new(value.as_str()))
@@ -179,17 +205,17 @@ impl Gss {
             .map(|((key, _), value)| [key.as_ptr(), value.as_ptr()])
             .collect();
         let store = (!pairs.is_empty()).then_some(KeyValueSet(pairs.len() as u32, pairs.as_ptr()));
-        let (mut credential, mut seconds) = (GssCredential(self, NONE), 0);
+        let (mut credential, mut seconds) = (GssCredential { gss: self, raw: NONE }, 0);
         // SAFETY: `values` and `pairs` outlive the call, and `credential` owns the new handle.
         self.call(|minor, _| unsafe {
             (self.gss_acquire_cred_from)(
                 minor,
-                name.1,
+                name.raw,
                 0,
                 &OidSet(1, KERBEROS),
                 usage as c_int,
                 store.as_ref(),
-                &mut credential.1,
+                &mut credential.raw,
                 NONE,
                 &mut seconds,
             )
@@ -198,19 +224,20 @@ impl Gss {
     }
 
     pub fn context(&'static self) -> GssContext {
-        GssContext(self, NONE)
+        GssContext { gss: self, raw: NONE }
     }
 
     fn import(&'static self, text: &str, kind: &Oid) -> Result<GssName, GssError> {
-        let mut name = GssName(self, NONE);
+        let mut name = GssName { gss: self, raw: NONE };
         // SAFETY: `name` owns the new handle.
         self.call(|minor, _| unsafe {
-            (self.gss_import_name)(minor, &input(text.as_bytes()), kind, &mut name.1)
+            (self.gss_import_name)(minor, &input(text.as_bytes()), kind, &mut name.raw)
         })?;
         Ok(name)
     }
 
-    /// Returns the output, and whether the function needs no further token.
+    /// Runs `function`, which gets the minor status and the output buffer to fill, and returns the major
+    /// status. The result is the output, and true unless the library needs a further token from the peer.
     fn call(
         &self,
         function: impl FnOnce(&mut u32, &mut OutBuffer) -> u32,
@@ -220,6 +247,7 @@ impl Gss {
         if major & ERROR_BITS == 0 {
             return Ok((output, major & CONTINUE_NEEDED == 0));
         }
+        // The minor status is Kerberos's own, and says more than the major one.
         let (code, kind) = if minor == 0 {
             (major, MAJOR_CODE)
         } else {
@@ -230,20 +258,23 @@ impl Gss {
             (self.gss_display_status)(&mut 0, code, kind, null(), &mut 0, text)
         });
         Err(GssError::Failed(format!(
-            "{:.500}",
+            "{:.ERROR_TEXT_MAX$}",
             String::from_utf8_lossy(&text)
         )))
     }
 
     fn with_output(&self, function: impl FnOnce(&mut OutBuffer) -> u32) -> (u32, Vec<u8>) {
-        let mut output = OutBuffer(0, null_mut());
+        let mut output = OutBuffer {
+            length: 0,
+            bytes: null_mut(),
+        };
         let major = function(&mut output);
-        if output.1.is_null() {
+        if output.bytes.is_null() {
             return (major, Vec::new());
         }
         // SAFETY: the library has written that many bytes, which are copied before the release.
         unsafe {
-            let bytes = std::slice::from_raw_parts(output.1, output.0).to_vec();
+            let bytes = std::slice::from_raw_parts(output.bytes, output.length).to_vec();
             (self.gss_release_buffer)(&mut 0, &mut output);
             (major, bytes)
         }
@@ -254,8 +285,8 @@ impl GssName {
     pub fn text(&self) -> Result<String, GssError> {
         // SAFETY: the name is live.
         let (bytes, _) = self
-            .0
-            .call(|minor, text| unsafe { (self.0.gss_display_name)(minor, self.1, text, NONE) })?;
+            .gss
+            .call(|minor, text| unsafe { (self.gss.gss_display_name)(minor, self.raw, text, NONE) })?;
         String::from_utf8(bytes).map_err(|_| GssError::Failed("a name that is not UTF-8".to_owned()))
     }
 }
@@ -268,14 +299,14 @@ impl GssContext {
         server: &GssName,
         token: &[u8],
     ) -> Result<(Vec<u8>, bool), GssError> {
-        let gss = self.0;
-        // SAFETY: the handles are live, and the library keeps `self.1` null or live.
+        let gss = self.gss;
+        // SAFETY: the handles are live, and the library keeps `self.raw` null or live.
         gss.call(|minor, output| unsafe {
             (gss.gss_init_sec_context)(
                 minor,
-                credential.1,
-                &mut self.1,
-                server.1,
+                credential.raw,
+                &mut self.raw,
+                server.raw,
                 KERBEROS,
                 MUTUAL_AND_INTEGRITY,
                 0,
@@ -295,17 +326,17 @@ impl GssContext {
         credential: &GssCredential,
         token: &[u8],
     ) -> Result<(Vec<u8>, Option<String>), GssError> {
-        let gss = self.0;
-        let mut client = GssName(gss, NONE);
-        // SAFETY: the credential is live, `client` owns the new name, and `self.1` stays null or live.
+        let gss = self.gss;
+        let mut client = GssName { gss, raw: NONE };
+        // SAFETY: the credential is live, `client` owns the new name, and `self.raw` stays null or live.
         let (output, is_established) = gss.call(|minor, output| unsafe {
             (gss.gss_accept_sec_context)(
                 minor,
-                &mut self.1,
-                credential.1,
+                &mut self.raw,
+                credential.raw,
                 &input(token),
                 NONE,
-                &mut client.1,
+                &mut client.raw,
                 NONE,
                 output,
                 NONE,
@@ -319,8 +350,8 @@ impl GssContext {
     /// Signs a message without encrypting it.
     pub fn wrap_message(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         // SAFETY: the context is live, or null, which the library refuses.
-        let (token, _) = self.0.call(|minor, output| unsafe {
-            (self.0.gss_wrap)(minor, self.1, 0, 0, &input(message), NONE, output)
+        let (token, _) = self.gss.call(|minor, output| unsafe {
+            (self.gss.gss_wrap)(minor, self.raw, 0, 0, &input(message), NONE, output)
         })?;
         Ok(token)
     }
@@ -330,8 +361,8 @@ impl GssContext {
         let mut copy = token.to_vec();
         let token = InBuffer(copy.len(), copy.as_mut_ptr(), PhantomData);
         // SAFETY: `copy` outlives the call. The context is live, or null, which the library refuses.
-        let (message, _) = self.0.call(|minor, output| unsafe {
-            (self.0.gss_unwrap)(minor, self.1, &token, output, NONE, NONE)
+        let (message, _) = self.gss.call(|minor, output| unsafe {
+            (self.gss.gss_unwrap)(minor, self.raw, &token, output, NONE, NONE)
         })?;
         Ok(message)
     }

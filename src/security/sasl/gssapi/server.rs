@@ -34,6 +34,7 @@ pub fn server(
             format!("its replay cache needs MIT Kerberos 1.18 or later: {error}"),
         )
     })?;
+    // The inner `Arc` is the mechanism, because `start` gives each exchange a clone of it.
     Ok(Arc::new(Arc::new(KerberosServer {
         login,
         short_namer,

@@ -17,6 +17,8 @@ enum KerberosRule {
     Rewrite(Box<NameRewrite>),
 }
 
+/// `RULE:[2:$1@$0](.*@EXAMPLE.COM)s/@.*///L` has the component count 2, the format `$1@$0`, a filter in
+/// parentheses, a substitution and a change to lower case. It turns `App/host@EXAMPLE.COM` into `app`.
 struct NameRewrite {
     component_count: usize,
     format: String,
@@ -44,12 +46,14 @@ impl ShortNamer {
         })
     }
 
-    /// The first rule that applies decides, even if its result is no valid name.
+    /// Maps `name@REALM` or `service/host@REALM` to a short name. A principal of any other form gets `None`.
+    /// The first rule that applies decides, so an invalid result of that rule gives `None` too.
     pub fn short_name(&self, principal: &str) -> Option<String> {
         let (name, realm) = principal.split_once('@').filter(|(_, realm)| is_simple(realm))?;
-        // The parts of `service/host@REALM` are the realm and then at most two components.
+        // The parts of `service/host@REALM` are `REALM`, and the components `service` and `host`.
         let parts: Vec<&str> = std::iter::once(realm).chain(name.split('/')).collect();
-        if parts.len() > 3 {
+        let component_count = parts.len() - 1;
+        if component_count > 2 {
             return None;
         }
         for rule in &self.rules {
@@ -57,15 +61,14 @@ impl ShortNamer {
                 KerberosRule::Default if self.default_realm.as_deref() == Some(realm) => {
                     return Some(parts[1].to_owned());
                 }
-                KerberosRule::Rewrite(rewrite) if rewrite.component_count == parts.len() - 1 => {
-                    // A rule without a filter applies. `judge` returns `None` if Java might match the text
-                    // otherwise than kavka, and then the name is refused.
+                KerberosRule::Rewrite(rewrite) if rewrite.component_count == component_count => {
                     let text = fill_in(&rewrite.format, &parts)?;
-                    if rewrite
-                        .filter
-                        .as_ref()
-                        .map_or(Some(true), |filter| filter.judge(&text))?
-                    {
+                    let applies = match &rewrite.filter {
+                        // The name is refused if Java might match the text otherwise than kavka.
+                        Some(filter) => filter.judge(&text)?,
+                        None => true,
+                    };
+                    if applies {
                         return rewrite.apply(text).filter(|name| is_simple(name));
                     }
                 }

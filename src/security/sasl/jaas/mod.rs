@@ -27,9 +27,10 @@ pub(super) fn of_node(
     let listener = settings.listener_name().to_lowercase();
     let key = format!("listener.name.{listener}.{}.{JAAS_KEY}", mechanism.to_lowercase());
     // Kafka's nodes ignore the key unless it names both the listener and the mechanism.
-    let line = settings
-        .text(JAAS_KEY)
-        .filter(|_| settings.name_in_force(JAAS_KEY) == key);
+    let line = match settings.name_in_force(JAAS_KEY) == key {
+        true => settings.text(JAAS_KEY),
+        false => None,
+    };
     // `load` would refuse an unknown module with a message that quotes its name. In a dynamic config, a
     // config provider may have put a secret of the node there, so the name is hidden.
     if settings.is_dynamic(JAAS_KEY)
@@ -90,6 +91,7 @@ fn refuse_foreign_modules(source: &str, modules: Vec<LoginModule>) -> Result<Vec
     Err(foreign_module(source, name))
 }
 
+/// A foreign module is a Java class whose work kavka has not built in.
 fn is_foreign(module: &LoginModule) -> bool {
     !KNOWN_MODULES.contains(&module.class.as_str())
 }

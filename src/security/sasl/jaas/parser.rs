@@ -38,8 +38,8 @@ type SystemProperties<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Parses the one login module of `sasl.jaas.config`.
 pub fn parse_line(text: &str) -> Result<LoginModule, JaasError> {
-    // The flag says whether the text is a file.
-    let mut tokens = JaasTokenizer::new(text, false);
+    let is_file = false;
+    let mut tokens = JaasTokenizer::new(text, is_file);
     let module = module(tokens.next_token(), &mut tokens)?;
     match tokens.next_token() {
         None => Ok(module),
@@ -49,7 +49,8 @@ pub fn parse_line(text: &str) -> Result<LoginModule, JaasError> {
 
 /// Returns the login modules by the name of their entry. An error comes with its line number.
 pub fn parse_file(text: &str, properties: SystemProperties<'_>) -> Result<JaasEntries, (usize, JaasError)> {
-    let mut tokens = JaasTokenizer::new(text.trim_start_matches('\u{feff}'), true);
+    let (is_file, byte_order_mark) = (true, '\u{feff}');
+    let mut tokens = JaasTokenizer::new(text.trim_start_matches(byte_order_mark), is_file);
     entries(&mut tokens, properties).map_err(|error| (tokens.line, error))
 }
 
@@ -77,10 +78,12 @@ fn entries(
             return Err(JaasError::RepeatedEntry);
         }
     }
+    // The caller tries several names of entries in turn. An entry without modules counts as absent.
     entries.retain(|_, modules| !modules.is_empty());
     Ok(entries)
 }
 
+/// Parses `class flag name=value ...;`. The caller has already taken the `first` token.
 fn module(first: Option<JaasToken>, tokens: &mut JaasTokenizer<'_>) -> Result<LoginModule, JaasError> {
     let Some(Text(class)) = first else {
         return Err(JaasError::NoModule);
@@ -105,7 +108,8 @@ fn module(first: Option<JaasToken>, tokens: &mut JaasTokenizer<'_>) -> Result<Lo
     }
 }
 
-/// Java refuses a value that its properties leave empty, which would otherwise be an empty password.
+/// Replaces the system properties in `value`. As in Java, a value that becomes empty by this is refused,
+/// because it could be an empty password.
 fn expand(value: &str, properties: SystemProperties<'_>) -> Result<String, JaasError> {
     expand_properties(value, properties)
         .filter(|expanded| value.is_empty() || !expanded.is_empty())

@@ -36,7 +36,7 @@ impl<'a> JaasTokenizer<'a> {
         let is_letter =
             |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '$' | '\u{a0}'..) || (is_file && c == '*');
         loop {
-            match self.take_if(|_| true)? {
+            match self.take()? {
                 '\0'..=' ' => {}
                 '/' => self.skip_comment(),
                 quote @ ('"' | '\'') => return Some(JaasToken::Text(self.quoted(quote))),
@@ -54,6 +54,10 @@ impl<'a> JaasTokenizer<'a> {
         }
     }
 
+    fn take(&mut self) -> Option<char> {
+        self.take_if(|_| true)
+    }
+
     fn take_if(&mut self, is_wanted: impl FnOnce(char) -> bool) -> Option<char> {
         let character = self.characters.next_if(|next| is_wanted(*next))?;
         self.line += usize::from(character == '\n');
@@ -66,7 +70,7 @@ impl<'a> JaasTokenizer<'a> {
             while self.take_if(|c| !is_line_end(c)).is_some() {}
             return;
         }
-        while let Some(character) = self.take_if(|_| true) {
+        while let Some(character) = self.take() {
             if character == '*' && self.take_if(|c| c == '/').is_some() {
                 return;
             }
@@ -86,7 +90,7 @@ impl<'a> JaasTokenizer<'a> {
     }
 
     fn escaped(&mut self) -> Option<char> {
-        Some(match self.take_if(|_| true)? {
+        Some(match self.take()? {
             'a' => '\x07',
             'b' => '\x08',
             'f' => '\x0c',
@@ -97,8 +101,14 @@ impl<'a> JaasTokenizer<'a> {
             // An octal escape has up to three digits, and is at most `\377`.
             first @ '0'..='7' => {
                 let further_digits = if first <= '3' { 2 } else { 1 };
-                let digits = (0..further_digits).map_while(|_| self.take_if(|c| c.is_digit(8))?.to_digit(8));
-                char::from_u32(digits.fold(first.to_digit(8)?, |code, digit| code * 8 + digit))?
+                let mut code = first.to_digit(8)?;
+                for _ in 0..further_digits {
+                    let Some(digit) = self.take_if(|c| c.is_digit(8)) else {
+                        break;
+                    };
+                    code = code * 8 + digit.to_digit(8)?;
+                }
+                char::from_u32(code)?
             }
             other => other,
         })

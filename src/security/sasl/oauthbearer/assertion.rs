@@ -126,6 +126,7 @@ impl AssertionSigner {
                 sign_es256(key.secret_der(), input),
                 "ES256 needs a P-256 key in PKCS#8 form",
             ),
+            // The only other value of `sasl.oauthbearer.assertion.algorithm` is RS256.
             _ => (
                 sign_rs256(key.secret_der(), input),
                 "RS256 needs an RSA key of 2048 to 4096 bits",

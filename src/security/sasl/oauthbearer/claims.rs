@@ -74,8 +74,9 @@ impl ClaimRules {
         {
             return Err(TokenError::claim("iat"));
         }
-        // `nbf` is optional, and `None` is less than any time.
-        if token.time_ms("nbf")? > Some(expires_ms.min(now_ms + self.clock_skew_ms)) {
+        if let Some(not_before_ms) = token.time_ms("nbf")?
+            && not_before_ms > expires_ms.min(now_ms + self.clock_skew_ms)
+        {
             return Err(TokenError::NotYetValid);
         }
         Ok(expires_ms)

@@ -11,7 +11,7 @@ use super::token_request::TokenRequest;
 use super::unsecured::UnsecuredLogin;
 use crate::config::{ConfigError, ListenerSettings};
 use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
-use crate::security::sasl::module_options::non_blank;
+use crate::security::sasl::module_options::{ModuleOptions, non_blank};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
@@ -26,23 +26,35 @@ pub fn client(
     let uses_token_endpoint = classes.uses_token_endpoint.unwrap_or_else(|| {
         non_blank(settings, TOKEN_URL).is_some() && options.with_prefix("unsecuredLogin").next().is_none()
     });
-    let endpoint = uses_token_endpoint.then(|| ProviderEndpoint::new(settings, TOKEN_URL, &options));
-    let source = match endpoint.transpose()? {
-        None => TokenSource::Unsecured(UnsecuredLogin::new(&options)?),
-        Some(ProviderEndpoint::File(path)) => {
-            read_token(&path).map_err(|error| error.of_key(settings, TOKEN_URL))?;
-            TokenSource::File(path)
-        }
-        Some(ProviderEndpoint::Http(endpoint)) => {
-            let request = TokenRequest::new(endpoint, settings, &options, classes.uses_jwt_bearer_grant)?;
-            TokenSource::Provider(Box::new(request), TokenCache::new(settings)?)
-        }
-    };
-    let prefix = if uses_token_endpoint {
-        "extension_"
+    let (source, extension_prefix) = if uses_token_endpoint {
+        let source = match ProviderEndpoint::new(settings, TOKEN_URL, &options)? {
+            ProviderEndpoint::File(path) => {
+                // The token is read here only to check the file.
+                read_token(&path).map_err(|error| error.of_key(settings, TOKEN_URL))?;
+                TokenSource::File(path)
+            }
+            ProviderEndpoint::Http(endpoint) => {
+                let request = TokenRequest::new(endpoint, settings, &options, classes.uses_jwt_bearer_grant)?;
+                TokenSource::Provider(Box::new(request), TokenCache::new(settings)?)
+            }
+        };
+        (source, "extension_")
     } else {
-        "unsecuredLoginExtension_"
+        (
+            TokenSource::Unsecured(UnsecuredLogin::new(&options)?),
+            "unsecuredLoginExtension_",
+        )
     };
+    let extensions = read_extensions(&options, extension_prefix)?;
+    // The mechanism is itself an `Arc`, so that `start` can give each exchange a share of the client.
+    let mechanism = Arc::new(OAuthClient { source, extensions });
+    Ok(Arc::new(mechanism))
+}
+
+fn read_extensions(
+    options: &ModuleOptions,
+    prefix: &'static str,
+) -> Result<Vec<(String, String)>, ConfigError> {
     let mut extensions = Vec::new();
     for (key, value) in options.with_prefix(prefix) {
         if !message::is_extension(key, value) {
@@ -51,7 +63,7 @@ pub fn client(
         }
         extensions.push((key.to_owned(), value.to_owned()));
     }
-    Ok(Arc::new(Arc::new(OAuthClient { source, extensions })))
+    Ok(extensions)
 }
 
 enum TokenSource {
@@ -66,7 +78,10 @@ impl TokenSource {
         match self {
             Self::Unsecured(login) => Ok(login.token(now_ms)),
             Self::File(path) => Ok(read_token(path)?),
-            Self::Provider(request, cache) => cache.token(now_ms, fastrand::f64(), || request.send(now_ms)),
+            Self::Provider(request, cache) => {
+                let renewal_jitter = fastrand::f64();
+                cache.token(now_ms, renewal_jitter, || request.send(now_ms))
+            }
         }
     }
 }

@@ -18,6 +18,8 @@ use crate::config::{ConfigError, ListenerSettings};
 use crate::security::sasl::module_options::{ModuleOptions, non_blank, path_of_file_url};
 
 const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
+/// A provider's error code is cut to this length before it goes into a message.
+const ERROR_CODE_CHARS_MAX: usize = 40;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 const ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
@@ -126,9 +128,10 @@ fn body_of(mut response: Response<Body>) -> Result<String, ProviderError> {
     if response.status().is_success() {
         return Ok(body);
     }
-    // The description beside the code may quote the request with its secrets.
+    // Only the error code is kept, because its description may quote the request with its secrets.
     let document: Value = serde_json::from_str(&body).unwrap_or_default();
-    let code = format!("{:.40}", document["error"].as_str().unwrap_or_default());
+    let whole_code = document["error"].as_str().unwrap_or_default();
+    let code = format!("{whole_code:.ERROR_CODE_CHARS_MAX$}");
     Err(ProviderError::Status {
         status: response.status().as_u16(),
         code,
@@ -178,9 +181,11 @@ fn check_allowed(
     value: &str,
     property: &str,
 ) -> Result<(), ConfigError> {
-    if system_property(property).map_or(!settings.is_dynamic(key), |list| {
-        list.split(',').any(|allowed| allowed.trim() == value)
-    }) {
+    let is_allowed = match system_property(property) {
+        Some(list) => list.split(',').any(|allowed| allowed.trim() == value),
+        None => !settings.is_dynamic(key),
+    };
+    if is_allowed {
         return Ok(());
     }
     let name = settings.name_in_force(key);

@@ -45,7 +45,10 @@ pub fn agent(config: Config, tls_options: Option<&ModuleOptions>) -> Result<Agen
 pub fn proxy(uri: &Uri, property: impl Fn(&str) -> Option<String>) -> Result<Option<Proxy>, ConfigError> {
     let is_exempt = jvm_proxy::is_exempt(uri.host().unwrap_or_default(), &property);
     let applies = uri.scheme_str() == Some("https") && !is_exempt;
-    let Some(url) = jvm_proxy::url("https", &property).filter(|_| applies) else {
+    if !applies {
+        return Ok(None);
+    }
+    let Some(url) = jvm_proxy::url("https", &property) else {
         return Ok(None);
     };
     Proxy::new(&url).map(Some).map_err(|_| {

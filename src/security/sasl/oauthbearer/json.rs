@@ -1,7 +1,8 @@
 //! Reads the JSON of a token's header and claims. Pure.
 //!
-//! Java takes some values that Rust cannot hold, such as half a surrogate pair. They must not spoil a token
-//! in which nobody reads them, and must never be taken for another value where somebody does.
+//! Java takes some values that Rust cannot hold, such as half a surrogate pair. Such a value must not spoil a
+//! token if no rule reads it, and must not pass for another value if a rule does. So it becomes an empty
+//! object, which no rule for a claim accepts.
 
 use std::fmt;
 
@@ -9,20 +10,21 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-/// Each level is scanned once more, and the sender has not logged in yet.
+/// Each level of nesting scans its text once more, so this bounds the work for a sender who is not logged in.
 const DEPTH_MAX: usize = 32;
 
 /// What becomes of a name that an object has twice, at any depth.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RepeatedNames {
-    /// So does jose4j, with which Kafka checks signed tokens.
+    /// Like jose4j, with which Kafka checks signed tokens.
     Refuse,
-    /// So does Jackson, with which Kafka reads all other tokens.
+    /// Like Jackson, with which Kafka reads all other tokens.
     TakeLast,
 }
 
-/// A text or number that cannot be decoded becomes an empty object, which no rule for a claim accepts.
+/// Returns `None` unless the text is a JSON object within `DEPTH_MAX` whose names `repeats` allows.
 pub(super) fn parse_object(text: &str, repeats: RepeatedNames) -> Option<Value> {
+    // A lone string or number that cannot be decoded also gives an object, so the text is checked too.
     decode(serde_json::from_str(text).ok()?, repeats, DEPTH_MAX)
         .filter(|value| value.is_object() && text.trim_start().starts_with('{'))
 }
@@ -46,6 +48,7 @@ fn decode(raw: &RawValue, repeats: RepeatedNames, levels: usize) -> Option<Value
             return None;
         }
         let value = inner(raw)?;
+        // A member whose name is not UTF-8 is left out, because no rule can ask for it.
         if let Ok(name) = str::from_utf8(name) {
             object.insert(name.to_owned(), value);
         }

@@ -74,8 +74,8 @@ impl Jwks {
         if !header["crit"].is_null() || matches!(content_type.as_str(), "jwt" | "application/jwt") {
             return Err(TokenError::Header);
         }
-        // Our JSON parser turns a text that it cannot decode into an empty object. Such a key id must not
-        // count as a missing one, with which every key is tried.
+        // A token without a key id is tried with every key. A key id that cannot be decoded must not get that
+        // treatment. Our JSON parser gives an empty object in place of any undecodable string.
         if header["kid"].is_object() {
             return Err(TokenError::UnknownKey);
         }
@@ -104,7 +104,8 @@ impl Jwk {
         if !may_verify || key["use"].as_str().is_some_and(|purpose| purpose != "sig") {
             return None;
         }
-        // Providers add or drop leading zeros, and aws-lc-rs wants an exact width.
+        // Providers add or drop leading zeros, and aws-lc-rs wants an exact width. So a number is stripped of
+        // its zeros and padded to `width` bytes. The numbers of an RSA key get no padding: their width is 0.
         let number = |name: &str, width: usize| {
             let digits: Vec<u8> = jwt::decode(key[name].as_str()?)?
                 .into_iter()

@@ -61,7 +61,8 @@ pub struct Jwt<'a> {
 }
 
 impl<'a> Jwt<'a> {
-    /// Of two claims with one name, the last counts. That is not good enough for a signed token's check.
+    /// Of two claims with one name, the last counts. The check of a signed token must refuse such a token, as
+    /// Kafka does, and so calls `parse_with` instead.
     pub fn parse(token: &'a str) -> Result<Self, TokenError> {
         Self::parse_with(token, RepeatedNames::TakeLast)
     }

@@ -99,13 +99,18 @@ impl CurrentKeys {
 
     /// Returns whether the document was good.
     fn replace(&self, document: Result<String, ProviderError>) -> bool {
-        let result = parse(document).map(|keys| self.keys.store(Arc::new(keys)));
-        match (&result, self.is_stale.swap(result.is_err(), Ordering::Relaxed)) {
-            (Err(error), false) => warn!("The node keeps the previous keys of {}: {error}", self.setting),
-            (Ok(()), true) => info!("The node can load {} again", self.setting),
+        let mut failure = None;
+        match parse(document) {
+            Ok(keys) => self.keys.store(Arc::new(keys)),
+            Err(error) => failure = Some(error),
+        }
+        let was_stale = self.is_stale.swap(failure.is_some(), Ordering::Relaxed);
+        match (&failure, was_stale) {
+            (Some(error), false) => warn!("The node keeps the previous keys of {}: {error}", self.setting),
+            (None, true) => info!("The node can load {} again", self.setting),
             _ => {}
         }
-        result.is_ok()
+        failure.is_none()
     }
 }
 
@@ -137,9 +142,10 @@ impl KeyDownloader {
     fn run(&self, current: &CurrentKeys, unknown_keys: &Receiver<()>) {
         let mut failures: u32 = 0;
         loop {
-            let pause_ms = failures
-                .checked_sub(1)
-                .map_or(self.refresh_ms, |earlier| self.retries.pause_ms(earlier));
+            let pause_ms = match failures.checked_sub(1) {
+                Some(earlier_failures) => self.retries.pause_ms(earlier_failures),
+                None => self.refresh_ms,
+            };
             let wake_up = unknown_keys.recv_timeout(duration(pause_ms));
             if wake_up == Err(RecvTimeoutError::Disconnected) {
                 return;

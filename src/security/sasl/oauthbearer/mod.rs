@@ -30,7 +30,12 @@ use super::module_options::{ModuleOptions, built_in_class};
 use crate::config::{ConfigError, ListenerSettings};
 use crate::security::sasl::jaas::OAUTHBEARER_MODULE;
 
-/// Which of Apache Kafka's classes a listener names. `None` stands for a key that is not set.
+const SIGNATURE_VALIDATOR: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
+const TOKEN_ENDPOINT_LOGIN: &str = "oauthbearer.OAuthBearerLoginCallbackHandler";
+const JWT_BEARER_RETRIEVER: &str = "oauthbearer.JwtBearerJwtRetriever";
+
+/// What the classes of Apache Kafka that a listener names ask for. `Some(false)` stands for the handler of
+/// unsecured tokens, and `None` for a key that is not set.
 struct Classes {
     validates_signatures: Option<bool>,
     uses_token_endpoint: Option<bool>,
@@ -43,20 +48,17 @@ fn read_classes<'a>(
     settings: &ListenerSettings<'a>,
     modules: &'a [LoginModule],
 ) -> Result<(Classes, ModuleOptions<'a>), ConfigError> {
-    // This fails for a class outside of `known`, which is all that the first three calls are for. Otherwise
-    // it says whether the key, if it is set, names the first class of the list.
-    let names_first = |key: &str, known: &[&'static str]| {
-        built_in_class(settings, key, known).map(|class| class.map(|class| class == known[0]))
-    };
-    names_first(
+    // This fails for a class outside of `known`, which is all that the first three calls are for.
+    let class_of = |key: &str, known: &[&'static str]| built_in_class(settings, key, known);
+    class_of(
         "sasl.login.class",
         &["oauthbearer.internals.OAuthBearerRefreshingLogin"],
     )?;
-    names_first(
+    class_of(
         "sasl.client.callback.handler.class",
         &["oauthbearer.internals.OAuthBearerSaslClientCallbackHandler"],
     )?;
-    names_first(
+    class_of(
         "sasl.oauthbearer.jwt.validator.class",
         &[
             "oauthbearer.DefaultJwtValidator",
@@ -64,24 +66,26 @@ fn read_classes<'a>(
         ],
     )?;
     let validators = [
-        "oauthbearer.OAuthBearerValidatorCallbackHandler",
+        SIGNATURE_VALIDATOR,
         "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler",
     ];
     let logins = [
-        "oauthbearer.OAuthBearerLoginCallbackHandler",
+        TOKEN_ENDPOINT_LOGIN,
         "oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
     ];
     let retrievers = [
-        "oauthbearer.JwtBearerJwtRetriever",
+        JWT_BEARER_RETRIEVER,
         "oauthbearer.ClientCredentialsJwtRetriever",
         "oauthbearer.FileJwtRetriever",
         "oauthbearer.DefaultJwtRetriever",
     ];
+    let validator = class_of("sasl.server.callback.handler.class", &validators)?;
+    let login = class_of("sasl.login.callback.handler.class", &logins)?;
+    let retriever = class_of("sasl.oauthbearer.jwt.retriever.class", &retrievers)?;
     let classes = Classes {
-        validates_signatures: names_first("sasl.server.callback.handler.class", &validators)?,
-        uses_token_endpoint: names_first("sasl.login.callback.handler.class", &logins)?,
-        uses_jwt_bearer_grant: names_first("sasl.oauthbearer.jwt.retriever.class", &retrievers)?
-            == Some(true),
+        validates_signatures: validator.map(|class| class == SIGNATURE_VALIDATOR),
+        uses_token_endpoint: login.map(|class| class == TOKEN_ENDPOINT_LOGIN),
+        uses_jwt_bearer_grant: retriever == Some(JWT_BEARER_RETRIEVER),
     };
     Ok((
         classes,

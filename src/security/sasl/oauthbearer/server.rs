@@ -36,6 +36,7 @@ pub fn server(
         );
         TokenValidator::Unsecured(UnsecuredValidator::new(&options)?)
     };
+    // The mechanism is itself an `Arc`, because each exchange that it starts keeps a clone of it.
     Ok(Arc::new(Arc::new(OAuthServer {
         listener_name,
         validator,
@@ -95,6 +96,7 @@ impl ServerMechanism for Arc<OAuthServer> {
         })
     }
 
+    /// The check of a signature may read the JWKS from a file.
     fn may_block(&self) -> bool {
         matches!(self.validator, TokenValidator::Signed(..))
     }
@@ -102,8 +104,8 @@ impl ServerMechanism for Arc<OAuthServer> {
 
 struct OAuthServerExchange {
     server: Arc<OAuthServer>,
-    /// A bad token is first answered with this text (RFC 7628). The login fails with it when the client has
-    /// acknowledged it with a lone separator.
+    /// A bad token is first answered with this text (RFC 7628). When the client acknowledges that with a lone
+    /// separator, the login fails with the same text. Any other message counts as a new attempt.
     error_challenge: Option<String>,
 }
 

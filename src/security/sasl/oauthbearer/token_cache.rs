@@ -19,7 +19,7 @@ pub struct TokenCache {
     buffer_ms: i64,
     retries: RetryPauses,
     current: Mutex<Option<CachedToken>>,
-    /// The login that asks the provider holds this lock.
+    /// This lock also lets only one login at a time ask the provider: that login holds it during the request.
     last_failure: Mutex<Option<FailedRenewal>>,
 }
 
@@ -70,6 +70,7 @@ impl TokenCache {
             (None, Some(token)) => return Ok(token.clone()),
             (None, None) => self.last_failure.lock(),
         };
+        // The cache is read again, because the login that held the lock may have renewed the token.
         if let Some(token) = self.cached_if(|token| now_ms < token.renew_at_ms) {
             return Ok(token);
         }
@@ -82,23 +83,21 @@ impl TokenCache {
         let earlier_failures = last_failure
             .take()
             .map_or(0, |failure| failure.earlier_failures.saturating_add(1));
-        request()
-            .and_then(|text| self.keep(text, now_ms, random))
-            .or_else(|error| {
-                if valid.is_some() {
-                    warn!(
-                        "The node cannot renew its OAUTHBEARER token, and goes on with the old one: {error}"
-                    );
-                }
-                // The pause begins now, so that logins that waited for this request share its failure.
-                let failed_at_ms = now_ms + started.elapsed().as_millis() as i64;
-                let failure = last_failure.insert(FailedRenewal {
-                    error: Arc::new(error),
-                    earlier_failures,
-                    retry_at_ms: failed_at_ms.saturating_add(self.retries.pause_ms(earlier_failures)),
-                });
-                valid.ok_or_else(|| failure.error.clone())
-            })
+        let error = match request().and_then(|text| self.keep(text, now_ms, random)) {
+            Ok(token) => return Ok(token),
+            Err(error) => error,
+        };
+        if valid.is_some() {
+            warn!("The node cannot renew its OAUTHBEARER token, and goes on with the old one: {error}");
+        }
+        // The pause begins now, so that logins that waited for this request share its failure.
+        let failed_at_ms = now_ms + started.elapsed().as_millis() as i64;
+        let failure = last_failure.insert(FailedRenewal {
+            error: Arc::new(error),
+            earlier_failures,
+            retry_at_ms: failed_at_ms.saturating_add(self.retries.pause_ms(earlier_failures)),
+        });
+        valid.ok_or_else(|| failure.error.clone())
     }
 
     /// Another node has refused the token. Its key may have been withdrawn, and then a new token helps.
@@ -116,6 +115,7 @@ impl TokenCache {
             .map(|token| token.text.clone())
     }
 
+    /// Caches a new token with the time of its renewal, and returns it. Fails if it is malformed or expired.
     fn keep(&self, text: String, now_ms: i64, random: f64) -> Result<String, ProviderError> {
         let expires_ms = Jwt::parse(&text)?.expires_ms()?;
         if expires_ms <= now_ms {
@@ -123,6 +123,7 @@ impl TokenCache {
         }
         let lifetime_ms = expires_ms - now_ms;
         let window_ms = (lifetime_ms as f64 * (self.window_factor + self.window_jitter * random)) as i64;
+        // A token is used for at least `min_period_ms`, and renewed at least `buffer_ms` before it expires.
         // Kafka ignores both margins if the lifetime is too short for them.
         let used_for_ms = match self.min_period_ms + self.buffer_ms <= lifetime_ms {
             true => window_ms.clamp(self.min_period_ms, lifetime_ms - self.buffer_ms),

@@ -35,11 +35,11 @@ impl UnsecuredValidator {
         let scopes =
             scopes(&token.claims[&self.scope_claim]).ok_or_else(|| TokenError::claim(&self.scope_claim))?;
         let (issued_ms, expires_ms) = (token.time_ms("iat")?, token.expires_ms()?);
-        // `iat` is optional, and `None` is less than any time.
-        if issued_ms > Some(now_ms.saturating_add(self.clock_skew_ms)) {
+        if issued_ms.is_some_and(|issued_ms| issued_ms > now_ms.saturating_add(self.clock_skew_ms)) {
             return Err(TokenError::NotYetValid);
         }
-        if now_ms.saturating_sub(self.clock_skew_ms) >= expires_ms || issued_ms >= Some(expires_ms) {
+        let was_never_valid = issued_ms.is_some_and(|issued_ms| issued_ms >= expires_ms);
+        if now_ms.saturating_sub(self.clock_skew_ms) >= expires_ms || was_never_valid {
             return Err(TokenError::Expired);
         }
         if !self.required_scopes.iter().all(|scope| scopes.contains(scope)) {
@@ -95,7 +95,8 @@ impl UnsecuredLogin {
         })
     }
 
-    /// The token has no `iat`. It is made for each login, so a node whose clock is behind would refuse it.
+    /// The token has no `iat` (time of issue). Each login makes a new token, so its `iat` would lie in the
+    /// future for a node whose clock is behind, and that node would refuse the token.
     pub fn token(&self, now_ms: i64) -> String {
         let mut claims = self.claims.clone();
         claims["exp"] = json!(now_ms as f64 / 1000.0 + self.lifetime_seconds as f64);
@@ -103,7 +104,7 @@ impl UnsecuredLogin {
     }
 }
 
-/// The first character is the delimiter.
+/// The first character is the delimiter: `|a|b` is the list of `a` and `b`.
 fn split_list(text: &str) -> Vec<&str> {
     let mut letters = text.chars();
     match (letters.next(), letters.as_str()) {

@@ -18,19 +18,26 @@ impl<'a> ClientFirst<'a> {
         let (authorization, rest) = ascii(message)?.strip_prefix("n,")?.split_once(',')?;
         let bare = without_reserved(rest)?;
         let mut parts = bare.split(',');
+        let authorization_id = match authorization {
+            "" => "",
+            _ => authorization
+                .strip_prefix("a=")
+                .filter(|name| unescape(name).is_some())?,
+        };
+        let username = unescape(parts.next()?.strip_prefix("n=")?)?;
+        let nonce = nonce(parts.next()?)?;
+        let mut is_token = false;
+        for part in parts {
+            let (name, value) = extension(part)?;
+            if name == "tokenauth" {
+                is_token = value.eq_ignore_ascii_case("true");
+            }
+        }
         Some(Self {
-            authorization_id: match authorization {
-                "" => "",
-                _ => authorization
-                    .strip_prefix("a=")
-                    .filter(|name| unescape(name).is_some())?,
-            },
-            username: unescape(parts.next()?.strip_prefix("n=")?)?,
-            nonce: nonce(parts.next()?)?,
-            is_token: parts.try_fold(false, |is_token, part| match extension(part)? {
-                ("tokenauth", value) => Some(value.eq_ignore_ascii_case("true")),
-                _ => Some(is_token),
-            })?,
+            authorization_id,
+            username,
+            nonce,
+            is_token,
             bare,
         })
     }

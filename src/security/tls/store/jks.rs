@@ -20,8 +20,10 @@ pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry
     let mut rest = bytes;
     let mut entries = read_entries(&mut rest).ok_or(StoreError::Damaged)?;
     let checksum = rest.get(..SHA1_OUTPUT_LEN).ok_or(StoreError::Damaged)?;
+    let before_checksum = &bytes[..bytes.len() - rest.len()];
+    // The checksum depends on the store's password, so it cannot be checked without one.
     if let Some(password) = &access.store_password
-        && hash(password, &[INTEGRITY_PHRASE, &bytes[..bytes.len() - rest.len()]]) != checksum
+        && hash(password, &[INTEGRITY_PHRASE, before_checksum]) != checksum
     {
         return Err(StoreError::WrongStorePassword);
     }
@@ -31,13 +33,18 @@ pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry
         .or(access.store_password.as_deref())
         .unwrap_or_default();
     for entry in &mut entries {
-        if let Some(protected) = entry.key.take().filter(|_| access.wants_keys) {
+        // A key that is not wanted is dropped without being decrypted.
+        let protected = entry.key.take();
+        if access.wants_keys
+            && let Some(protected) = protected
+        {
             entry.key = Some(recover_key(&protected, password).ok_or(StoreError::WrongKeyPassword)?);
         }
     }
     Ok(entries)
 }
 
+/// Advances `rest` to the checksum. The keys of the entries are still protected.
 fn read_entries(rest: &mut &[u8]) -> Option<Vec<StoreEntry>> {
     rest.split_off(..MAGIC.len())?;
     let version = rest
@@ -49,13 +56,13 @@ fn read_entries(rest: &mut &[u8]) -> Option<Vec<StoreEntry>> {
         let entry_type = rest.try_get_u32().ok()?;
         let alias = String::from_utf8_lossy(read_sized(rest, 2)?).into_owned();
         let _created_ms = rest.try_get_i64().ok()?;
-        let (key, certificates) = match entry_type {
+        let (key, certificate_count) = match entry_type {
             KEY_ENTRY => (Some(read_sized(rest, 4)?.to_vec()), rest.try_get_u32().ok()?),
             CERTIFICATE_ENTRY => (None, 1),
             _ => return None,
         };
         let mut chain = Vec::new();
-        for _ in 0..certificates {
+        for _ in 0..certificate_count {
             if version == 2 {
                 let _certificate_type = read_sized(rest, 2)?;
             }

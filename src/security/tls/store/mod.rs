@@ -80,11 +80,10 @@ pub fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry>, Stor
                 .iter()
                 .all(|encoded| der::certificate(encoded).is_some())
     };
-    entries
-        .iter()
-        .all(is_whole)
-        .then_some(entries)
-        .ok_or(StoreError::Damaged)
+    if !entries.iter().all(is_whole) {
+        return Err(StoreError::Damaged);
+    }
+    Ok(entries)
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ const ALIAS: &str = "kafka";
 
 /// Reads a private key that comes without a certificate.
 pub fn pem_private_key(text: &str, password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let [_, mut keys] = certificates_and_keys(text, true, password)?;
+    let wants_keys = true;
+    let [_certificates, mut keys] = certificates_and_keys(text, wants_keys, password)?;
     keys.pop()
         .ok_or(StoreError::NoKey)?
         .try_into()
@@ -27,19 +28,25 @@ fn certificates_and_keys(
     for block in text.split("-BEGIN").skip(1) {
         let (label, rest) = block.split_once('-').ok_or(StoreError::Damaged)?;
         let (body, _) = rest.split_once("-END").ok_or(StoreError::Damaged)?;
-        match &*label.split_whitespace().collect::<String>() {
-            _ if is_commented_out(body) => {}
+        if is_commented_out(body) {
+            continue;
+        }
+        let label: String = label.split_whitespace().collect();
+        if matches!(
+            label.as_str(),
+            "CERTIFICATE" | "X509CERTIFICATE" | "TRUSTEDCERTIFICATE"
+        ) {
             // Behind a trusted certificate, openssl lists what it is trusted for. Java does not read that.
-            "CERTIFICATE" | "X509CERTIFICATE" | "TRUSTEDCERTIFICATE" => {
-                certificates.push(der::without_trailer(&decode(body)?).to_vec());
+            certificates.push(der::without_trailer(&decode(body)?).to_vec());
+        } else if wants_keys && label == "ENCRYPTEDPRIVATEKEY" {
+            let password = password.ok_or(StoreError::WrongKeyPassword)?;
+            keys.push(private_key::decrypt(&decode(body)?, password)?);
+        } else if wants_keys && label.ends_with("PRIVATEKEY") {
+            // This header marks the older encryption of openssl, which is not that of PKCS#8.
+            if body.contains("DEK-Info:") {
+                return Err(StoreError::UnsupportedEncryption);
             }
-            label if !label.ends_with("PRIVATEKEY") || !wants_keys => {}
-            "ENCRYPTEDPRIVATEKEY" => {
-                let password = password.ok_or(StoreError::WrongKeyPassword)?;
-                keys.push(private_key::decrypt(&decode(body)?, password)?);
-            }
-            _ if body.contains("DEK-Info:") => return Err(StoreError::UnsupportedEncryption),
-            _ => keys.push(decode(body)?),
+            keys.push(decode(body)?);
         }
     }
     Ok([certificates, keys])
@@ -53,8 +60,10 @@ pub(super) fn parse(text: &str, access: &StoreAccess) -> Result<Vec<StoreEntry>,
         chain,
         key,
     };
+    if certificates.is_empty() {
+        return Err(StoreError::NoCertificate);
+    }
     match keys.len() {
-        _ if certificates.is_empty() => Err(StoreError::NoCertificate),
         0 => Ok(certificates
             .into_iter()
             .map(|certificate| entry(vec![certificate], None))

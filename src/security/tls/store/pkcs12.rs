@@ -6,7 +6,7 @@
 use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::ParsedExtension;
+use x509_parser::extensions::{KeyIdentifier, ParsedExtension};
 
 use super::{StoreAccess, StoreEntry, StoreError, der};
 use crate::security::tls::distinguished_name::canonical;
@@ -17,14 +17,15 @@ pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry
             Error::MacError(_) => StoreError::WrongStorePassword,
             error => StoreError::UnknownFormat(error.to_string()),
         })?,
-        // Without a password, Java skips the integrity check and does not see what is encrypted.
+        // Without a password, Java skips the integrity check and does not see what is encrypted. So the
+        // file is parsed without its MAC, and counts as empty if it cannot be read with an empty password.
         None => {
             let [version, content] = der::fields(bytes).ok_or(StoreError::Damaged)?;
             let without_mac = der::encode(der::SEQUENCE, &[version.encoded, content.encoded]);
             Pkcs12Archive::from_pkcs12(&without_mac, "").unwrap_or_default()
         }
     };
-    // The store's password has decrypted the keys, so any other is wrong.
+    // The keys were decrypted with the store's password, so a key password that differs from it is wrong.
     if access.key_password.is_some() && access.key_password != access.store_password {
         return Err(StoreError::WrongKeyPassword);
     }
@@ -52,11 +53,18 @@ pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry
 /// id, gets the first certificate.
 fn leaf_of<'a>(key: &PrivateKeyBag, archive: &'a Pkcs12Archive) -> Option<&'a CertificateBag> {
     let id: Option<&[u8]> = key.local_key_id.as_ref().map(|id| id.as_ref());
+    let is_only_key_without_id = id.is_none() && archive.keys.len() == 1;
     let bags = || archive.certs.iter();
     bags()
         .find(|bag| id.is_some() && bag.local_key_id.as_deref() == id)
         .or_else(|| bags().find(|bag| key.friendly_name.is_some() && bag.friendly_name == key.friendly_name))
-        .or_else(|| bags().next().filter(|_| id.is_none() && archive.keys.len() == 1))
+        .or_else(|| {
+            if is_only_key_without_id {
+                bags().next()
+            } else {
+                None
+            }
+        })
 }
 
 /// Follows the issuers from `leaf` until one has signed itself or is not among `certificates`.
@@ -93,8 +101,9 @@ fn is_issued_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>)
             ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
             _ => None,
         });
-    wanted
-        .zip(found)
-        .is_none_or(|(wanted, found)| wanted.0 == found.0)
-        && canonical(certificate.issuer()) == canonical(issuer.subject())
+    let do_ids_agree = match (wanted, found) {
+        (Some(KeyIdentifier(wanted)), Some(KeyIdentifier(found))) => wanted == found,
+        _ => true,
+    };
+    do_ids_agree && canonical(certificate.issuer()) == canonical(issuer.subject())
 }

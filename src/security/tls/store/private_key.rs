@@ -45,12 +45,17 @@ pub(super) fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, Store
 /// Triple DES has a key of 24 bytes and blocks of 8. A wrong password may leave valid padding by chance, so
 /// the result must also have the three fields of a PKCS#8 key.
 fn decrypt_3des(parameters: &[u8], data: &[u8], password: &str) -> Option<Vec<u8>> {
-    let [salt, iterations] = der::fields(parameters)?;
-    let add_digit =
-        |sum: u32, digit: &u8| Some(sum * 256 + u32::from(*digit)).filter(|sum| *sum <= ITERATIONS_MAX);
-    let iterations = iterations.content.iter().try_fold(0, add_digit)? as i32;
+    let [salt, encoded_iterations] = der::fields(parameters)?;
+    // The number of iterations is in big-endian bytes.
+    let mut iterations = 0_u32;
+    for byte in encoded_iterations.content {
+        iterations = iterations * 256 + u32::from(*byte);
+        if iterations > ITERATIONS_MAX {
+            return None;
+        }
+    }
     let derive = |purpose, length| {
-        derive_key_utf8::<sha1::Sha1>(password, salt.content, purpose, iterations, length).ok()
+        derive_key_utf8::<sha1::Sha1>(password, salt.content, purpose, iterations as i32, length).ok()
     };
     let (key, iv) = (
         derive(Pkcs12KeyType::EncryptionKey, 24)?,
@@ -96,14 +101,15 @@ fn ordinary_signer(key: &[u8], public_key_info: &[u8]) -> Result<Arc<dyn Signing
     belongs.then_some(signer).ok_or(StoreError::KeyMismatch)
 }
 
-/// Java stores an EC key without its public half. So that half is taken from the certificate, and the library
-/// checks it. Returns `None` for any other type of key.
+/// Java stores an EC key without its public half. This returns such a key in SEC1 form, with the public half
+/// from the certificate. Loading the result checks that the halves match. Returns `None` for any other key.
 fn with_ec_public_key(pkcs8: &[u8], public_key_info: &[u8]) -> Option<Vec<u8>> {
     let [_version, _algorithm, wrapped] = der::fields(pkcs8)?;
     let [version, secret] = der::fields(wrapped.content)?;
-    if wrapped.content.first() != Some(&der::SEQUENCE)
-        || (version.tag, secret.tag) != (der::INTEGER, der::OCTET_STRING)
-    {
+    let is_ec_private_key = wrapped.content.first() == Some(&der::SEQUENCE)
+        && version.tag == der::INTEGER
+        && secret.tag == der::OCTET_STRING;
+    if !is_ec_private_key {
         return None;
     }
     let [_algorithm, point] = der::fields(public_key_info)?;

@@ -16,7 +16,9 @@ use crate::stable_sort::StableSort;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The device, inode, size and change time of each store's file. Symbolic links are followed.
+/// The stamps of the key store's file and of the trust store's, which are compared to notice a changed file.
+/// A stamp has the device, the inode, the size, and the change time in seconds and nanoseconds. It is `None`
+/// if the store has no file. Symbolic links are followed.
 pub(in crate::security::tls) type FileStamps = [Option<(u64, u64, u64, i64, i64)>; 2];
 
 #[derive(Default)]
@@ -37,8 +39,9 @@ impl Stores {
         }
     }
 
-    /// When the certificate of the last key ends. An expired key beside a valid one is not presented, and
-    /// clients may well do without an expired certificate further up a chain.
+    /// Returns the latest expiry among the keys' own certificates. Earlier ones do not count, because an
+    /// expired key is not presented while another is valid. Nor do those further up a chain, because clients
+    /// may not need them.
     pub(crate) fn last_end_ms(&self) -> Option<i64> {
         let certificates = self.keys.iter().filter_map(|key| key.cert.first());
         let parsed = certificates.filter_map(|encoded| der::certificate(encoded));
@@ -46,6 +49,8 @@ impl Stores {
         ends.max().map(|seconds| seconds.saturating_mul(1000))
     }
 
+    /// Fills `keys` with the usable keys, and `key_store_entries` with all entries. A key that cannot be used
+    /// only causes a warning, unless no key is usable. Then the error of the last key is returned.
     fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {
         let mut entries = source.read()?;
         // The entries with a private key come first, and each kind is in the order of the aliases.
@@ -57,13 +62,14 @@ impl Stores {
             key,
         } in entries
         {
+            // `parse` has checked that no chain is empty. Its first certificate is the entry's own.
             match key.map(|key| private_key::certify(&key, &chain)) {
                 Some(Ok(key)) => {
                     let public = der::certificate(&chain[0]).and_then(|leaf| SubjectKey::of(&leaf));
                     if public.is_some_and(|public| matches!(public.key_type, KeyType::RsaPss(_))) {
                         self.warnings.push(format!(
                             "the entry {alias:?} of {} has a key of RSASSA-PSS, which kavka can use only with TLSv1.3",
-                            source.key
+                            source.config_key
                         ));
                     }
                     self.keys.push(Arc::new(key));
@@ -71,7 +77,7 @@ impl Stores {
                 Some(Err(error)) => {
                     self.warnings.push(format!(
                         "the entry {alias:?} of {} is not used: {error}",
-                        source.key
+                        source.config_key
                     ));
                     failure = error;
                 }
@@ -86,7 +92,7 @@ impl Stores {
         }
     }
 
-    fn load_anchors(&mut self, source: &StoreSource, is_needed: bool) -> Result<(), StoreError> {
+    fn load_anchors(&mut self, source: &StoreSource, verifies_peers: bool) -> Result<(), StoreError> {
         let anchors = TrustAnchors::new(
             source
                 .read()?
@@ -97,18 +103,21 @@ impl Stores {
         let (usable, unusable): (Vec<_>, Vec<_>) = anchors
             .certificates()
             .partition(|anchor| SubjectKey::of(anchor).is_some());
-        match (usable.is_empty(), unusable.is_empty()) {
-            _ if !is_needed => {}
-            (true, true) => return Err(StoreError::NothingTrusted),
-            (true, false) => return Err(StoreError::UnsupportedKey),
-            (false, true) => {}
-            (false, false) => {
-                let names: Vec<_> = unusable.iter().map(|anchor| rfc2253(anchor.subject())).collect();
-                self.warnings.push(format!(
-                    "{names:?} of {} are not trusted, because kavka has only {SUPPORTED_KEYS}",
-                    source.key
-                ));
-            }
+        if !verifies_peers {
+            return Ok(());
+        }
+        if usable.is_empty() && unusable.is_empty() {
+            return Err(StoreError::NothingTrusted);
+        }
+        if usable.is_empty() {
+            return Err(StoreError::UnsupportedKey);
+        }
+        if !unusable.is_empty() {
+            let names: Vec<_> = unusable.iter().map(|anchor| rfc2253(anchor.subject())).collect();
+            self.warnings.push(format!(
+                "{names:?} of {} are not trusted, because kavka has only {SUPPORTED_KEYS}",
+                source.config_key
+            ));
         }
         Ok(())
     }
@@ -123,86 +132,122 @@ enum StorePlace {
 #[derive(PartialEq, Eq)]
 struct StoreSource {
     /// The key of the configuration that names or holds the store.
-    key: String,
+    config_key: String,
     place: StorePlace,
     store_type: String,
     access: StoreAccess,
 }
 
+/// The configs of one store. Each is named by its suffix, such as `location` for `ssl.keystore.location`.
+struct StoreConfigs<'a> {
+    settings: &'a ListenerSettings<'a>,
+    /// `ssl.keystore` or `ssl.truststore`
+    prefix: &'a str,
+}
+
+impl<'a> StoreConfigs<'a> {
+    fn name(&self, suffix: &str) -> String {
+        self.settings.name_in_force(&format!("{}.{suffix}", self.prefix))
+    }
+
+    fn text(&self, suffix: &str) -> Option<&'a str> {
+        self.settings.text(&format!("{}.{suffix}", self.prefix))
+    }
+
+    fn non_empty(&self, suffix: &str) -> Option<&'a str> {
+        self.text(suffix).filter(|text| !text.is_empty())
+    }
+
+    fn conflict(&self, one: &str, problem: &str, other: &str) -> ConfigError {
+        ConfigError::rule(format!("{} {problem} {}", self.name(one), self.name(other)))
+    }
+
+    /// Returns the config that holds or names the store, and the store's place, or `None` if there is none.
+    fn find_place(
+        &self,
+        inline_suffixes: &[&'static str],
+        is_pem: bool,
+    ) -> Result<Option<(&'static str, StorePlace)>, ConfigError> {
+        let (given, missing): (Vec<&'static str>, Vec<&'static str>) = inline_suffixes
+            .iter()
+            .partition(|suffix| self.non_empty(suffix).is_some());
+        let location = self.non_empty("location");
+        if let Some(&first) = given.first() {
+            if let Some(missing) = missing.first() {
+                return Err(self.conflict(first, "is set without", missing));
+            }
+            if location.is_some() {
+                return Err(self.conflict(first, "cannot be set together with", "location"));
+            }
+            if !is_pem {
+                return Err(self.conflict(first, "needs the value PEM in", "type"));
+            }
+            let text: String = given.iter().filter_map(|suffix| self.non_empty(suffix)).collect();
+            return Ok(Some((first, StorePlace::Inline(text))));
+        }
+        match location {
+            Some(path) if path.contains("-BEGIN") => Err(self.conflict(
+                "location",
+                "takes a path; PEM text belongs in",
+                inline_suffixes[0],
+            )),
+            Some(path) => Ok(Some(("location", StorePlace::File(path.to_owned())))),
+            None if self.non_empty("password").is_some() => {
+                Err(self.conflict("password", "is set without", "location"))
+            }
+            None => Ok(None),
+        }
+    }
+}
+
 impl StoreSource {
-    /// `store` is `ssl.keystore` or `ssl.truststore`, and `inline_keys` are the ends of the keys that hold
-    /// its PEM text. Either all of those are set, or none. It first finds the store's place, which is that
-    /// text or a file, and then checks the type and the passwords. It returns `None` if there is no store.
+    /// `inline_suffixes` name the configs that can hold the store as PEM text. Either all of those are set,
+    /// or none. Returns `None` if there is no store.
     fn new(
         settings: &ListenerSettings<'_>,
-        store: &str,
-        inline_keys: &[&str],
+        prefix: &str,
+        inline_suffixes: &[&'static str],
     ) -> Result<Option<Self>, ConfigError> {
-        let name = |suffix: &str| settings.name_in_force(&format!("{store}.{suffix}"));
-        let text = |suffix: &str| settings.text(&format!("{store}.{suffix}"));
-        let filled = |suffix: &str| text(suffix).filter(|text| !text.is_empty());
-        let conflict = |one: &str, verdict: &str, other: &str| {
-            let (one, other) = (name(one), name(other));
-            Err(ConfigError::rule(format!("{one} {verdict} {other}")))
-        };
-        let store_type = text("type").unwrap_or("JKS");
-        let (is_pem, wants_keys) = (store_type.eq_ignore_ascii_case("PEM"), store == "ssl.keystore");
-        let (given, missing): (Vec<&str>, Vec<&str>) =
-            inline_keys.iter().partition(|key| filled(key).is_some());
-        // If no key is filled, this is one that is set to an empty value.
-        let first_set = inline_keys
-            .iter()
-            .copied()
-            .chain(["location"])
-            .find(|key| text(key).is_some());
-        let (suffix, place) = match (given.first(), missing.first(), filled("location")) {
-            (Some(given), Some(missing), _) => return conflict(given, "is set without", missing),
-            (Some(given), _, Some(_)) => return conflict(given, "cannot be set together with", "location"),
-            (Some(given), ..) if !is_pem => return conflict(given, "needs the value PEM in", "type"),
-            (Some(first), ..) => (
-                *first,
-                StorePlace::Inline(given.iter().filter_map(|key| filled(key)).collect()),
-            ),
-            (None, _, Some(path)) if path.contains("-BEGIN") => {
-                return conflict("location", "takes a path; PEM text belongs in", inline_keys[0]);
+        let configs = StoreConfigs { settings, prefix };
+        let store_type = configs.text("type").unwrap_or("JKS");
+        let (is_pem, is_key_store) = (store_type.eq_ignore_ascii_case("PEM"), prefix == "ssl.keystore");
+        let Some((suffix, place)) = configs.find_place(inline_suffixes, is_pem)? else {
+            // `find_place` ignores a config that is set but empty, as when it was filled from an unset
+            // variable. For a trust store, that mistake would make the node trust all public authorities.
+            let mut suffixes = inline_suffixes.iter().copied().chain(["location"]);
+            let empty = suffixes.find(|suffix| configs.text(suffix).is_some());
+            if !is_key_store && let Some(empty) = empty {
+                return Err(ConfigError::rule(format!(
+                    "{} is empty; remove it only if the system's authorities are to be trusted",
+                    configs.name(empty)
+                )));
             }
-            (None, _, Some(path)) => ("location", StorePlace::File(path.to_owned())),
-            (None, _, None) if filled("password").is_some() => {
-                return conflict("password", "is set without", "location");
-            }
-            (None, _, None) => match first_set {
-                // A variable that was never set must not make the node trust all public authorities.
-                Some(empty) if !wants_keys => {
-                    return Err(ConfigError::rule(format!(
-                        "{} is empty; remove it only if the system's authorities are to be trusted",
-                        name(empty)
-                    )));
-                }
-                _ => return Ok(None),
-            },
+            return Ok(None);
         };
         if !["PEM", "PKCS12", "JKS"].contains(&&*store_type.to_uppercase()) {
             let reason = "kavka reads PEM, PKCS12 and JKS";
-            return Err(ConfigError::invalid(&name("type"), store_type, reason));
+            return Err(ConfigError::invalid(&configs.name("type"), store_type, reason));
         }
-        if is_pem && filled("password").is_some() {
-            return conflict("password", "cannot be set with the value PEM in", "type");
+        if is_pem && configs.non_empty("password").is_some() {
+            return Err(configs.conflict("password", "cannot be set with the value PEM in", "type"));
         }
-        if !is_pem && wants_keys && text("password").is_none() {
-            let verdict = "names a JKS or PKCS12 file (the type is not PEM), which needs";
-            return conflict("location", verdict, "password");
+        if !is_pem && is_key_store && configs.text("password").is_none() {
+            let problem = "names a JKS or PKCS12 file (the type is not PEM), which needs";
+            return Err(configs.conflict("location", problem, "password"));
         }
+        let key_password = if is_key_store {
+            settings.text("ssl.key.password")
+        } else {
+            None
+        };
         let access = StoreAccess {
             is_pem,
-            wants_keys,
-            store_password: text("password").map(str::to_owned),
-            key_password: settings
-                .text("ssl.key.password")
-                .filter(|_| wants_keys)
-                .map(str::to_owned),
+            wants_keys: is_key_store,
+            store_password: configs.text("password").map(str::to_owned),
+            key_password: key_password.map(str::to_owned),
         };
         Ok(Some(Self {
-            key: name(suffix),
+            config_key: configs.name(suffix),
             place,
             store_type: store_type.to_owned(),
             access,
@@ -213,7 +258,7 @@ impl StoreSource {
     fn of_system_property() -> Option<Self> {
         const PROPERTY: &str = "javax.net.ssl.trustStore";
         Some(Self {
-            key: format!("-D{PROPERTY}"),
+            config_key: format!("-D{PROPERTY}"),
             place: StorePlace::File(system_property(PROPERTY)?),
             store_type: "JKS".to_owned(),
             access: StoreAccess {
@@ -235,6 +280,7 @@ impl StoreSource {
         }
     }
 
+    /// `exception` is Java's text for the failure, which a client gets if it has asked for the change.
     fn failed(&self, error: StoreError) -> ConfigError {
         const INVALID: &str = "org.apache.kafka.common.errors.InvalidConfigurationException";
         let exception = match &self.place {
@@ -251,8 +297,8 @@ impl StoreSource {
             StorePlace::Inline(_) => format!("{INVALID}: Invalid PEM truststore configs"),
         };
         let message = match &self.place {
-            StorePlace::File(path) => format!("Failed to load {path:?} ({}): {error}", self.key),
-            StorePlace::Inline(_) => format!("Failed to load {}: {error}", self.key),
+            StorePlace::File(path) => format!("Failed to load {path:?} ({}): {error}", self.config_key),
+            StorePlace::Inline(_) => format!("Failed to load {}: {error}", self.config_key),
         };
         ConfigError::KeyStore { message, exception }
     }
