@@ -17,8 +17,10 @@ use crate::io::clock::SystemClock;
 use crate::io::signals::StopSignals;
 
 const STORE_PREFIX: &str = "kafkastore.";
-/// Each of these keeps somebody out, or changes what is stored. So none may be ignored, unless it has this
-/// harmless value.
+/// The wait for a connection to a broker. It is as long as the default `RegistrySettings::request_timeout`.
+const CONNECT_TIMEOUT_MS: i32 = 5000;
+/// Properties that kavka does not implement, each with its harmless value. Any other value would keep
+/// somebody out or change what is stored, so it is refused instead of being ignored.
 const REFUSED: [(&str, &str); 10] = [
     ("authentication.method", "NONE"),
     ("confluent.schema.registry.authorizer.class", ""),
@@ -40,12 +42,15 @@ pub(crate) struct LoneRegistry {
 }
 
 /// The properties that have not been read yet.
-struct Unread(Properties);
+struct Unread {
+    properties: BTreeMap<String, String>,
+}
 
 impl Unread {
-    /// The first of the keys is the present name, and the others are earlier ones.
+    /// `keys` are the present name of a property, followed by its earlier names. All of them are removed, and
+    /// the first value that is not blank is returned.
     fn take(&mut self, keys: &[&str]) -> Option<String> {
-        let values = Vec::from_iter(keys.iter().filter_map(|key| self.0.0.remove(*key)));
+        let values = Vec::from_iter(keys.iter().filter_map(|key| self.properties.remove(*key)));
         values
             .into_iter()
             .map(|text| text.trim().to_owned())
@@ -56,6 +61,7 @@ impl Unread {
         let Some(text) = self.take(keys) else {
             return Ok(default);
         };
+        // The message calls the type `i16` a number, and `u16` a port.
         let kind = std::any::type_name::<T>()
             .replace("i16", "number")
             .replace("u16", "port");
@@ -64,17 +70,33 @@ impl Unread {
             .map_err(|_| ConfigError::invalid(keys[0], text, format!("expected a {kind}")))
     }
 
-    /// Returns the keys that begin with `prefix` and one of `kinds`, without the prefix.
+    /// Takes the properties whose keys begin with `prefix` and then one of `kinds`. The returned keys lack
+    /// the prefix.
     fn take_all(&mut self, prefix: &str, kinds: &[&str]) -> BTreeMap<String, String> {
         let mut taken = BTreeMap::new();
-        self.0.0.retain(|key, value| {
-            let rest = key
-                .strip_prefix(prefix)
-                .filter(|rest| kinds.iter().any(|kind| rest.starts_with(kind)));
-            taken.extend(rest.map(|rest| (rest.to_owned(), value.clone())));
-            rest.is_none()
-        });
+        self.properties
+            .retain(|key, value| match key.strip_prefix(prefix) {
+                Some(rest) if kinds.iter().any(|kind| rest.starts_with(kind)) => {
+                    taken.insert(rest.to_owned(), value.clone());
+                    false
+                }
+                _ => true,
+            });
         taken
+    }
+
+    /// Takes the properties whose keys begin with `start`, and leaves their keys whole.
+    fn take_starting_with(&mut self, start: &str) -> BTreeMap<String, String> {
+        self.take_all("", &[start])
+    }
+
+    fn warn_of_the_rest(&self) {
+        // A key without a value is not logged, since it may be a password that has slipped to the next line.
+        let with_value = self.properties.iter().filter(|(_, value)| !value.is_empty());
+        let ignored = Vec::from_iter(with_value.map(|(key, _)| key.as_str()));
+        if !ignored.is_empty() {
+            tracing::warn!("These properties have no effect: {}.", ignored.join(", "));
+        }
     }
 }
 
@@ -84,69 +106,19 @@ impl LoneRegistry {
         properties: &BTreeMap<String, String>,
         machine_name: &str,
     ) -> Result<Self, ConfigError> {
-        let mut unread = Unread(Properties(
-            ConfigProviders::declared_in(properties)?.resolve(properties, |_| true)?,
-        ));
-        unread.take_all("", &[providers::KEY]);
+        let properties = ConfigProviders::declared_in(properties)?.resolve(properties, |_| true)?;
+        let mut unread = Unread { properties };
+        // The keys that declare the config providers have just had their effect.
+        unread.take_starting_with(providers::KEY);
         refuse_safeguards(&mut unread)?;
-        let mut client = Properties(unread.take_all(
-            STORE_PREFIX,
-            &["bootstrap.servers", "security.protocol", "ssl.", "sasl."],
-        ));
-        if client.text("bootstrap.servers").is_none_or(str::is_empty) {
-            return Err(ConfigError::Missing {
-                key: format!("{STORE_PREFIX}bootstrap.servers"),
-            });
-        }
-        client.set("socket.connection.setup.timeout.ms", 5000);
+        let client = client_properties(&mut unread)?;
         let ssl_keys = ssl_keys(&mut unread)?;
         let listeners = listeners(&mut unread)?;
         let bind = |address| RegistryPort::bind(address, &ssl_keys);
         let ports: Vec<RegistryPort> = listeners.iter().map(bind).collect::<Result<_, _>>()?;
-        // Other instances use the listener with this scheme, or else the first.
-        let scheme = unread.take(&[
-            "inter.instance.protocol",
-            "schema.registry.inter.instance.protocol",
-        ]);
-        let own = listeners
-            .iter()
-            .position(|it| Some(it.scheme()) == scheme.as_deref())
-            .unwrap_or(0);
-        let host = unread.take(&["host.name"]);
-        let mut settings = RegistrySettings::new(Identity {
-            host: host
-                .as_deref()
-                .or(listeners[own].named_host())
-                .unwrap_or(machine_name)
-                .to_owned(),
-            port: ports[own].number,
-            is_eligible: unread.take_parsed(&["leader.eligibility", "master.eligibility"], true)?,
-            scheme: listeners[own].scheme().to_owned(),
-        });
-        settings.group = unread
-            .take(&["schema.registry.group.id"])
-            .unwrap_or(settings.group);
-        settings.topic.name = unread.take(&["kafkastore.topic"]).unwrap_or(settings.topic.name);
-        settings.topic.replication_factor =
-            unread.take_parsed(&["kafkastore.topic.replication.factor"], 3)?;
-        settings.defaults.may_change_modes = unread.take_parsed(&["mode.mutability"], true)?;
-        let level_keys = ["schema.compatibility.level", "avro.compatibility.level"];
-        if let Some(text) = unread.take(&level_keys) {
-            settings.defaults.level =
-                Level::parse(&text).map_err(|error| ConfigError::invalid(level_keys[0], text, error))?;
-        }
-        // A key without a value may be a password that has slipped into the next line.
-        let ignored = Vec::from_iter(
-            unread
-                .0
-                .0
-                .iter()
-                .filter(|(_, value)| !value.is_empty())
-                .map(|(key, _)| key.as_str()),
-        );
-        if !ignored.is_empty() {
-            tracing::warn!("These properties have no effect: {}.", ignored.join(", "));
-        }
+        let identity = own_identity(&mut unread, &listeners, &ports, machine_name)?;
+        let settings = registry_settings(&mut unread, identity)?;
+        unread.warn_of_the_rest();
         Ok(Self {
             ports,
             settings,
@@ -165,11 +137,11 @@ impl LoneRegistry {
             Arc::new(SystemClock::new()),
             remote::forwarder(self.ssl_keys),
         );
-        let share = connections_max / self.ports.len();
+        let connections_per_port = connections_max / self.ports.len();
         let servers = self
             .ports
             .into_iter()
-            .map(|port| port.serve(registry.clone(), None, share));
+            .map(|port| port.serve(registry.clone(), None, connections_per_port));
         let servers = servers.collect::<io::Result<Vec<_>>>()?;
         // Scripts and test containers wait for this line of Confluent's registry.
         tracing::info!("Server started, listening for requests...");
@@ -182,6 +154,66 @@ impl LoneRegistry {
     }
 }
 
+/// The properties of the Kafka client through which the registry reaches the brokers.
+fn client_properties(unread: &mut Unread) -> Result<Properties, ConfigError> {
+    let kinds = ["bootstrap.servers", "security.protocol", "ssl.", "sasl."];
+    let mut client = Properties(unread.take_all(STORE_PREFIX, &kinds));
+    if client.text("bootstrap.servers").is_none_or(str::is_empty) {
+        return Err(ConfigError::Missing {
+            key: format!("{STORE_PREFIX}bootstrap.servers"),
+        });
+    }
+    client.set("socket.connection.setup.timeout.ms", CONNECT_TIMEOUT_MS);
+    Ok(client)
+}
+
+/// Where other instances reach this one. `ports` has the bound port of each of the `listeners`.
+fn own_identity(
+    unread: &mut Unread,
+    listeners: &[ListenAddress],
+    ports: &[RegistryPort],
+    machine_name: &str,
+) -> Result<Identity, ConfigError> {
+    // Other instances use the listener with this scheme, or else the first listener.
+    let scheme = unread.take(&[
+        "inter.instance.protocol",
+        "schema.registry.inter.instance.protocol",
+    ]);
+    let index = listeners
+        .iter()
+        .position(|listener| Some(listener.scheme()) == scheme.as_deref())
+        .unwrap_or(0);
+    let listener = &listeners[index];
+    let host = unread.take(&["host.name"]);
+    Ok(Identity {
+        host: host
+            .as_deref()
+            .or(listener.named_host())
+            .unwrap_or(machine_name)
+            .to_owned(),
+        port: ports[index].number,
+        is_eligible: unread.take_parsed(&["leader.eligibility", "master.eligibility"], true)?,
+        scheme: listener.scheme().to_owned(),
+    })
+}
+
+fn registry_settings(unread: &mut Unread, identity: Identity) -> Result<RegistrySettings, ConfigError> {
+    let mut settings = RegistrySettings::new(identity);
+    settings.group = unread
+        .take(&["schema.registry.group.id"])
+        .unwrap_or(settings.group);
+    settings.topic.name = unread.take(&["kafkastore.topic"]).unwrap_or(settings.topic.name);
+    settings.topic.replication_factor = unread.take_parsed(&["kafkastore.topic.replication.factor"], 3)?;
+    settings.defaults.may_change_modes = unread.take_parsed(&["mode.mutability"], true)?;
+    let level_keys = ["schema.compatibility.level", "avro.compatibility.level"];
+    if let Some(text) = unread.take(&level_keys) {
+        settings.defaults.level =
+            Level::parse(&text).map_err(|error| ConfigError::invalid(level_keys[0], text, error))?;
+    }
+    Ok(settings)
+}
+
+/// Fails if the properties ask for a safeguard that kavka cannot give.
 fn refuse_safeguards(unread: &mut Unread) -> Result<(), ConfigError> {
     for (key, harmless) in REFUSED {
         if let Some(value) = unread
@@ -196,7 +228,7 @@ fn refuse_safeguards(unread: &mut Unread) -> Result<(), ConfigError> {
             });
         }
     }
-    match unread.take_all("", &["listener.name."]).keys().next() {
+    match unread.take_starting_with("listener.name.").keys().next() {
         Some(key) => Err(ConfigError::rule(format!(
             "{key} is refused, because all listeners share the ssl. keys."
         ))),
@@ -204,15 +236,20 @@ fn refuse_safeguards(unread: &mut Unread) -> Result<(), ConfigError> {
     }
 }
 
-/// Confluent's keys differ from a Kafka listener's only in how they ask for certificates.
+/// Confluent's keys differ from a Kafka listener's only in how they ask for certificates. They say
+/// `ssl.client.authentication=REQUIRED`, or in the old way `ssl.client.auth=true`, for what a listener calls
+/// `ssl.client.auth=required`.
 fn ssl_keys(unread: &mut Unread) -> Result<BTreeMap<String, String>, ConfigError> {
-    let by_old_key = unread.take_parsed(&["ssl.client.auth"], false)?;
+    let is_required_by_old_key = unread.take_parsed(&["ssl.client.auth"], false)?;
     let client_auth = unread
         .take(&["ssl.client.authentication"])
         .map(|text| text.to_lowercase());
-    let mut keys = unread.take_all("", &["ssl."]);
-    let client_auth = client_auth.or_else(|| by_old_key.then(|| "required".to_owned()));
-    keys.extend(client_auth.map(|value| ("ssl.client.auth".to_owned(), value)));
+    let mut keys = unread.take_starting_with("ssl.");
+    if let Some(value) = client_auth {
+        keys.insert("ssl.client.auth".to_owned(), value);
+    } else if is_required_by_old_key {
+        keys.insert("ssl.client.auth".to_owned(), "required".to_owned());
+    }
     Ok(keys)
 }
 

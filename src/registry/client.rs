@@ -24,7 +24,8 @@ use crate::io::threads;
 
 /// A change may have to wait for the election of a writer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
-/// A page or a consumer stands still while it waits for a schema.
+/// A *look-up* fetches the schema that a record names. This is short, because a page of the console or a
+/// consumer stands still meanwhile.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// After a look-up has waited in vain, others fail at once for this long. Else each page would wait again.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
@@ -37,7 +38,7 @@ pub(crate) type RegistryCallResult<T> = Result<T, RegistryCallError>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegistryCallError {
-    /// It does not repeat the URL, which may hold a password.
+    /// The message does not repeat the URL, which may hold a password.
     #[error("The URL of a schema registry looks like http://HOST:PORT, and holds no login.")]
     Url,
     #[error("A subject needs a name other than '{0}'.")]
@@ -150,7 +151,8 @@ pub(crate) struct SchemaText {
 }
 
 impl SchemaText {
-    /// One schema must get one id, whichever editor or browser its text comes from.
+    /// Drops a byte order mark and turns CRLF into LF, so that a schema gets the same id whichever editor or
+    /// browser its text comes from.
     pub(crate) fn new(kind: SchemaType, text: &str, references: Vec<SchemaReference>) -> Self {
         Self {
             text: text.trim_start_matches('\u{feff}').replace("\r\n", "\n"),
@@ -189,8 +191,12 @@ pub(crate) struct RegistryClient(WayToRegistry);
 
 #[derive(Clone)]
 enum WayToRegistry {
-    /// The instances, each with its URL, and when a look-up last had to give up on them.
-    Remote(Vec<(String, RemoteRegistry)>, Arc<Mutex<Option<Instant>>>),
+    Remote {
+        /// Each instance comes with its URL.
+        instances: Vec<(String, RemoteRegistry)>,
+        /// When a look-up last waited for them in vain.
+        gave_up_at: Arc<Mutex<Option<Instant>>>,
+    },
     /// The registry's connections belong to its runtime, so a request must run there.
     InProcess(Arc<Registry>, Handle, Caller),
 }
@@ -210,14 +216,17 @@ impl RegistryClient {
             remote.authorization = login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login)));
             instances.push((url, remote));
         }
-        Ok(Self(WayToRegistry::Remote(instances, Arc::default())))
+        Ok(Self(WayToRegistry::Remote {
+            instances,
+            gave_up_at: Arc::default(),
+        }))
     }
 
     pub(super) fn in_process(registry: Arc<Registry>, runtime: Handle, caller: Caller) -> Self {
         Self(WayToRegistry::InProcess(registry, runtime, caller))
     }
 
-    /// They are sorted.
+    /// Returns the subjects in sorted order.
     pub(crate) async fn subjects(&self) -> RegistryCallResult<Vec<String>> {
         let mut subjects: Vec<String> = self.ask(Method::GET, "/subjects", None).await?;
         subjects.sort_unstable();
@@ -295,7 +304,8 @@ impl RegistryClient {
                 )
                 .await;
         }
-        // Some check no first version. But a reference could be what is missing, so the subject is looked up.
+        // Some registries answer "not found" for a subject's first schema, which is always compatible. A
+        // missing reference could give that answer too, so this makes sure that the subject is missing.
         if answer.as_ref().is_err_and(RegistryCallError::is_not_found)
             && self
                 .versions(subject)
@@ -349,7 +359,8 @@ impl RegistryClient {
         }
         if let Some(subject) = subject {
             let target = format!("/config/{}?defaultToGlobal=true", in_path(subject)?);
-            // Not every registry knows that parameter.
+            // A registry that does not know that parameter finds no level for a subject without one of its
+            // own. The registry's level is then asked for below.
             match self.ask::<ConfigBody>(Method::GET, &target, None).await {
                 Ok(ConfigBody { level: Some(level) }) => return Ok(level),
                 Err(error) if !error.is_not_found() => return Err(error),
@@ -386,7 +397,7 @@ impl RegistryClient {
         body_of(&self.exchange(request).await?)
     }
 
-    /// With the registry of its own process, it must not be called on the thread of a runtime.
+    /// Makes a look-up. If the registry is in this process, this must not be called on a runtime's thread.
     pub(super) fn get_blocking<T: DeserializeOwned>(&self, target: &str) -> RegistryCallResult<T> {
         let request = ApiRequest {
             method: Method::GET,
@@ -394,31 +405,19 @@ impl RegistryClient {
             body: Default::default(),
             is_forwarded: false,
         };
-        body_of(&match self.0.clone() {
-            WayToRegistry::Remote(mut instances, gave_up) => {
-                if let Some((url, _)) = instances
-                    .first()
-                    .filter(|_| gave_up.lock().is_some_and(|at| at.elapsed() < LOOK_UP_PAUSE))
-                {
-                    let (url, reason) = (url.clone(), "it was silent a moment ago".to_owned());
-                    return Err(RegistryCallError::Unreachable { url, reason });
-                }
-                instances
-                    .iter_mut()
-                    .for_each(|(_, remote)| remote.timeout = LOOK_UP_TIMEOUT);
-                let began = Instant::now();
-                first_answer(&instances, &request).inspect_err(|_| {
-                    // A refused connection costs no time, so it may be tried again at once.
-                    *gave_up.lock() = (began.elapsed() > LOOK_UP_TIMEOUT / 2).then(Instant::now);
-                })?
-            }
+        let response = match self.0.clone() {
+            WayToRegistry::Remote {
+                instances,
+                gave_up_at,
+            } => look_up_remotely(instances, &gave_up_at, &request)?,
             WayToRegistry::InProcess(_, runtime, _) => runtime.block_on(self.exchange(request))?,
-        })
+        };
+        body_of(&response)
     }
 
     async fn exchange(&self, request: ApiRequest) -> RegistryCallResult<ApiResponse> {
         match self.0.clone() {
-            WayToRegistry::Remote(instances, _) => {
+            WayToRegistry::Remote { instances, .. } => {
                 let exchange = threads::spawn_blocking(move || first_answer(&instances, &request));
                 exchange.await.map_err(|_| RegistryCallError::Stopped)?
             }
@@ -437,11 +436,36 @@ fn body_of<T: DeserializeOwned>(response: &ApiResponse) -> RegistryCallResult<T>
     serde_json::from_slice(&response.body).map_err(|_| RegistryCallError::Foreign(response.status))
 }
 
+/// Like [`first_answer`], but with the short timeout of a look-up, and the pause after one that has failed.
+fn look_up_remotely(
+    mut instances: Vec<(String, RemoteRegistry)>,
+    gave_up_at: &Mutex<Option<Instant>>,
+    request: &ApiRequest,
+) -> RegistryCallResult<ApiResponse> {
+    let is_paused = gave_up_at.lock().is_some_and(|at| at.elapsed() < LOOK_UP_PAUSE);
+    if is_paused && let Some((url, _)) = instances.first() {
+        let (url, reason) = (url.clone(), "it was silent a moment ago".to_owned());
+        return Err(RegistryCallError::Unreachable { url, reason });
+    }
+    for (_, remote) in &mut instances {
+        remote.timeout = LOOK_UP_TIMEOUT;
+    }
+    let began = Instant::now();
+    let answer = first_answer(&instances, request);
+    if answer.is_err() {
+        // A quick failure, such as a refused connection, starts no pause, since trying again costs no time.
+        let has_waited = began.elapsed() > LOOK_UP_TIMEOUT / 2;
+        *gave_up_at.lock() = has_waited.then(Instant::now);
+    }
+    answer
+}
+
 /// Tries the instances in turn, and blocks.
 fn first_answer(
     instances: &[(String, RemoteRegistry)],
     request: &ApiRequest,
 ) -> RegistryCallResult<ApiResponse> {
+    // This first error would be returned only if there were no instance at all.
     let mut failure = RegistryCallError::Url;
     for (url, remote) in instances {
         let (reason, was_refused) = match remote.exchange(request) {
@@ -453,7 +477,8 @@ fn first_answer(
         };
         let url = url.clone();
         failure = RegistryCallError::Unreachable { url, reason };
-        // The first deletion may have arrived, and a second would take what was registered since.
+        // A deletion that may have arrived is not repeated, since it could then hit a version that has been
+        // registered meanwhile.
         if request.method == Method::DELETE && !was_refused {
             break;
         }
@@ -461,7 +486,7 @@ fn first_answer(
     Err(failure)
 }
 
-/// `HOST:PORT` alone stands for http.
+/// Returns the URL with its scheme, or `None` if it is unfit. `HOST:PORT` alone stands for http.
 fn sound_url(text: &str) -> Option<String> {
     let (scheme, rest) = text.trim().split_once("://").unwrap_or(("http", text.trim()));
     let scheme = scheme.to_ascii_lowercase();
@@ -475,7 +500,8 @@ fn sound_url(text: &str) -> Option<String> {
     (is_http && has_host && !rest.contains(['@', '?', '#'])).then_some(url)
 }
 
-/// These three names would vanish from a path, and `/config/` is the config of the whole registry.
+/// Escapes a subject for a path. Three names are refused because they would vanish from it. A request for
+/// the config of such a subject could then hit `/config/`, which is that of the whole registry.
 pub(super) fn in_path(subject: &str) -> RegistryCallResult<String> {
     match subject {
         "" | "." | ".." => Err(RegistryCallError::Subject(subject.to_owned())),

@@ -41,6 +41,7 @@ pub(super) struct RunningRegistry {
 
 /// The registry, with the conditions that its port sets.
 pub(crate) struct OwnRegistry {
+    /// This is `None` until the registry has started.
     pub(super) running: watch::Receiver<Option<RunningRegistry>>,
     /// The name of the listener that checks passwords, if the port asks for one.
     pub(super) login_listener: Option<String>,
@@ -67,7 +68,7 @@ impl OwnRegistry {
             .wait_for(Option::is_some)
             .await
             .ok()
-            .and_then(|it| (*it).clone());
+            .and_then(|running| (*running).clone());
         let RunningRegistry {
             registry,
             runtime,
@@ -85,11 +86,15 @@ impl OwnRegistry {
 
     /// Returns the user whose ACLs apply, or `None` if the port too lets everybody do everything.
     fn admit<'a>(&self, guest: ConsoleGuest<'a>) -> Result<Option<&'a str>, NoAdmission> {
+        if self.requires_certificate {
+            return Err(NoAdmission::Certificate);
+        }
+        if self.is_loopback && !guest.is_on_this_machine {
+            return Err(NoAdmission::OtherMachine);
+        }
         match &self.login_listener {
-            _ if self.requires_certificate => Err(NoAdmission::Certificate),
-            _ if self.is_loopback && !guest.is_on_this_machine => Err(NoAdmission::OtherMachine),
             None => Ok(None),
-            // The same name may belong to somebody else at another listener.
+            // The listeners must match, because at another one the same user name may be somebody else's.
             Some(name) if name == guest.listener && guest.user.is_some() => Ok(guest.user),
             Some(name) => Err(NoAdmission::OtherListener(name.clone())),
         }

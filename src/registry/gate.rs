@@ -30,6 +30,7 @@ const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 const KNOWN_LOGINS_MAX: usize = 10_000;
 const LOGINS_AT_A_TIME: usize = 16;
 const LANES: usize = 256;
+const LOGINS_PER_LANE: usize = 2;
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
 
@@ -46,7 +47,7 @@ pub(super) struct Gate {
     address: Address,
     node: Arc<dyn NodeView>,
     salt: u128,
-    /// The time of each good login, by a digest of its header.
+    /// The user and the time of each good login, by a salted digest of its `Authorization` header.
     known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
     logins: Semaphore,
     /// The clients of one address share one of these, so that their wrong passwords cannot keep all others
@@ -63,7 +64,7 @@ impl Gate {
             salt: crate::io::random(),
             known: Mutex::default(),
             logins: Semaphore::new(LOGINS_AT_A_TIME),
-            lanes: std::array::from_fn(|_| Semaphore::new(2)),
+            lanes: std::array::from_fn(|_| Semaphore::new(LOGINS_PER_LANE)),
         }
     }
 
@@ -72,6 +73,8 @@ impl Gate {
         header: Option<&HeaderValue>,
         address: IpAddr,
     ) -> RegistryResult<Arc<dyn Permissions>> {
+        // An address to which `max.connections.per.ip` allows no connection is kept out of the registry too.
+        // As in the console, a client on the node's own machine is exempt.
         if !address.is_loopback() && self.node.may_shut_out(Some(address)) {
             return Err(Code::Forbidden.because("This broker takes no connections from your address."));
         }
@@ -105,15 +108,25 @@ impl Gate {
             .map(|(user, _)| user.clone())
     }
 
+    fn remember_login(&self, digest: [u8; 32], principal: &Principal) {
+        let mut known = self.known.lock();
+        if known.len() >= KNOWN_LOGINS_MAX {
+            known.clear();
+        }
+        known.insert(digest, (principal.clone(), Instant::now()));
+    }
+
+    /// Tries the password at the broker with each mechanism of the listener, until the broker accepts one.
     async fn log_in(
         &self,
         digest: [u8; 32],
         (user, password): (String, String),
         client: IpAddr,
     ) -> RegistryResult<Principal> {
+        // The map is locked only to borrow its hasher, which has a random key.
         let lane = self.known.lock().hasher().hash_one(client) as usize % LANES;
-        let _turns = (self.lanes[lane].acquire().await, self.logins.acquire().await);
-        // Many clients of one user may have started together.
+        let _permits = (self.lanes[lane].acquire().await, self.logins.acquire().await);
+        // Another client with the same header may have logged in while this one waited.
         if let Some(principal) = self.known_login(&digest) {
             return Ok(principal);
         }
@@ -136,14 +149,11 @@ impl Gate {
                 }
                 Ok(_) => {}
             }
-            let (principal, mut known) = (Principal::user(user), self.known.lock());
-            if known.len() >= KNOWN_LOGINS_MAX {
-                known.clear();
-            }
-            known.insert(digest, (principal.clone(), Instant::now()));
+            let principal = Principal::user(user);
+            self.remember_login(digest, &principal);
             return Ok(principal);
         }
-        // The broker's own line names the address of the registry.
+        // The broker logs the refusal too, but with the registry's address, and not with the client's.
         if REFUSALS.admits_now() {
             tracing::info!(%client, "the broker refused a login to the schema registry");
         }

@@ -56,27 +56,8 @@ impl NodeRegistry {
         let ssl_keys = web_port::ssl_keys(config, TLS_NAME);
         let port = RegistryPort::bind(&address, &ssl_keys)?;
         let login = login_listener(config)?;
-        let risk = match login {
-            None if is_secured(config) => Some(
-                "this node is secured, but has no listener with PLAIN or SCRAM, so its schema registry has no login",
-            ),
-            Some(_) if !address.uses_tls && !port.is_loopback => {
-                Some("passwords for the schema registry would cross the network without TLS")
-            }
-            _ => None,
-        };
-        match risk {
-            Some(risk) if config.get(ALLOW_INSECURE)? => {
-                tracing::warn!("{ALLOW_INSECURE} accepts that {risk}.")
-            }
-            Some(risk) => {
-                return Err(ConfigError::rule(format!(
-                    "With these settings, {risk}. The registry needs such a listener, and either localhost or \
-                     https://host:port in {LISTENER}. {ALLOW_INSECURE}=true accepts the risk."
-                )));
-            }
-            None => {}
-        }
+        let is_exposed = !address.uses_tls && !port.is_loopback;
+        check_security(config, login.is_some(), is_exposed)?;
         let mut settings = RegistrySettings::new(Identity {
             host: address.named_host().unwrap_or_default().to_owned(),
             port: port.number,
@@ -102,13 +83,13 @@ impl NodeRegistry {
     }
 
     pub(crate) fn for_console(&self) -> OwnRegistry {
-        let is_optional = |value: &String| matches!(value.to_lowercase().trim(), "none" | "requested");
+        let is_required = |value: &String| !matches!(value.to_lowercase().trim(), "none" | "requested");
         OwnRegistry {
             running: self.running.subscribe(),
             login_listener: self.login.as_ref().map(|login| login.name.clone()),
             is_loopback: self.port.is_loopback,
             requires_certificate: self.settings.identity.scheme == "https"
-                && !self.ssl_keys.get("ssl.client.auth").is_none_or(is_optional),
+                && self.ssl_keys.get("ssl.client.auth").is_some_and(is_required),
         }
     }
 
@@ -174,6 +155,27 @@ impl NodeRegistry {
     }
 }
 
+/// Refuses insecure settings, unless they accept the risk. The port `is_exposed` if it is on the network
+/// without TLS.
+fn check_security(config: &KafkaConfig, has_login: bool, is_exposed: bool) -> Result<(), ConfigError> {
+    let risk = if !has_login && is_secured(config) {
+        "this node is secured, but has no listener with PLAIN or SCRAM, so its schema registry has no login"
+    } else if has_login && is_exposed {
+        "passwords for the schema registry would cross the network without TLS"
+    } else {
+        return Ok(());
+    };
+    let accepts_risk: bool = config.get(ALLOW_INSECURE)?;
+    if !accepts_risk {
+        return Err(ConfigError::rule(format!(
+            "With these settings, {risk}. The registry needs such a listener, and either localhost or \
+             https://host:port in {LISTENER}. {ALLOW_INSECURE}=true accepts the risk."
+        )));
+    }
+    tracing::warn!("{ALLOW_INSECURE} accepts that {risk}.");
+    Ok(())
+}
+
 fn is_secured(config: &KafkaConfig) -> bool {
     let has_login =
         |listener| web_port::requires_certificate(config, listener) || listener.security_protocol.uses_sasl();
@@ -195,16 +197,13 @@ fn login_listener(config: &KafkaConfig) -> Result<Option<LoginListener>, ConfigE
         let is_advertised = config
             .advertised_broker_listeners
             .iter()
-            .any(|it| it.listener_name == *name);
-        if is_chosen
-            && is_advertised
-            && !mechanisms.is_empty()
-            && !web_port::requires_certificate(config, listener)
-        {
-            let tls = web_port::tls_to(config, listener, TLS_NAME)?;
-            let connector = tls
-                .into_iter()
-                .fold(Connector::new(CLIENT_ID, LOGIN_TIMEOUT), Connector::with_tls);
+            .any(|advertised| advertised.listener_name == *name);
+        let is_candidate = is_chosen && is_advertised && !mechanisms.is_empty();
+        if is_candidate && !web_port::requires_certificate(config, listener) {
+            let mut connector = Connector::new(CLIENT_ID, LOGIN_TIMEOUT);
+            if let Some(tls) = web_port::tls_to(config, listener, TLS_NAME)? {
+                connector = connector.with_tls(tls);
+            }
             usable.push(LoginListener {
                 name: name.clone(),
                 mechanisms,

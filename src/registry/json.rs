@@ -9,19 +9,27 @@ const RESERVED_KEY: &str = "$serde_json::";
 
 pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     let text = str::from_utf8(bytes).map_err(serde_json::Error::custom)?;
-    // The key may be written with escapes such as `\u0024`.
-    let mut parts = text.split("\\u00");
-    let mut unescaped = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let escape = part.split_at_checked(2);
-        let escape = escape.and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest)));
-        unescaped.extend(escape.map(|(byte, _)| char::from(byte)));
-        unescaped.push_str(escape.map_or(part, |(_, rest)| rest));
-    }
-    if unescaped.contains(RESERVED_KEY) {
+    if with_escapes_resolved(text).contains(RESERVED_KEY) {
         return Err(serde_json::Error::custom(format!("{RESERVED_KEY} is reserved")));
     }
     serde_json::from_str(text.trim_start_matches('\u{feff}'))
+}
+
+/// Resolves the escapes from `\u0000` to `\u00ff`, behind which the reserved key could hide.
+fn with_escapes_resolved(text: &str) -> String {
+    let mut parts = text.split("\\u00");
+    let mut resolved = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        if let Some((digits, rest)) = part.split_at_checked(2)
+            && let Ok(byte) = u8::from_str_radix(digits, 16)
+        {
+            resolved.push(char::from(byte));
+            resolved.push_str(rest);
+        } else {
+            resolved.push_str(part);
+        }
+    }
+    resolved
 }
 
 /// Drops the members that are null or empty, which each client writes in its own way. It returns `None` if
@@ -40,9 +48,8 @@ pub(super) fn essence(value: &Value) -> Option<Value> {
             let members = members
                 .iter()
                 .filter_map(|(name, member)| Some((name.clone(), essence(member)?)));
-            Some(serde_json::Map::from_iter(members))
-                .filter(|left| !left.is_empty())
-                .map(Value::Object)
+            let left = serde_json::Map::from_iter(members);
+            (!left.is_empty()).then_some(Value::Object(left))
         }
         other => Some(other.clone()),
     }

@@ -64,12 +64,13 @@ impl RegistryClient {
         Ok((SchemaId::Number(latest.id), message))
     }
 
-    /// Also returns the length of all its texts. It blocks.
+    /// Returns the schema, and the length of its text together with those that it refers to. The call blocks.
     pub(crate) fn look_up(&self, id: SchemaId) -> RegistryCallResult<(Schema, usize)> {
-        let schema: SchemaText = self.get_blocking(&match id {
+        let path = match id {
             SchemaId::Number(id) => format!("/schemas/ids/{id}"),
             SchemaId::Guid(guid) => format!("/schemas/guids/{guid}"),
-        })?;
+        };
+        let schema: SchemaText = self.get_blocking(&path)?;
         let mut referenced = Referenced::default();
         self.collect_references(&schema, &mut referenced)?;
         let unusable = |reason: &dyn fmt::Display| {
@@ -83,8 +84,9 @@ impl RegistryClient {
                 .iter()
                 .map(|(name, text)| Dependency { name, text }),
         );
+        let is_new = false;
         let parsed =
-            Schema::parse(kind, &schema.text, &dependencies, false).map_err(|error| unusable(&error))?;
+            Schema::parse(kind, &schema.text, &dependencies, is_new).map_err(|error| unusable(&error))?;
         Ok((parsed, schema.text.len() + referenced.bytes))
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{HttpBody, to_bytes};
+use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::error::{Code, RegistryResult};
+use super::error::{Code, RegistryError, RegistryResult};
 use super::formats::SCHEMA_BYTES_MAX;
 use super::gate::Gate;
 use super::service::Registry;
@@ -28,11 +28,13 @@ use crate::security::tls::HttpsServerTls;
 
 /// The escapes of JSON make a schema longer.
 const BODY_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;
-/// The limit on connections bounds all bodies up to this size. Larger ones share the two budgets below.
+/// Bodies up to this size are not counted, because the limit on connections bounds their memory. Larger ones
+/// share the two budgets below.
 const SMALL_BYTES: usize = 16 * 1024;
 const LARGE_REQUESTS_BYTES: usize = 64 * 1024 * 1024;
 const LARGE_ANSWERS_BYTES: usize = 256 * 1024 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clients that start together connect faster than one thread accepts.
 const BACKLOG: i32 = 4096;
 
@@ -78,14 +80,14 @@ impl RegistryPort {
         gate: Option<Gate>,
         connections_max: usize,
     ) -> io::Result<HttpServer> {
-        let desk = Arc::new(Desk {
+        let handler = Arc::new(PortHandler {
             registry,
             gate,
             large_requests: Semaphore::new(LARGE_REQUESTS_BYTES),
             large_answers: Arc::new(Semaphore::new(LARGE_ANSWERS_BYTES)),
         });
         let respond = move |request| async move {
-            to_http(desk.answer(request).await.unwrap_or_else(ApiResponse::from))
+            to_http(handler.answer(request).await.unwrap_or_else(ApiResponse::from))
         };
         let tls = self.tls.map(|tls| Box::new(move || tls.config()) as TlsSource);
         HttpServer::start_for_programs(
@@ -98,14 +100,15 @@ impl RegistryPort {
     }
 }
 
-struct Desk {
+/// Each permit of the two semaphores stands for one byte.
+struct PortHandler {
     registry: Arc<Registry>,
     gate: Option<Gate>,
     large_requests: Semaphore,
     large_answers: Arc<Semaphore>,
 }
 
-impl Desk {
+impl PortHandler {
     async fn answer(&self, request: Request) -> RegistryResult<ApiResponse> {
         let (head, body) = request.into_parts();
         // Any web page can make a browser send a POST, also to loopback and with a login that it remembers.
@@ -123,26 +126,17 @@ impl Desk {
             }
             None => None,
         };
-        let too_large = || {
-            Code::TooLarge.because(format!(
-                "Schema is too large: a request may have {BODY_BYTES_MAX} bytes."
-            ))
+        // A body of unknown length counts as the largest that is allowed.
+        let size = match body.size_hint().upper() {
+            Some(size) => usize::try_from(size).unwrap_or(usize::MAX),
+            None => BODY_BYTES_MAX,
         };
-        let size = body
-            .size_hint()
-            .upper()
-            .map_or(BODY_BYTES_MAX, |size| size.try_into().unwrap_or(usize::MAX));
         if size > BODY_BYTES_MAX {
-            // A client that is still sending would see a reset of the connection in place of the answer.
-            let mut rest = body.into_data_stream();
-            let skip = async { while let Some(Ok(_)) = futures_util::StreamExt::next(&mut rest).await {} };
-            let _ = tokio::time::timeout(Duration::from_secs(1), skip).await;
+            discard(body).await;
             return Err(too_large());
         }
-        let _room = self
-            .large_requests
-            .acquire_many(if size > SMALL_BYTES { size as u32 } else { 0 })
-            .await;
+        let counted_bytes = if size > SMALL_BYTES { size as u32 } else { 0 };
+        let _room = self.large_requests.acquire_many(counted_bytes).await;
         let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, size)).await;
         let body = body.map_err(|_| Code::BadRequest.because("The body has not arrived in time."))?;
         let request = ApiRequest {
@@ -158,7 +152,8 @@ impl Desk {
         self.within_budget(self.registry.handle(request, caller).await)
     }
 
-    /// A large answer counts until its client has taken it.
+    /// Refuses a large answer for which `large_answers` has no room. Otherwise the permits become part of the
+    /// body, so that they are released only when the client has taken it.
     fn within_budget(&self, mut response: ApiResponse) -> RegistryResult<ApiResponse> {
         struct Counted(
             Bytes,
@@ -179,6 +174,20 @@ impl Desk {
         }
         Ok(response)
     }
+}
+
+fn too_large() -> RegistryError {
+    Code::TooLarge.because(format!(
+        "Schema is too large: a request may have {BODY_BYTES_MAX} bytes."
+    ))
+}
+
+/// Reads a refused body for a moment. Otherwise a client that is still sending would see a reset of the
+/// connection in place of the answer.
+async fn discard(body: Body) {
+    let mut rest = body.into_data_stream();
+    let skip = async { while let Some(Ok(_)) = futures_util::StreamExt::next(&mut rest).await {} };
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, skip).await;
 }
 
 fn to_http(ApiResponse { status, body }: ApiResponse) -> Response {

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-/// Other registries read this key as their NOOP, and skip the record. Its space keeps compaction from taking
-/// their NOOP, which has no value, for its tombstone.
+/// The key of a [`Marker`]. Other registries parse this key as a NOOP, and skip the record. The NOOP that
+/// they write has no value, so compaction would take it for the marker's tombstone if the keys had the same
+/// bytes. The space after the comma makes the bytes differ.
 pub(super) const MARKER_KEY: &[u8] = br#"{"keytype":"NOOP", "magic":0}"#;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +21,8 @@ pub(crate) struct StoreRecord {
     pub(super) value: Option<Vec<u8>>,
 }
 
-/// `Config`, `Mode` and `ClearSubject` name a scope, and the others a subject.
+/// `Config`, `Mode` and `ClearSubject` name a *scope*: a subject, or a whole context. That of the default
+/// context is empty, and null in JSON. The other keys name a subject, and `Schema` also a version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RecordKey {
     Schema(String, i32),
@@ -124,7 +126,7 @@ impl SchemaValue {
     }
 }
 
-/// It is written by hand, because a derived one that keeps unknown fields would make a start twice as slow.
+/// A derived implementation that keeps unknown fields would make the start of the registry twice as slow.
 impl<'de> Deserialize<'de> for SchemaValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self::default())
@@ -166,9 +168,10 @@ impl<'de> Visitor<'de> for SchemaValue {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Marker {
-    /// The sequence number with which its batch begins.
+    /// The producer sequence with which the marker's batch begins. All instances of kavka's registry write as
+    /// one idempotent producer, so the broker stores only one batch for each sequence.
     pub(super) sequence: i32,
-    /// By this random number a writer recognizes its own batch.
+    /// By this random number a writer recognizes whether the stored batch is its own.
     pub(super) nonce: u64,
     /// The highest id of each context in which a schema was deleted for good, so that no id is given again.
     pub(super) highest_ids: BTreeMap<String, i32>,

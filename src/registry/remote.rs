@@ -19,7 +19,7 @@ use crate::security::https_client;
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Each takes a thread.
+/// This many requests are forwarded at a time, because each takes a thread.
 const FORWARDS_MAX: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +51,7 @@ impl RemoteError {
 pub(crate) struct RemoteRegistry {
     agent: Agent,
     url: String,
-    /// It covers a whole exchange.
+    /// The limit for a whole request with its answer.
     pub(super) timeout: Duration,
     /// The value of the header `Authorization`.
     pub(crate) authorization: Option<String>,
@@ -81,7 +81,7 @@ impl RemoteRegistry {
         })
     }
 
-    /// It blocks.
+    /// Blocks until the whole answer has come.
     pub(crate) fn exchange(&self, request: &ApiRequest) -> Result<ApiResponse, RemoteError> {
         let mut head = Request::builder()
             .method(&request.method)
@@ -114,19 +114,20 @@ impl RemoteRegistry {
 }
 
 pub(super) fn forwarder(ssl_keys: BTreeMap<String, String>) -> Forwarder {
-    let (ssl_keys, turns) = (Arc::new(ssl_keys), Arc::new(Semaphore::new(FORWARDS_MAX)));
+    let (ssl_keys, permits) = (Arc::new(ssl_keys), Arc::new(Semaphore::new(FORWARDS_MAX)));
     Box::new(move |url, request| {
-        let (ssl_keys, turns) = (ssl_keys.clone(), turns.clone());
+        let (ssl_keys, permits) = (ssl_keys.clone(), permits.clone());
         Box::pin(async move {
-            let turn = turns.acquire_owned().await;
+            let permit = permits.acquire_owned().await;
             let exchange = threads::spawn_blocking(move || {
-                let _turn = turn;
+                let _permit = permit;
                 RemoteRegistry::new(&url, &ssl_keys, FORWARD_TIMEOUT)?.exchange(&request)
             });
             let failure = |error: &dyn std::error::Error, may_have_arrived| ForwardFailure {
                 reason: error.to_string(),
                 may_have_arrived,
             };
+            // If the thread itself has failed, it may have sent the request before.
             let answer = exchange.await.map_err(|error| failure(&error, true))?;
             answer.map_err(|error| failure(&error, error.may_have_arrived()))
         })

@@ -1,5 +1,9 @@
 //! One instance of the registry, without its port. It answers a request from its own state, or forwards it to
 //! the elected writer, or writes it.
+//!
+//! The instances elect one *writer* in a consumer group, and a *term* is the time between two elections. A
+//! *former registry* is another implementation, such as Confluent's, that shares the group and the topic.
+//! To *decide* a call is to compute, from one state, its response and the records that must be written first.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,8 +26,11 @@ use crate::metrics::lower_priority;
 
 /// This many requests parse, compare or list at a time, each on a thread of low priority.
 const SLOW_REQUESTS_MAX: usize = 2;
+/// How long a look-up that has found its schema waits for the topic's end before it answers anyway.
 const LOOK_UP_PATIENCE: Duration = Duration::from_secs(1);
-/// A broker forgets a producer's sequence number after a day without a batch, and would then take any.
+/// All instances write as one idempotent producer, so that the broker refuses a batch that rests on an old
+/// state. But a broker forgets a sequence number after a day without a batch. So the writer sends one
+/// this often.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Why no answer came from the writer.
@@ -66,17 +73,25 @@ impl RegistrySettings {
     }
 }
 
+/// An outcome, with the state from which it was decided.
+struct Decided {
+    state: Arc<State>,
+    outcome: Outcome,
+}
+
 pub(crate) struct Registry {
     store: Store,
     member: Member,
     defaults: Defaults,
     clock: Arc<dyn Clock>,
     forwarder: Forwarder,
+    /// `leader.eligibility`: this instance may be elected as the writer.
     is_eligible: bool,
+    /// The limit for a whole change, including the wait for an election.
     write_timeout: Duration,
     slow_requests: Arc<Semaphore>,
-    /// Writes take turns, since all but one would be overtaken.
-    write_turn: Semaphore,
+    /// One write runs at a time. Of several that rest on the same state, the broker would accept only one.
+    write_lock: Semaphore,
     /// The number of the last term in which this instance has written.
     written_term: AtomicU64,
 }
@@ -106,14 +121,15 @@ impl Registry {
             forwarder,
             write_timeout: 2 * settings.session_timeout + 2 * settings.request_timeout,
             slow_requests: Arc::new(Semaphore::new(SLOW_REQUESTS_MAX)),
-            write_turn: Semaphore::new(1),
+            write_lock: Semaphore::new(1),
             written_term: AtomicU64::new(0),
         })
     }
 
     /// Follows the topic and takes part in the election, for as long as it is polled.
     pub(crate) async fn run(&self) -> Infallible {
-        // An instance that cannot read the topic must not be elected.
+        // An instance that cannot read the topic must not be elected. `loaded` waits for the first
+        // state and fails after a timeout, so the loop does not spin.
         let take_part = async {
             while self.store.loaded().await.is_err() {}
             self.member.take_part().await
@@ -130,21 +146,22 @@ impl Registry {
         self.member.leave().await;
     }
 
+    /// Writes a marker every `REFRESH_INTERVAL` while this instance is the writer. After a failure, or if
+    /// this instance is not the writer, the loop looks again after the shorter `write_timeout`.
     async fn keep_sequence_alive(&self) -> Infallible {
         loop {
             let term = self.member.term().await;
             let refresh = async {
-                let _turn = self.write_turn.acquire().await;
+                let _lock = self.write_lock.acquire().await;
                 self.write_marker(term.number).await
             };
-            let is_done = term.writer == Writer::This
-                && matches!(timeout(self.write_timeout, refresh).await, Ok(Ok(_)));
-            sleep(if is_done {
-                REFRESH_INTERVAL
-            } else {
-                self.write_timeout
-            })
-            .await;
+            let mut pause = self.write_timeout;
+            if term.writer == Writer::This
+                && let Ok(Ok(_)) = timeout(self.write_timeout, refresh).await
+            {
+                pause = REFRESH_INTERVAL;
+            }
+            sleep(pause).await;
         }
     }
 
@@ -157,13 +174,34 @@ impl Registry {
     async fn answer(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> RegistryResult<ApiResponse> {
         let has_login = caller.is_some();
         let call = Arc::new(Call::new(&request, caller)?);
+        let decided = self.decide_on_fresh_state(&request, &call).await?;
+        if decided.outcome.records.is_empty() {
+            return Ok(decided.outcome.response);
+        }
+        let change = self.forward_or_write(&request, &call, decided, has_login);
+        timeout(self.write_timeout, change)
+            .await
+            .unwrap_or_else(|_| match self.member.lack_of_writer() {
+                Some(reason) => Err(Code::NoWriter.because(reason)),
+                None => Err(Code::TimedOut.because("The change has timed out. It may still take effect.")),
+            })
+    }
+
+    /// Decides from the state in memory. Where a stale answer would do harm, it reads the topic to its end,
+    /// and decides again if that has changed the state.
+    async fn decide_on_fresh_state(
+        self: &Arc<Self>,
+        request: &ApiRequest,
+        call: &Arc<Call>,
+    ) -> RegistryResult<Decided> {
         let mut state = self.store.loaded().await?;
-        let mut outcome = self.decide(&state, &call).await;
+        let mut outcome = self.decide(&state, call).await;
         let newest = match &outcome {
             // Another instance may just have acknowledged what the request misses.
             Err(error) if error.code.depends_on_state() => Some(self.store.caught_up().await?),
-            // A producer must not get the id of a schema that was just deleted. But without brokers, a known
-            // id is better than none.
+            // A POST that writes nothing has, for example, found a schema's id for a producer. That must not
+            // be the id of a schema that was just deleted. But if no broker answers, the known id is better
+            // than none, so a failure to catch up is ignored.
             Ok(found) if found.records.is_empty() && request.method == Method::POST => {
                 timeout(LOOK_UP_PATIENCE, self.store.caught_up())
                     .await
@@ -173,34 +211,31 @@ impl Registry {
             _ => None,
         };
         if let Some(newest) = newest.filter(|newest| !Arc::ptr_eq(newest, &state)) {
-            (outcome, state) = (self.decide(&newest, &call).await, newest);
+            (outcome, state) = (self.decide(&newest, call).await, newest);
         }
-        let outcome = outcome?;
-        if outcome.records.is_empty() {
-            return Ok(outcome.response);
-        }
-        let change = async {
-            let mut decided = (state, outcome);
-            loop {
-                let term = self.member.term().await;
-                let response = match self
-                    .forward_if_due(term.writer, request.clone(), has_login)
-                    .await?
-                {
-                    None => self.write(term.number, &call, &mut decided).await?,
-                    forwarded => forwarded,
-                };
-                if let Some(response) = response {
-                    return Ok(response);
-                }
+        outcome.map(|outcome| Decided { state, outcome })
+    }
+
+    /// Begins again whenever the term ends before this instance has written.
+    async fn forward_or_write(
+        self: &Arc<Self>,
+        request: &ApiRequest,
+        call: &Arc<Call>,
+        mut decided: Decided,
+        has_login: bool,
+    ) -> RegistryResult<ApiResponse> {
+        loop {
+            let term = self.member.term().await;
+            if let Some(response) = self
+                .forward_if_due(term.writer, request.clone(), has_login)
+                .await?
+            {
+                return Ok(response);
             }
-        };
-        timeout(self.write_timeout, change)
-            .await
-            .unwrap_or_else(|_| match self.member.lack_of_writer() {
-                Some(reason) => Err(Code::NoWriter.because(reason)),
-                None => Err(Code::TimedOut.because("The change has timed out. It may still take effect.")),
-            })
+            if let Some(response) = self.write(term.number, call, &mut decided).await? {
+                return Ok(response);
+            }
+        }
     }
 
     async fn decide(self: &Arc<Self>, state: &Arc<State>, call: &Arc<Call>) -> RegistryResult<Outcome> {
@@ -233,9 +268,10 @@ impl Registry {
             .unwrap_or_else(|error| Err(Code::Store.because(error.to_string())))
     }
 
-    /// Returns `None` if this instance is to write by itself. That is safe beside any other instance of
-    /// kavka, and the election only spares them from overtaking each other. So it also does that if such a
-    /// writer is gone, or would need the caller's password, which is never passed on.
+    /// Returns the writer's response, or `None` if this instance is to write by itself. Instances of kavka
+    /// can safely write side by side, and elect a writer only to avoid conflicts. So if the writer is kavka,
+    /// this instance also writes when that one cannot be reached, when the request was forwarded already, or
+    /// when the writer would need the caller's password, which is never passed on.
     async fn forward_if_due(
         &self,
         writer: Writer,
@@ -266,8 +302,8 @@ impl Registry {
                 let _ = self.store.caught_up().await;
                 Ok(Some(response))
             }
-            // A paused writer may still carry the request out, and a second deletion could hit a later
-            // version.
+            // A request that may have arrived is not repeated here. A paused writer may still carry it out,
+            // and a second deletion could hit a later version.
             Err(failure) if is_kavka && self.is_eligible && !failure.may_have_arrived => Ok(None),
             Err(ForwardFailure { reason, .. }) => {
                 Err(Code::Forwarding
@@ -276,24 +312,26 @@ impl Registry {
         }
     }
 
-    /// `decided` is a state, with what it has made of the call. This returns `None` if the term has ended,
-    /// since the next writer may be a former registry.
+    /// Appends the records of `decided`, and decides again whenever another batch has come first. Returns
+    /// `None` if the term has ended, since the next writer may be a former registry.
     async fn write(
         self: &Arc<Self>,
         term: u64,
         call: &Arc<Call>,
-        decided: &mut (Arc<State>, Outcome),
+        decided: &mut Decided,
     ) -> RegistryResult<Option<ApiResponse>> {
-        let _turn = self.write_turn.acquire().await;
+        let _lock = self.write_lock.acquire().await;
+        // Before its first write in a term, this instance must have read all that the last writer wrote.
         let mut newest = match self.written_term.load(Ordering::Relaxed) == term {
             true => self.store.loaded().await?,
             false => self.write_marker(term).await?,
         };
         loop {
-            if !Arc::ptr_eq(&decided.0, &newest) {
-                *decided = (newest.clone(), self.decide(&newest, call).await?);
+            if !Arc::ptr_eq(&decided.state, &newest) {
+                decided.outcome = self.decide(&newest, call).await?;
+                decided.state = newest.clone();
             }
-            let Outcome { records, response } = &decided.1;
+            let Outcome { records, response } = &decided.outcome;
             if records.is_empty() {
                 return Ok(Some(response.clone()));
             }
@@ -307,8 +345,8 @@ impl Registry {
         }
     }
 
-    /// Appends a batch that changes nothing. Once that is read back, so is all that a former registry has
-    /// written, whose batches have no sequence numbers.
+    /// Appends a batch that changes nothing. The batches of a former registry have no sequence numbers, so
+    /// the broker cannot report a conflict with them. But once the marker is read back, they are read too.
     async fn write_marker(&self, term: u64) -> RegistryResult<Arc<State>> {
         let mut state = self.store.loaded().await?;
         while let Appended::Overtaken(later) = self.store.append(&state, &[], self.clock.now_ms()).await? {

@@ -2,12 +2,17 @@
 //!
 //! A clone is cheap, so each request works on a state that no longer changes. Applying a record parses no
 //! schema, which keeps the start quick, and lets a text be served even if kavka cannot parse it.
+//!
+//! A *context* is a namespace of subjects, with ids of its own. A *scope* is a subject or a whole context. A
+//! *marker* is the record with which kavka ends each of its batches. A *spelling* is the bytes of a key: two
+//! writers may spell the JSON of one key differently, and compaction then takes them for two keys.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
 use md5::{Digest, Md5};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -15,7 +20,7 @@ use super::formats::{self, SchemaType};
 use super::records::{MARKER_KEY, Marker, RecordKey, Reference, SchemaValue, StoreRecord};
 use super::subject::{self, DEFAULT_CONTEXT};
 
-/// A writer looks for its own marker among this many.
+/// The state keeps this many of the newest markers. A writer looks for its own marker among them.
 const MARKERS_MAX: usize = 64;
 
 /// What an id names. The versions that have the same id share it.
@@ -29,7 +34,7 @@ pub(super) struct StoredSchema {
     // These three are computed when they are first needed.
     guid: OnceLock<Uuid>,
     rough_fingerprint: OnceLock<u64>,
-    /// The hashes of its identity and of its normalized text.
+    /// The hashes of the two forms in which schemas are compared: without `normalize=true`, and with it.
     pub(super) hashes: OnceLock<[u64; 2]>,
 }
 
@@ -42,9 +47,12 @@ struct RareFields {
 
 impl StoredSchema {
     pub(super) fn new(value: SchemaValue) -> Self {
-        let kind = (value.schema_type.as_deref()).map_or(Some(SchemaType::Avro), SchemaType::from_name);
+        let kind = match &value.schema_type {
+            Some(name) => SchemaType::from_name(name),
+            None => Some(SchemaType::Avro),
+        };
         let rare = RareFields {
-            unknown_type: value.schema_type.filter(|_| kind.is_none()),
+            unknown_type: if kind.is_none() { value.schema_type } else { None },
             metadata: value.metadata,
             rule_set: value.rule_set,
         };
@@ -76,7 +84,7 @@ impl StoredSchema {
         self.rare.as_ref()?.rule_set.as_ref()
     }
 
-    /// The one in its record, or else a digest of its content, so that all instances find the same.
+    /// The GUID in its record, or else a digest of its content, so that all instances find the same.
     pub(super) fn guid(&self) -> Uuid {
         *self.guid.get_or_init(|| {
             let mut digest = Md5::new_with_prefix(self.text.as_bytes());
@@ -95,12 +103,10 @@ impl StoredSchema {
     /// About the length of its JSON.
     pub(super) fn size(&self) -> usize {
         let parts = [self.metadata(), self.rule_set()].into_iter().flatten();
-        let references = self.references.iter().map(|it| it.name.len() + it.subject.len());
-        self.text.len()
-            + parts
-                .map(|part| part.to_string().len())
-                .chain(references)
-                .sum::<usize>()
+        let part_bytes: usize = parts.map(|part| part.to_string().len()).sum();
+        let references = self.references.iter();
+        let reference_bytes: usize = references.map(|each| each.name.len() + each.subject.len()).sum();
+        self.text.len() + part_bytes + reference_bytes
     }
 
     pub(super) fn rough_fingerprint(&self) -> u64 {
@@ -123,6 +129,7 @@ pub(super) struct Version {
     /// True if its record had a GUID, which must then stay in it.
     has_guid: bool,
     pub(super) schema: Arc<StoredSchema>,
+    /// The fields of its record that kavka does not know. They are written back unchanged.
     other_fields: Box<str>,
 }
 
@@ -163,7 +170,7 @@ impl Version {
 
 #[derive(Debug, Clone, Default)]
 struct Context {
-    /// The subject and the number of each version that has this id.
+    /// For each id, the subject and the number of each version that has it.
     users: OrdMap<i32, Vec<(Arc<str>, i32)>>,
     highest_id: i32,
     /// True once a version was deleted for good. The topic's schemas may then not show the highest id.
@@ -174,11 +181,18 @@ struct Context {
 pub(super) struct SeenMarker {
     pub(super) sequence: i32,
     pub(super) nonce: u64,
-    /// The value that [`State::changes`] had there.
+    /// The value that [`State::changes`] had at this marker.
     pub(super) changes: u64,
 }
 
 pub(super) type Fields = Map<String, Value>;
+
+/// The key or the value of a record cannot be read.
+struct NotUnderstood;
+
+fn from_json<T: DeserializeOwned>(value: &[u8]) -> Result<T, NotUnderstood> {
+    serde_json::from_slice(value).map_err(|_| NotUnderstood)
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
@@ -215,45 +229,55 @@ impl State {
     }
 
     pub(super) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
-        if self.try_apply(key, value).is_none() {
+        if self.try_apply(key, value).is_err() {
             self.skipped += 1;
         }
     }
 
-    fn try_apply(&mut self, spelling: &[u8], value: Option<&[u8]>) -> Option<()> {
-        let key = RecordKey::parse(spelling)?;
+    fn try_apply(&mut self, spelling: &[u8], value: Option<&[u8]>) -> Result<(), NotUnderstood> {
+        let key = RecordKey::parse(spelling).ok_or(NotUnderstood)?;
         match (&key, value) {
             (RecordKey::Noop, Some(value)) if spelling == MARKER_KEY => {
-                self.apply_marker(serde_json::from_slice(value).ok()?);
-                return Some(());
+                self.apply_marker(from_json(value)?);
+                return Ok(());
             }
-            (RecordKey::Noop, _) => return Some(()),
-            (RecordKey::Schema(name, number), Some(value)) => {
-                self.put(name, *number, serde_json::from_slice(value).ok()?)
-            }
+            (RecordKey::Noop, _) => return Ok(()),
+            (RecordKey::Schema(name, number), Some(value)) => self.put(name, *number, from_json(value)?),
             (RecordKey::Schema(name, number), None) => self.remove(name, *number),
             (RecordKey::ClearSubject(scope), Some(_)) => self.remove_softly_deleted(scope),
             (_, Some(value)) => {
-                let fields: Fields = serde_json::from_slice(value).ok()?;
+                let fields: Fields = from_json(value)?;
                 if let RecordKey::DeleteSubject(name) = &key {
-                    self.delete_softly(name, fields.get("version")?.as_i64()?);
+                    let up_to = fields.get("version").and_then(Value::as_i64);
+                    self.delete_softly(name, up_to.ok_or(NotUnderstood)?);
                 }
                 self.values.insert(key.clone(), Arc::new(fields));
             }
             (_, None) => drop(self.values.remove(&key)),
         }
         self.changes += 1;
-        if let (RecordKey::Schema(name, number), false) = (&key, self.cleared.is_empty()) {
+        // This record replaces the one that a `ClearSubject` may have left in the topic for the same version.
+        if let RecordKey::Schema(name, number) = &key
+            && !self.cleared.is_empty()
+        {
             self.cleared.remove(&(name.clone(), *number));
         }
         if spelling != key.to_bytes() {
-            let mut spellings = self.spellings.remove(&key).unwrap_or_default();
-            spellings.retain(|known| known != spelling);
-            spellings.extend(value.map(|_| spelling.to_vec()));
-            self.spellings
-                .extend((!spellings.is_empty()).then_some((key, spellings)));
+            self.track_spelling(key, spelling, value.is_none());
         }
-        Some(())
+        Ok(())
+    }
+
+    /// A record makes its spelling the newest of the key, and a tombstone removes it.
+    fn track_spelling(&mut self, key: RecordKey, spelling: &[u8], is_tombstone: bool) {
+        let mut spellings = self.spellings.remove(&key).unwrap_or_default();
+        spellings.retain(|known| known != spelling);
+        if !is_tombstone {
+            spellings.push(spelling.to_vec());
+        }
+        if !spellings.is_empty() {
+            self.spellings.insert(key, spellings);
+        }
     }
 
     fn apply_marker(&mut self, marker: Marker) {
@@ -269,17 +293,22 @@ impl State {
         }
     }
 
+    /// Returns the schema that another version with this id already holds, if it is the same.
+    fn share(&self, context: &str, id: i32, schema: StoredSchema, has_guid: bool) -> Arc<StoredSchema> {
+        if let Some((_, user)) = self.users_of(context, id).next()
+            && user.schema.has_content_of(&schema)
+            && (!has_guid || user.schema.guid() == schema.guid())
+        {
+            return user.schema.clone();
+        }
+        Arc::new(schema)
+    }
+
     fn put(&mut self, name: &str, number: i32, mut value: SchemaValue) {
         let (id, is_deleted, has_guid) = (value.id, value.is_deleted, value.guid.is_some());
         let other_fields = std::mem::take(&mut value.other_fields).into();
-        let (schema, context_name) = (StoredSchema::new(value), subject::context_of(name));
-        let shared = self
-            .users_of(context_name, id)
-            .next()
-            .map(|(_, user)| &user.schema);
-        let shared = shared
-            .filter(|known| known.has_content_of(&schema) && (!has_guid || known.guid() == schema.guid()));
-        let schema = shared.cloned().unwrap_or_else(|| Arc::new(schema));
+        let context_name = subject::context_of(name);
+        let schema = self.share(context_name, id, StoredSchema::new(value), has_guid);
         let version = Version {
             number,
             id,
@@ -291,16 +320,23 @@ impl State {
         if self.version(name, number).is_some_and(|former| former.id != id) {
             self.remove(name, number);
         }
+        // All versions of a subject share one copy of its name.
         let name = self
             .subjects
             .get_key_value(name)
             .map_or_else(|| name.into(), |(known, _)| known.clone());
         let versions = Arc::make_mut(self.subjects.entry(name.clone()).or_default());
-        match versions.binary_search_by_key(&number, |it| it.number) {
-            Ok(index) => return versions[index] = version,
+        match versions.binary_search_by_key(&number, |each| each.number) {
+            // The version had the same id before, so the context already lists it.
+            Ok(index) => {
+                versions[index] = version;
+                return;
+            }
             Err(index) => {
                 // Most subjects have one version, for which a list would otherwise reserve four.
-                versions.reserve_exact(usize::from(versions.is_empty()));
+                if versions.is_empty() {
+                    versions.reserve_exact(1);
+                }
                 versions.insert(index, version);
             }
         }
@@ -329,8 +365,10 @@ impl State {
             .or_default();
         context.has_lost_ids = true;
         let mut users = context.users.remove(&id).unwrap_or_default();
-        users.retain(|user| (&*user.0, user.1) != (name, number));
-        context.users.extend((!users.is_empty()).then_some((id, users)));
+        users.retain(|(subject, version)| (&**subject, *version) != (name, number));
+        if !users.is_empty() {
+            context.users.insert(id, users);
+        }
     }
 
     fn delete_softly(&mut self, name: &str, up_to: i64) {
@@ -356,7 +394,7 @@ impl State {
 
     pub(super) fn version(&self, name: &str, number: i32) -> Option<&Version> {
         let versions = self.versions(name);
-        versions.get(versions.binary_search_by_key(&number, |it| it.number).ok()?)
+        versions.get(versions.binary_search_by_key(&number, |each| each.number).ok()?)
     }
 
     /// The subjects whose full names begin with `prefix`, in order.
@@ -374,8 +412,9 @@ impl State {
 
     pub(super) fn versions_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = (&'a str, &'a Version)> {
         let (context, own_name) = subject::split(scope);
+        let is_whole_context = own_name.is_empty();
         let is_within =
-            move |name: &str| name == scope || own_name.is_empty() && subject::context_of(name) == context;
+            move |name: &str| name == scope || (is_whole_context && subject::context_of(name) == context);
         let subjects = self.subjects_from(scope).filter(move |(name, _)| is_within(name));
         subjects.flat_map(|(name, versions)| versions.iter().map(move |version| (name, version)))
     }
@@ -399,7 +438,7 @@ impl State {
         let used = self
             .contexts
             .iter()
-            .filter(|(name, it)| *name != DEFAULT_CONTEXT && !it.users.is_empty());
+            .filter(|(name, context)| *name != DEFAULT_CONTEXT && !context.users.is_empty());
         [DEFAULT_CONTEXT]
             .into_iter()
             .chain(used.map(|(name, _)| name.as_str()))
@@ -413,7 +452,8 @@ impl State {
         self.contexts.get(context).map_or(0, |context| context.highest_id)
     }
 
-    /// What a marker must keep.
+    /// The highest id of each context that has lost ids. Each marker repeats them, so that none is given
+    /// again.
     pub(super) fn highest_lost_ids(&self) -> BTreeMap<String, i32> {
         let lossy = self.contexts.iter().filter(|(_, context)| context.has_lost_ids);
         lossy
@@ -425,8 +465,8 @@ impl State {
         self.values.get(key).map(|fields| &**fields)
     }
 
-    /// It keeps the key's spelling, so that compaction drops the older record, and a former registry can
-    /// delete the new one.
+    /// The new record keeps the key's newest spelling, so that compaction drops the older record, and a
+    /// former registry can delete the new one.
     pub(super) fn record(&self, key: &RecordKey, value: Vec<u8>) -> StoreRecord {
         let known = self
             .spellings
@@ -443,7 +483,8 @@ impl State {
         self.record(&key, version.to_value().to_bytes(name, version.number))
     }
 
-    /// Only the record of their subject's deletion hides cleared versions, so they must go before it does.
+    /// The records of `cleared` versions are still in the topic, and stay hidden only through the record that
+    /// deleted their subject. So these tombstones must be written before that record is replaced or removed.
     pub(super) fn tombstones_of_cleared(&self, name: &str) -> Vec<StoreRecord> {
         let cleared = self
             .cleared

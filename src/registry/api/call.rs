@@ -1,4 +1,7 @@
 //! A request, taken apart, and what its sender may do. Pure.
+//!
+//! A *context* is a namespace of subjects: `:.name:subject` lies in the context `.name`. A *scope* is either
+//! a subject or a whole context, which is written without a subject, as `:.name:`.
 
 use std::sync::Arc;
 
@@ -15,15 +18,17 @@ use crate::registry::subject::{self, DEFAULT_CONTEXT};
 use crate::security::acl::AclOperation;
 
 const SUBJECT_BYTES_MAX: usize = 1000;
-/// A tree of JSON can take eighty times the memory of its text.
+/// The longest text that is parsed into a tree of JSON, which can take eighty times as much memory.
 const TREE_BYTES_MAX: usize = 64 * 1024;
+/// A `subjectPrefix` that begins so applies to all contexts.
+const ANY_CONTEXT: &str = ":*:";
 
 pub(crate) trait Permissions: Send + Sync {
     /// Without a topic, the question is about the cluster.
     fn allow(&self, operation: AclOperation, topic: Option<&str>) -> bool;
 }
 
-/// `None` may do everything.
+/// The sender of a request. `None` is a sender who may do everything.
 pub(crate) type Caller = Option<Arc<dyn Permissions>>;
 
 pub(in crate::registry) struct Call {
@@ -31,9 +36,10 @@ pub(in crate::registry) struct Call {
     /// The path without `/contexts/NAME` in front. It is split before it is decoded, as a subject may have a
     /// slash.
     pub(super) segments: Vec<String>,
-    /// Where plain subjects lie. A client chooses another context by the URL `/contexts/NAME`.
+    /// The context of the subjects that do not name their own. It is the default one, unless the path begins
+    /// with `/contexts/NAME`.
     pub(super) context: String,
-    has_context: bool,
+    path_names_context: bool,
     parameters: Vec<(String, String)>,
     body: Bytes,
     caller: Caller,
@@ -47,6 +53,7 @@ impl Call {
         let segments: Result<Vec<String>, _> = segments.collect();
         let mut segments = segments.map_err(|_| Code::BadRequest.because("The path is not UTF-8."))?;
         let mut context = None;
+        // Without a further segment, `/contexts/NAME` is a route of its own.
         if let [first, name, _, ..] = segments.as_slice()
             && first == "contexts"
         {
@@ -60,7 +67,7 @@ impl Call {
                 request.method.clone()
             },
             segments,
-            has_context: context.is_some(),
+            path_names_context: context.is_some(),
             context: context.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned()),
             // Python's client has its own spelling.
             parameters: form_urlencoded::parse(query.replace("deleted_only=", "deletedOnly=").as_bytes())
@@ -86,26 +93,27 @@ impl Call {
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Applies `offset` and `limit`. A negative limit stands for the usual one.
-    pub(super) fn page<T>(&self, all: impl Iterator<Item = T>, usual_limit: usize) -> Vec<T> {
-        let number = |name| self.parameter(name).and_then(|text| text.parse().ok());
-        let rest = all.skip(number("offset").unwrap_or(0));
-        rest.take(number("limit").unwrap_or(usual_limit).min(usual_limit))
-            .collect()
+    /// Applies the parameters `offset` and `limit`. A limit that is missing or negative is `limit_max`.
+    pub(super) fn page<T>(&self, all: impl Iterator<Item = T>, limit_max: usize) -> Vec<T> {
+        let number = |name| self.parameter(name).and_then(|text| text.parse::<usize>().ok());
+        let offset = number("offset").unwrap_or(0);
+        let limit = number("limit").unwrap_or(limit_max).min(limit_max);
+        all.skip(offset).take(limit).collect()
     }
 
-    /// The subjects that `subjectPrefix` chooses begin with this text, and lie in this context or in any.
+    /// Reads `subjectPrefix`. Returns the context in which the chosen subjects lie, or `None` for any
+    /// context, and the text with which their names begin.
     pub(super) fn prefix(&self) -> (Option<String>, String) {
-        let given = self.parameters("subjectPrefix").next();
-        match given.map_or(Some(""), |prefix| prefix.strip_prefix(":*:")) {
-            Some(name) if !self.has_context => (None, name.to_owned()),
-            Some(name) => (Some(self.context.clone()), name.to_owned()),
-            None => {
-                let prefix = subject::qualified(&self.context, given.unwrap_or_default());
-                let (context, name) = subject::split(&prefix);
-                (Some(context.to_owned()), name.to_owned())
-            }
+        // `parameter` would skip an empty prefix, which chooses only the subjects of this call's context.
+        let given = self.parameters("subjectPrefix").next().unwrap_or(ANY_CONTEXT);
+        if let Some(name) = given.strip_prefix(ANY_CONTEXT) {
+            // A context in the path still confines the choice.
+            let context = self.path_names_context.then(|| self.context.clone());
+            return (context, name.to_owned());
         }
+        let prefix = subject::qualified(&self.context, given);
+        let (context, name) = subject::split(&prefix);
+        (Some(context.to_owned()), name.to_owned())
     }
 
     /// Fields that kavka does not know are ignored, because each release of the clients adds some.
@@ -115,6 +123,7 @@ impl Call {
         })
     }
 
+    /// Checks the name of a scope, and returns it qualified with its context.
     pub(super) fn scope(&self, name: &str) -> RegistryResult<String> {
         let scope = subject::qualified(&self.context, name);
         if scope.len() > SUBJECT_BYTES_MAX || scope.contains(char::is_control) {
@@ -124,6 +133,7 @@ impl Call {
         Ok(scope)
     }
 
+    /// Like [`Self::scope`], but refuses a whole context.
     pub(super) fn subject(&self, name: &str) -> RegistryResult<String> {
         let scope = self.scope(name)?;
         match subject::split(&scope) {
@@ -135,20 +145,23 @@ impl Call {
     }
 
     pub(super) fn may_read(&self, subject: &str) -> bool {
-        let topic = Some(subject::topic_of(subject));
-        self.caller
-            .as_ref()
-            .is_none_or(|caller| caller.allow(AclOperation::Describe, topic))
+        self.is_allowed(AclOperation::Describe, Some(subject::topic_of(subject)))
     }
 
-    /// A subject has the ACLs of its topic, and a whole context those of the cluster.
-    pub(super) fn require(&self, operation: AclOperation, scope: &str) -> RegistryResult<()> {
-        let topic = Some(subject::topic_of(scope)).filter(|_| !subject::split(scope).1.is_empty());
-        if self
-            .caller
+    fn is_allowed(&self, operation: AclOperation, topic: Option<&str>) -> bool {
+        self.caller
             .as_ref()
             .is_none_or(|caller| caller.allow(operation, topic))
-        {
+    }
+
+    /// A subject has the ACLs of its topic, such as `orders` for `orders-value`. A whole context has those of
+    /// the cluster.
+    pub(super) fn require(&self, operation: AclOperation, scope: &str) -> RegistryResult<()> {
+        let topic = match subject::split(scope) {
+            (_, "") => None,
+            _ => Some(subject::topic_of(scope)),
+        };
+        if self.is_allowed(operation, topic) {
             return Ok(());
         }
         let resource = topic.map_or("the cluster".to_owned(), |topic| format!("the topic {topic}"));
@@ -166,7 +179,7 @@ pub(super) fn tree_of<T: DeserializeOwned>(part: &RawValue) -> RegistryResult<T>
     json::parse(part.get().as_bytes()).map_err(|error| Code::BadRequest.because(error.to_string()))
 }
 
-/// A context is written with or without its dot and its colons.
+/// Returns the context `.name` for any of the spellings `name`, `.name` and `:.name:`.
 pub(super) fn context_named(text: &str) -> RegistryResult<String> {
     let name = text.trim_matches(':');
     if name.contains(':') {

@@ -1,6 +1,8 @@
 //! Registers and deletes versions. Pure.
 //!
-//! A soft delete hides a version, and its id is still served. Only then can it be deleted for good.
+//! A soft delete hides a version, but its id is still served. Only a softly deleted version can be deleted
+//! for good. A *live* version is one that is not deleted in either way. A *context* is a namespace of
+//! subjects with its own ids, and an `Offer` is the schema that a request brings.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,16 +26,16 @@ impl Case<'_> {
     pub(super) fn register(self, subject: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Write, subject)?;
         let request: SchemaRequest = self.call.body()?;
-        // Clients send 0 or -1 where they have no wish.
-        let (id, number) = (
-            request.id.filter(|id| *id > 0),
-            request.version.filter(|number| *number > 0),
-        );
-        let (offer, mut live) = (self.offer(subject, &request)?, self.live_versions(subject));
+        // Clients send 0 or -1 if they leave the id or the version's number to the registry.
+        let id = request.id.filter(|id| *id > 0);
+        let number = request.version.filter(|number| *number > 0);
+        let offer = self.offer(subject, &request)?;
+        let mut live = self.live_versions(subject);
         let is_import = self.mode_of(subject) == Mode::Import;
         if is_import {
-            live.retain(|it| {
-                id.is_none_or(|id| id == it.id) && number.is_none_or(|number| number == it.number)
+            // An imported schema counts as known only if it has the wanted id and number too.
+            live.retain(|version| {
+                id.is_none_or(|id| id == version.id) && number.is_none_or(|number| number == version.number)
             });
         }
         // A serializer registers its schema at each start, and must get its id also in a mode that forbids
@@ -68,10 +70,12 @@ impl Case<'_> {
         ))
     }
 
-    /// Each batch's marker may have to name every context, so their names and their number have limits.
+    /// Each batch in the topic ends with a record that may have to list the highest id of every context. So
+    /// the number of contexts and the length of their names have limits.
     fn require_room_for_context(self, context: &str) -> RegistryResult<()> {
         let is_new = self.state.highest_id(context) == 0 && context != subject::DEFAULT_CONTEXT;
-        if is_new && (context.len() > CONTEXT_BYTES_MAX || self.state.contexts_ever() >= CONTEXTS_MAX) {
+        let lacks_room = context.len() > CONTEXT_BYTES_MAX || self.state.contexts_ever() >= CONTEXTS_MAX;
+        if is_new && lacks_room {
             return Err(Code::InvalidSubject.because(format!(
                 "A registry has at most {CONTEXTS_MAX} contexts in its life, with names of {CONTEXT_BYTES_MAX} bytes."
             )));
@@ -103,14 +107,17 @@ impl Case<'_> {
             )));
         }
         let context = subject::context_of(subject);
-        for (_, known) in self.state.versions_in(&subject::join(context, "")) {
+        // If any subject of the context has this schema already, the new version shares its id.
+        let whole_context = subject::join(context, "");
+        for (_, known) in self.state.versions_in(&whole_context) {
             if offer.is_same_as(&known.schema)? {
                 return Ok(known.under_number(number));
             }
         }
         let id = self.state.highest_id(context).checked_add(1);
         let id = id.ok_or_else(|| Code::NotPermitted.because("The context has no id left."))?;
-        Ok(Version::new(number, id, Arc::new(offer.to_stored(false)?)))
+        let keeps_text = false;
+        Ok(Version::new(number, id, Arc::new(offer.to_stored(keeps_text)?)))
     }
 
     fn imported_version(
@@ -120,7 +127,10 @@ impl Case<'_> {
         id: i32,
         number: Option<i32>,
     ) -> RegistryResult<Version> {
-        let number = number.map_or_else(|| self.next_number(subject), Ok)?;
+        let number = match number {
+            Some(number) => number,
+            None => self.next_number(subject)?,
+        };
         if let Some(taken) = self.state.version(subject, number).filter(|taken| taken.id != id) {
             let reason = format!(
                 "Version {number} of {subject} has the id {}. Delete it permanently first.",
@@ -128,8 +138,11 @@ impl Case<'_> {
             );
             return Err(Code::NotPermitted.because(reason));
         }
+        // An import keeps the text, so that the schema's GUID, a digest of its content, stays the same.
+        let keeps_text = true;
+        // The id must be free, or else name this very schema.
         match self.state.users_of(subject::context_of(subject), id).next() {
-            None => Ok(Version::new(number, id, Arc::new(offer.to_stored(true)?))),
+            None => Ok(Version::new(number, id, Arc::new(offer.to_stored(keeps_text)?))),
             Some((_, known)) if offer.is_same_as(&known.schema)? => Ok(known.under_number(number)),
             Some(_) => {
                 Err(Code::NotPermitted
@@ -141,9 +154,12 @@ impl Case<'_> {
     pub(super) fn delete_version(self, subject: &str, wanted: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Delete, subject)?;
         let (all, is_permanent) = (self.all_versions_of(subject)?, self.call.has("permanent"));
-        let version = match version_number(wanted)? {
-            None if !is_permanent => choose(&self.live_versions(subject), wanted)?,
-            _ => choose(&all, wanted)?,
+        let wants_latest = version_number(wanted)?.is_none();
+        // For a soft delete, `latest` is the newest version that is not deleted yet.
+        let version = if wants_latest && !is_permanent {
+            choose(&self.live_versions(subject), wanted)?
+        } else {
+            choose(&all, wanted)?
         };
         let number = version.number;
         self.require_deletable(subject, &[version])?;
@@ -153,7 +169,7 @@ impl Case<'_> {
                 deleted.is_deleted = true;
                 vec![self.state.record_of_version(subject, &deleted)]
             }
-            (true, true) => self.erasure(subject, &[version]),
+            (true, true) => self.permanent_deletion(subject, &[version]),
             (false, true) => {
                 return Err(Code::VersionSoftlyDeleted.because(format!(
                     "Subject '{subject}' Version {number} was soft deleted. Set permanent=true to delete permanently"
@@ -165,6 +181,8 @@ impl Case<'_> {
                 )));
             }
         };
+        // A former registry may have *cleared* softly deleted versions: they are gone from the state, but
+        // their records are still in the topic. Each deletion in their subject removes those records too.
         records.extend(self.state.tombstones_of_cleared(subject));
         Ok(Outcome::after(records, number.into()))
     }
@@ -172,9 +190,11 @@ impl Case<'_> {
     pub(super) fn delete_subject(self, subject: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Delete, subject)?;
         let (all, live) = (self.all_versions_of(subject)?, self.live_versions(subject));
-        let (doomed, mut records) = match (self.call.has("permanent"), live.is_empty()) {
+        let (is_permanent, is_softly_deleted) = (self.call.has("permanent"), live.is_empty());
+        let (doomed, mut records) = match (is_permanent, is_softly_deleted) {
             (false, false) => {
-                // The record replaces that of an earlier deletion, so it must cover those versions too.
+                // This record hides all versions up to the one that it names. It replaces the record of any
+                // earlier deletion, so it names the last of all versions, and not the last live one.
                 let value =
                     json!({ "subject": subject, "version": all.last().map(|version| version.number) });
                 let key = RecordKey::DeleteSubject(subject.to_owned());
@@ -184,7 +204,7 @@ impl Case<'_> {
                 )
             }
             (true, true) => {
-                let records = self.erasure(subject, &all);
+                let records = self.permanent_deletion(subject, &all);
                 (all, records)
             }
             (false, true) => {
@@ -214,35 +234,44 @@ impl Case<'_> {
         }
     }
 
-    /// The id of a softly deleted schema is still served, so what it refers to must not go for good.
+    /// Fails in a read-only mode, or if a version that stays refers to one of the `doomed`.
     fn require_deletable(self, subject: &str, doomed: &[&Version]) -> RegistryResult<()> {
         self.require_writable(subject)?;
         let numbers = BTreeSet::from_iter(doomed.iter().map(|version| version.number));
         let mut referrers = self.referrers(subject, |number| numbers.contains(&number));
         let is_in_the_way = |(name, referrer): &(&str, &Version)| {
-            (!referrer.is_deleted || self.call.has("permanent"))
-                && !(*name == subject && numbers.contains(&referrer.number))
+            let is_doomed_too = *name == subject && numbers.contains(&referrer.number);
+            // The id of a softly deleted referrer is still served, so what it refers to must not go for good.
+            let needs_them = !referrer.is_deleted || self.call.has("permanent");
+            needs_them && !is_doomed_too
         };
-        referrers.find(is_in_the_way).map_or(Ok(()), |(_, referrer)| {
-            let reason = format!(
-                "One or more references exist to the schema, such as from the id {}.",
-                referrer.id
-            );
-            Err(Code::Referenced.because(reason))
-        })
+        let Some((_, referrer)) = referrers.find(is_in_the_way) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "One or more references exist to the schema, such as from the id {}.",
+            referrer.id
+        );
+        Err(Code::Referenced.because(reason))
     }
 
-    /// The record of a subject's soft deletion goes only with its last version, which it may still be hiding.
-    fn erasure(self, subject: &str, doomed: &[&Version]) -> Vec<StoreRecord> {
-        let keys = doomed
-            .iter()
-            .map(|version| RecordKey::Schema(subject.to_owned(), version.number));
-        let is_all = doomed.len() == self.state.versions(subject).len();
-        let deletion = Some(RecordKey::DeleteSubject(subject.to_owned()));
-        let deletion = deletion.filter(|key| is_all && self.state.value(key).is_some());
-        keys.chain(deletion)
-            .flat_map(|key| self.state.tombstones(&key))
-            .collect()
+    /// The tombstones that delete the `doomed` versions for good.
+    fn permanent_deletion(self, subject: &str, doomed: &[&Version]) -> Vec<StoreRecord> {
+        let mut records = Vec::new();
+        for version in doomed {
+            records.extend(
+                self.state
+                    .tombstones(&RecordKey::Schema(subject.to_owned(), version.number)),
+            );
+        }
+        // The record of the subject's soft deletion must stay as long as any version does, because it may be
+        // what hides that version.
+        let soft_deletion = RecordKey::DeleteSubject(subject.to_owned());
+        let deletes_all = doomed.len() == self.state.versions(subject).len();
+        if deletes_all && self.state.value(&soft_deletion).is_some() {
+            records.extend(self.state.tombstones(&soft_deletion));
+        }
+        records
     }
 }
 

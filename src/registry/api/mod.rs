@@ -8,7 +8,8 @@
 //! schemas    resolves references, finds the same schema again, and checks compatibility
 //! ```
 //!
-//! A request yields an [`Outcome`]. Its answer holds only once its records are the next ones in the topic.
+//! A request yields an [`Outcome`]: the records to append to the topic of the schemas, and the response. The
+//! response may be sent only once those records are in the topic, with no other change before them.
 
 mod call;
 mod changes;
@@ -72,6 +73,7 @@ impl Outcome {
         }
     }
 
+    /// An answer that is to be sent after `records` have been written.
     fn after(records: Vec<StoreRecord>, answer: Value) -> Self {
         Self {
             records,
@@ -86,7 +88,8 @@ impl From<Value> for Outcome {
     }
 }
 
-/// A call together with what it is judged by.
+/// A call together with the state and the defaults from which it is answered. The modules above add the
+/// methods to which `decide` routes it.
 #[derive(Clone, Copy)]
 pub(super) struct Case<'a> {
     pub(super) state: &'a State,
@@ -121,6 +124,7 @@ impl Case<'_> {
                 self.test_compatibility(&self.aliased(name)?, number.first().copied())
             }
             (method, [setting @ ("config" | "mode"), name @ ..]) if name.len() <= 1 => {
+                // Without a name, the setting is that of the whole context.
                 let scope = self.call.scope(name.first().unwrap_or(&""))?;
                 match (method, *setting) {
                     ("GET", "config") => self.read_config(&scope),
@@ -145,6 +149,7 @@ impl Call {
             segments.as_slice(),
             [] | ["config" | "mode", ..] | ["schemas", "ids", _] | ["subjects", _, "versions", _]
         );
+        // A schema may have to be parsed to be shown in another `format`.
         self.method == Method::GET && reads_one && self.parameter("format").is_none()
     }
 }

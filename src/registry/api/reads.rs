@@ -1,4 +1,8 @@
 //! The requests that change nothing. Lists leave out the subjects that the caller may not read. Pure.
+//!
+//! A *context* is a namespace of subjects with its own ids. The *users* of a schema are the versions that
+//! have it, each with its subject. A call *shows* a version according to its parameters `deleted` and
+//! `deletedOnly`. `rest` is what follows in the path after the id or the version.
 
 use std::collections::BTreeSet;
 
@@ -15,22 +19,25 @@ use crate::security::acl::AclOperation;
 /// `/schemas` has the texts too, so a client must ask for more page by page.
 const SCHEMAS_IN_LIST_MAX: usize = 1000;
 const LIST_BYTES_MAX: usize = 32 * 1024 * 1024;
-const ALL: usize = usize::MAX;
+const NO_LIMIT: usize = usize::MAX;
 
 impl<'a> Case<'a> {
     pub(super) fn list_contexts(self) -> RegistryResult<Outcome> {
         let is_shown = |context: &&str| {
-            let scope = subject::join(context, "");
-            scope.is_empty()
-                || self
-                    .state
-                    .subjects_from(&scope)
-                    .any(|(name, _)| self.call.may_read(name))
+            if *context == DEFAULT_CONTEXT {
+                return true;
+            }
+            let name_prefix = subject::join(context, "");
+            self.state
+                .subjects_from(&name_prefix)
+                .any(|(name, _)| self.call.may_read(name))
         };
-        Ok(json!(self.call.page(self.state.contexts().filter(is_shown), ALL)).into())
+        Ok(json!(self.call.page(self.state.contexts().filter(is_shown), NO_LIMIT)).into())
     }
 
+    /// The readable subjects that match the parameter `subjectPrefix`.
     fn chosen_subjects(self) -> impl Iterator<Item = (&'a str, &'a [Version])> {
+        // `context` is `None` if the subjects may be in any context.
         let (context, prefix) = self.call.prefix();
         let start = context.as_ref().map(|context| subject::join(context, &prefix));
         self.state
@@ -44,36 +51,37 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn list_subjects(self) -> RegistryResult<Outcome> {
+        // A subject counts as deleted only if all its versions are.
         let is_shown = |versions: &[Version]| match self.call.has("deletedOnly") {
             true => versions.iter().all(|version| version.is_deleted),
             false => versions.iter().any(|version| self.shows(version)),
         };
         let shown = self.chosen_subjects().filter(|(_, versions)| is_shown(versions));
-        Ok(json!(self.call.page(shown.map(|(name, _)| name), ALL)).into())
+        Ok(json!(self.call.page(shown.map(|(name, _)| name), NO_LIMIT)).into())
     }
 
     pub(super) fn list_schemas(self) -> RegistryResult<Outcome> {
         let versions = self.chosen_subjects().flat_map(|(name, versions)| {
             let shown = Vec::from_iter(versions.iter().filter(|version| self.shows(version)));
-            let hidden = if self.call.has("latestOnly") {
+            let skipped = if self.call.has("latestOnly") {
                 shown.len().saturating_sub(1)
             } else {
                 0
             };
-            shown.into_iter().skip(hidden).map(move |version| (name, version))
+            shown
+                .into_iter()
+                .skip(skipped)
+                .map(move |version| (name, version))
         });
-        let page = self.call.page(versions, SCHEMAS_IN_LIST_MAX).into_iter();
-        if page
-            .clone()
-            .map(|(_, version)| version.schema.size())
-            .sum::<usize>()
-            > LIST_BYTES_MAX
-        {
+        let page = self.call.page(versions, SCHEMAS_IN_LIST_MAX);
+        let bytes: usize = page.iter().map(|(_, version)| version.schema.size()).sum();
+        if bytes > LIST_BYTES_MAX {
             return Err(
                 Code::TooLarge.because("These schemas are too large for one answer. Give a lower limit.")
             );
         }
         let shown: RegistryResult<Value> = page
+            .into_iter()
             .map(|(name, version)| self.version_json(name, version))
             .collect();
         Ok(shown?.into())
@@ -97,34 +105,37 @@ impl<'a> Case<'a> {
             ["schema"] => Outcome::of_text(self.text_of(subject, version)?),
             ["subjects"] => {
                 let names = BTreeSet::from_iter(shown().map(|(name, _)| name));
-                json!(self.call.page(names.into_iter(), ALL)).into()
+                json!(self.call.page(names.into_iter(), NO_LIMIT)).into()
             }
             ["versions"] => {
                 let pairs = BTreeSet::from_iter(shown().map(|(name, version)| (name, version.number)));
                 let pairs = pairs
                     .into_iter()
                     .map(|(name, number)| json!({ "subject": name, "version": number }));
-                json!(self.call.page(pairs, ALL)).into()
+                json!(self.call.page(pairs, NO_LIMIT)).into()
             }
             _ => return Err(no_such_route()),
         })
     }
 
-    /// Each context has its own ids. A consumer names the subject that it expects. If it names no context,
-    /// and only another one has the id under that subject, it means that one.
+    /// The context in which to look for `id`. A consumer gives the subject that it expects as a parameter,
+    /// often without a context. Say that it gives `orders-value`, and that only `:.eu:orders-value` has the
+    /// id. Then it means the context `.eu`.
     fn context_of_id(self, id: i32) -> String {
         let wanted = subject::qualified(
             &self.call.context,
             self.call.parameter("subject").unwrap_or_default(),
         );
         let (own, name) = subject::split(&wanted);
-        let has_it = |context: &&str| {
+        let has_id = |context: &&str| {
             let versions = self.state.versions(&subject::join(context, name));
             versions.iter().any(|version| version.id == id)
         };
-        let may_be_other = own == DEFAULT_CONTEXT && !name.is_empty();
-        let other = may_be_other.then(|| self.state.contexts().find(has_it)).flatten();
-        other.unwrap_or(own).to_owned()
+        if own != DEFAULT_CONTEXT || name.is_empty() {
+            return own.to_owned();
+        }
+        // The default context comes first, so it wins if it has the id too.
+        self.state.contexts().find(has_id).unwrap_or(own).to_owned()
     }
 
     /// A schema may be read by those who may read one of its subjects.
@@ -134,7 +145,9 @@ impl<'a> Case<'a> {
         missing: impl FnOnce() -> RegistryError,
     ) -> RegistryResult<(&'a str, &'a Version)> {
         let mut users = users.peekable();
-        users.peek().ok_or_else(missing)?;
+        if users.peek().is_none() {
+            return Err(missing());
+        }
         let refusal = "This needs the permission Describe on the topic of a subject that has this schema.";
         users
             .find(|(name, _)| self.call.may_read(name))
@@ -158,7 +171,8 @@ impl<'a> Case<'a> {
             [] => Ok(self.schema_json(subject, version)?.into()),
             ["ids"] => {
                 let readable = users().filter(|(name, _)| self.call.may_read(name));
-                let ids = BTreeSet::from_iter(readable.map(|(name, it)| (subject::context_of(name), it.id)));
+                let ids =
+                    BTreeSet::from_iter(readable.map(|(name, user)| (subject::context_of(name), user.id)));
                 let ids = ids
                     .into_iter()
                     .map(|(context, id)| json!({ "context": context, "id": id }));
@@ -174,21 +188,23 @@ impl<'a> Case<'a> {
             .shown_versions(subject)?
             .into_iter()
             .map(|version| version.number);
-        Ok(json!(self.call.page(numbers, ALL)).into())
+        Ok(json!(self.call.page(numbers, NO_LIMIT)).into())
     }
 
     pub(super) fn read_version(self, subject: &str, number: &str, rest: &[&str]) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Describe, subject)?;
+        // An invalid number is reported even if the subject is missing too.
         version_number(number)?;
         let version = choose(&self.shown_versions(subject)?, number)?;
         match rest {
             [] => Ok(self.version_json(subject, version)?.into()),
             ["schema"] => Ok(Outcome::of_text(self.text_of(subject, version)?)),
             ["referencedby"] => {
-                let referrers = self.referrers(subject, |it| it == version.number);
-                let shown = referrers.filter(|(name, it)| !it.is_deleted && self.call.may_read(name));
+                let referrers = self.referrers(subject, |referred| referred == version.number);
+                let shown =
+                    referrers.filter(|(name, referrer)| !referrer.is_deleted && self.call.may_read(name));
                 let ids = BTreeSet::from_iter(shown.map(|(_, referrer)| referrer.id));
-                Ok(json!(self.call.page(ids.into_iter(), ALL)).into())
+                Ok(json!(self.call.page(ids.into_iter(), NO_LIMIT)).into())
             }
             _ => Err(no_such_route()),
         }
@@ -202,8 +218,9 @@ impl<'a> Case<'a> {
     ) -> impl Iterator<Item = (&'a str, &'a Version)> {
         self.all_versions().filter(move |(name, version)| {
             let mut references = version.schema.references.iter();
-            references.any(|it| {
-                is_chosen(it.version) && subject::qualified(subject::context_of(name), &it.subject) == subject
+            references.any(|reference| {
+                is_chosen(reference.version)
+                    && subject::qualified(subject::context_of(name), &reference.subject) == subject
             })
         })
     }
@@ -213,14 +230,17 @@ impl<'a> Case<'a> {
         self.call.require(AclOperation::Describe, subject)?;
         let has_all = |version: &&Version| {
             let mut wanted = self.call.parameters("key").zip(self.call.parameters("value"));
-            (version.schema.metadata())
-                .is_some_and(|it| wanted.all(|(key, value)| it["properties"][key] == value))
+            version
+                .schema
+                .metadata()
+                .is_some_and(|metadata| wanted.all(|(key, value)| metadata["properties"][key] == value))
         };
         let found = self.shown_versions(subject)?.into_iter().rfind(has_all);
         let version = found.ok_or_else(|| Code::NoSuchSchema.because("Schema not found"))?;
         Ok(self.version_json(subject, version)?.into())
     }
 
+    /// Finds the version that has the schema in the request's body.
     pub(super) fn look_up(self, subject: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Describe, subject)?;
         let versions = self.shown_versions(subject)?;
@@ -234,11 +254,16 @@ impl<'a> Case<'a> {
         self.call.require(AclOperation::Describe, subject)?;
         let live = self.live_versions(subject);
         let earlier = match number {
-            // The first version of a subject is compatible with its `latest`.
-            Some(number) if !live.is_empty() || version_number(number)?.is_some() => {
-                vec![choose(&live, number)?]
+            None => live,
+            Some(number) => {
+                let wants_latest = version_number(number)?.is_none();
+                if wants_latest && live.is_empty() {
+                    // A subject's first schema has nothing to be compared with, so it is compatible.
+                    Vec::new()
+                } else {
+                    vec![choose(&live, number)?]
+                }
             }
-            _ => live,
         };
         let messages = self
             .offer(subject, &self.call.body()?)?

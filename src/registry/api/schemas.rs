@@ -2,7 +2,9 @@
 //! Pure.
 //!
 //! Two schemas are compared by forms that kavka computes for both, and never by the stored bytes alone,
-//! because a former registry has printed its texts in its own way.
+//! because a former registry has printed its texts in its own way. The *form* of a schema is its
+//! `identity()`, a text that is equal for all spellings that must get one id. If normalization is asked for,
+//! the form is its normalized text instead. The *contract* of a schema is its metadata and its rules.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -25,6 +27,8 @@ use crate::security::acl::AclOperation;
 
 const REFERENCE_DEPTH_MAX: usize = 64;
 const REFERENCES_MAX: usize = 1000;
+/// A reference with this version means the latest one.
+const LATEST_VERSION: i32 = -1;
 /// The most text that is parsed for one schema with all that it refers to.
 const RESOLVED_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;
 /// The most text that is parsed for one check of compatibility.
@@ -55,64 +59,36 @@ pub(super) struct Offer<'a> {
 
 struct ParsedOffer {
     schema: Schema,
-    /// Its identity, or its normalized text if the request asks for that.
     form: String,
-    hash: u64,
+    form_hash: u64,
 }
 
 /// The schemas that another one refers to, directly or not, each after those that it needs itself.
 #[derive(Default)]
 struct Resolved<'a> {
     dependencies: Vec<Dependency<'a>>,
+    /// The name, the qualified subject and the version of each reference that has been followed.
     seen: BTreeSet<(&'a str, String, i32)>,
     bytes: usize,
 }
 
 impl<'a> Case<'a> {
     pub(super) fn offer(self, subject: &'a str, request: &SchemaRequest) -> RegistryResult<Offer<'a>> {
-        let (mut text, mut schema_type) = (
-            request.schema.clone().unwrap_or_default(),
-            request.schema_type.clone(),
-        );
-        let mut references = request.references.clone().unwrap_or_default();
-        // Java's client sends an empty object for metadata or rules that it does not have.
-        let present = |part: &Option<Box<RawValue>>| {
-            let tree: Option<Value> = part.as_deref().map(tree_of).transpose()?;
-            RegistryResult::Ok(tree.filter(|tree| essence(tree).is_some()))
-        };
-        let (metadata, rule_set) = (present(&request.metadata)?, present(&request.rule_set)?);
-        if text.trim().is_empty() {
-            // New metadata or rules alone make a version with the latest schema.
-            let latest = self
-                .live_versions(subject)
-                .pop()
-                .filter(|_| metadata.is_some() || rule_set.is_some());
-            let latest = &latest
-                .ok_or_else(|| Code::InvalidSchema.because("Empty schema"))?
-                .schema;
-            (text, references) = (latest.text.to_string(), latest.references.to_vec());
-            schema_type = latest.type_name().map(str::to_owned);
-        }
-        if references.len() > REFERENCES_MAX {
+        let mut value = self.requested_schema(subject, request)?;
+        if value.references.len() > REFERENCES_MAX {
             return Err(too_many_references());
         }
-        for reference in &mut references {
+        for reference in &mut value.references {
             reference.version = self.referred_version(subject, reference)?;
         }
         let normalizes =
             self.call.has("normalize") || self.config_field(subject, "normalize") == Some(&Value::Bool(true));
         if normalizes {
-            references = BTreeSet::from_iter(references).into_iter().collect();
+            // This sorts them and drops duplicates.
+            value.references = BTreeSet::from_iter(value.references).into_iter().collect();
         }
-        let schema_type = schema_type.filter(|name| !name.is_empty());
-        let given = StoredSchema::new(SchemaValue {
-            schema_type,
-            references,
-            metadata,
-            rule_set,
-            text,
-            ..SchemaValue::default()
-        });
+        value.schema_type = value.schema_type.filter(|name| !name.is_empty());
+        let given = StoredSchema::new(value);
         Ok(Offer {
             case: self,
             subject,
@@ -123,7 +99,30 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// The number of the version that a new schema refers to, which may be given as -1 for the latest.
+    /// A request with a contract but no text stands for the subject's latest schema with that contract.
+    fn requested_schema(self, subject: &str, request: &SchemaRequest) -> RegistryResult<SchemaValue> {
+        let mut value = SchemaValue {
+            text: request.schema.clone().unwrap_or_default(),
+            schema_type: request.schema_type.clone(),
+            references: request.references.clone().unwrap_or_default(),
+            metadata: tree_unless_empty(request.metadata.as_deref())?,
+            rule_set: tree_unless_empty(request.rule_set.as_deref())?,
+            ..SchemaValue::default()
+        };
+        if value.text.trim().is_empty() {
+            let has_contract = value.metadata.is_some() || value.rule_set.is_some();
+            let latest = match self.live_versions(subject).pop() {
+                Some(latest) if has_contract => latest,
+                _ => return Err(Code::InvalidSchema.because("Empty schema")),
+            };
+            value.text = latest.schema.text.to_string();
+            value.references = latest.schema.references.to_vec();
+            value.schema_type = latest.schema.type_name().map(str::to_owned);
+        }
+        Ok(value)
+    }
+
+    /// The number of the version that a new schema refers to. That version must not be deleted.
     fn referred_version(self, referrer: &str, reference: &Reference) -> RegistryResult<i32> {
         let target = subject::qualified(subject::context_of(referrer), &reference.subject);
         // Otherwise the messages of a check could show the fields of a schema that the caller may not read.
@@ -132,10 +131,11 @@ impl<'a> Case<'a> {
             .live_versions(&target)
             .into_iter()
             .map(|version| version.number);
-        live.rfind(|number| [-1, *number].contains(&reference.version))
+        live.rfind(|number| reference.version == LATEST_VERSION || reference.version == *number)
             .ok_or_else(|| no_such_reference(reference))
     }
 
+    /// Adds all that `schema`, a schema of the subject `referrer`, refers to.
     fn resolve(
         self,
         referrer: &str,
@@ -154,10 +154,10 @@ impl<'a> Case<'a> {
             let target = subject::qualified(subject::context_of(referrer), &reference.subject);
             let version = self.state.version(&target, reference.version);
             let referred = &version.ok_or_else(|| no_such_reference(reference))?.schema;
-            if resolved
+            let is_unseen = resolved
                 .seen
-                .insert((&reference.name, target.clone(), reference.version))
-            {
+                .insert((&reference.name, target.clone(), reference.version));
+            if is_unseen {
                 self.resolve(&target, referred, depth + 1, resolved)?;
                 resolved.dependencies.push(Dependency {
                     name: &reference.name,
@@ -168,7 +168,8 @@ impl<'a> Case<'a> {
         Ok(())
     }
 
-    /// Also returns how many bytes of text that took.
+    /// Parses a schema with all that it refers to, and also returns the size of all those texts. Only a
+    /// schema that `is_new` is validated in full.
     fn parse(self, subject: &str, schema: &'a StoredSchema, is_new: bool) -> RegistryResult<(Schema, usize)> {
         let mut resolved = Resolved::default();
         self.resolve(subject, schema, 0, &mut resolved)?;
@@ -179,17 +180,20 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn parse_stored(self, subject: &str, schema: &'a StoredSchema) -> RegistryResult<Schema> {
-        Ok(self.parse(subject, schema, false)?.0)
+        let is_new = false;
+        let (parsed, _) = self.parse(subject, schema, is_new)?;
+        Ok(parsed)
     }
 }
 
 impl<'a> Offer<'a> {
     fn parsed(&self) -> RegistryResult<&ParsedOffer> {
         let parse = || {
-            let (schema, _) = self.case.parse(self.subject, &self.given, true)?;
+            let is_new = true;
+            let (schema, _) = self.case.parse(self.subject, &self.given, is_new)?;
             let form = self.form_of(&schema);
             Ok(ParsedOffer {
-                hash: hash_of(&form),
+                form_hash: hash_of(&form),
                 form,
                 schema,
             })
@@ -205,25 +209,30 @@ impl<'a> Offer<'a> {
         }
     }
 
-    /// What is stored for it. An import keeps the text as it is, so that its GUID stays the same.
+    /// What is stored for this offer. An import sets `keeps_text`, so that the schema's GUID, a digest of its
+    /// content, stays the same. A Protobuf schema, which may have come as a descriptor in Base64, is always
+    /// stored as a printed .proto text.
     pub(super) fn to_stored(&self, keeps_text: bool) -> RegistryResult<StoredSchema> {
         let schema = &self.parsed()?.schema;
+        let text = if self.normalizes {
+            schema.normalized()
+        } else if keeps_text && self.kind != SchemaType::Protobuf {
+            self.given.text.to_string()
+        } else {
+            schema.canonical()
+        };
         Ok(StoredSchema::new(SchemaValue {
             schema_type: self.given.type_name().map(str::to_owned),
             references: self.given.references.to_vec(),
             metadata: self.given.metadata().cloned(),
             rule_set: self.given.rule_set().cloned(),
-            text: match (self.normalizes, keeps_text && self.kind != SchemaType::Protobuf) {
-                (true, _) => schema.normalized(),
-                (false, true) => self.given.text.to_string(),
-                (false, false) => schema.canonical(),
-            },
+            text,
             ..SchemaValue::default()
         }))
     }
 
-    /// The newest of these versions of its subject that has this schema. Serializers send no metadata and no
-    /// rules, and then any will do.
+    /// The newest of these versions of its subject that has this schema. An offer without a contract, as
+    /// serializers send it, matches a version with any contract.
     pub(super) fn find_among<'v>(&self, versions: &[&'v Version]) -> RegistryResult<Option<&'v Version>> {
         let is_bare = self.given.metadata().is_none() && self.given.rule_set().is_none();
         for version in versions.iter().rev() {
@@ -234,8 +243,8 @@ impl<'a> Offer<'a> {
         Ok(None)
     }
 
-    /// True if one id may name both. `stored` must lie in the same context. Who asks for normalization gets
-    /// only the id of the normalized text.
+    /// True if one id may name both. `stored` must lie in the same context. With normalization, the stored
+    /// text must itself be the normalized one.
     pub(super) fn is_same_as(&self, stored: &StoredSchema) -> RegistryResult<bool> {
         Ok(self.has_schema_of(stored)?
             && self.has_contract_of(stored)
@@ -243,6 +252,7 @@ impl<'a> Offer<'a> {
     }
 
     fn has_contract_of(&self, stored: &StoredSchema) -> bool {
+        // `essence` drops the members that are null or empty, which each client writes in its own way.
         let contract =
             |schema: &StoredSchema| [schema.metadata(), schema.rule_set()].map(|part| essence(part?));
         contract(&self.given) == contract(stored)
@@ -258,60 +268,79 @@ impl<'a> Offer<'a> {
         if !has_same_text && stored.rough_fingerprint() != own.rough_fingerprint() {
             return Ok(false);
         }
-        let context = subject::context_of(self.subject);
-        let targets = |schema: &StoredSchema| {
-            let target = |it: &Reference| {
-                (
-                    it.name.clone(),
-                    subject::qualified(context, &it.subject),
-                    it.version,
-                )
-            };
-            BTreeSet::from_iter(schema.references.iter().map(target))
-        };
-        if targets(stored) != targets(own) {
+        if self.targets_of(stored) != self.targets_of(own) {
             return Ok(false);
         }
         if has_same_text {
             return Ok(true);
         }
+        self.has_form_of(stored)
+    }
+
+    /// The name, the qualified subject and the version of each of the schema's references.
+    fn targets_of(&self, schema: &StoredSchema) -> BTreeSet<(String, String, i32)> {
+        let context = subject::context_of(self.subject);
+        let target = |reference: &Reference| {
+            let subject = subject::qualified(context, &reference.subject);
+            (reference.name.clone(), subject, reference.version)
+        };
+        schema.references.iter().map(target).collect()
+    }
+
+    /// `stored` caches the hashes of both its forms, so it is parsed again only if the hash matches, to
+    /// rule out a collision. A stored schema that cannot be parsed matches nothing.
+    fn has_form_of(&self, stored: &StoredSchema) -> RegistryResult<bool> {
         let offered = self.parsed()?;
         let parse = || self.case.parse_stored(self.subject, stored);
-        let hashes = stored.hashes.get_or_init(|| {
-            parse().map_or([0; 2], |schema| {
-                [hash_of(&schema.identity()), hash_of(&schema.normalized())]
-            })
+        let [identity_hash, normalized_hash] = *stored.hashes.get_or_init(|| match parse() {
+            Ok(schema) => [hash_of(&schema.identity()), hash_of(&schema.normalized())],
+            Err(_) => [0; 2],
         });
-        Ok(hashes[usize::from(self.normalizes)] == offered.hash
+        let stored_hash = if self.normalizes {
+            normalized_hash
+        } else {
+            identity_hash
+        };
+        Ok(stored_hash == offered.form_hash
             && parse().is_ok_and(|schema| self.form_of(&schema) == offered.form))
     }
 
-    /// Why the subject's level forbids it after `earlier`, whose last is the newest. It is empty if it does
-    /// not.
-    pub(super) fn incompatibilities(&self, earlier: &[&'a Version]) -> RegistryResult<Vec<String>> {
-        let (new, level) = (&self.parsed()?.schema, self.case.level_of(self.subject)?);
-        // With this setting, only versions with the same value of one property in their metadata are
-        // compared.
-        let group = self
+    /// The versions of `earlier` that `level` asks to check, newest first.
+    fn versions_to_compare(
+        &self,
+        earlier: &[&'a Version],
+        level: Level,
+    ) -> impl Iterator<Item = &'a Version> {
+        // This setting names a property of the metadata. If it is set, only versions that have the same value
+        // there are compared.
+        let property = self
             .case
             .config_field(self.subject, "compatibilityGroup")
             .and_then(Value::as_str);
-        let group_of = |schema: &StoredSchema| essence(&schema.metadata()?["properties"][group?]);
-        let rivals = earlier
-            .iter()
-            .rev()
-            .filter(|it| level != Level::NONE && group_of(&it.schema) == group_of(&self.given));
+        let group_of = move |schema: &StoredSchema| essence(&schema.metadata()?["properties"][property?]);
+        let newest_first = earlier.iter().rev().copied();
+        let in_group = newest_first.filter(move |version| group_of(&version.schema) == group_of(&self.given));
+        in_group.take(if level.is_transitive { usize::MAX } else { 1 })
+    }
+
+    /// The reasons why the subject's compatibility level forbids this schema after the `earlier` versions,
+    /// whose last is the newest. There are none if it is compatible.
+    pub(super) fn incompatibilities(&self, earlier: &[&'a Version]) -> RegistryResult<Vec<String>> {
+        let new = &self.parsed()?.schema;
+        let level = self.case.level_of(self.subject)?;
+        if level == Level::NONE {
+            return Ok(Vec::new());
+        }
+        // Both the steps of the comparisons and the parsed text have a limit for the whole check.
         let (mut budget, mut bytes) = (Budget::default(), 0);
-        for version in rivals.take(if level.is_transitive { usize::MAX } else { 1 }) {
-            let number = version.number;
-            let (old, parsed_bytes) =
-                self.case
-                    .parse(self.subject, &version.schema, false)
-                    .map_err(|error| {
-                        error.code.because(format!(
-                            "The stored version {number} cannot be compared with. {error}"
-                        ))
-                    })?;
+        for version in self.versions_to_compare(earlier, level) {
+            let (number, is_new) = (version.number, false);
+            let parsed = self.case.parse(self.subject, &version.schema, is_new);
+            let (old, parsed_bytes) = parsed.map_err(|error| {
+                error.code.because(format!(
+                    "The stored version {number} cannot be compared with. {error}"
+                ))
+            })?;
             bytes += parsed_bytes;
             if bytes > COMPARED_BYTES_MAX {
                 let reason =
@@ -319,6 +348,7 @@ impl<'a> Offer<'a> {
                 return Err(Code::TooLarge.because(reason));
             }
             let mut messages = Vec::new();
+            // Each call has the form `reader.incompatibilities(writer, reader_is_new, budget)`.
             if level.is_backward {
                 messages.extend(new.incompatibilities(&old, true, &mut budget)?);
             }
@@ -333,6 +363,12 @@ impl<'a> Offer<'a> {
         }
         Ok(Vec::new())
     }
+}
+
+/// Java's client sends an empty object for metadata or rules that it does not have.
+fn tree_unless_empty(part: Option<&RawValue>) -> RegistryResult<Option<Value>> {
+    let tree: Option<Value> = part.map(tree_of).transpose()?;
+    Ok(tree.filter(|tree| essence(tree).is_some()))
 }
 
 fn kind_of(schema: &StoredSchema) -> RegistryResult<SchemaType> {

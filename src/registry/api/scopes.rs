@@ -1,5 +1,8 @@
 //! The config and the mode of a subject or a context. Pure.
 //!
+//! A *scope* is what has these settings: a subject, or a whole context (a namespace of subjects), which is
+//! written `:.name:`. The scope of the default context is the empty text.
+//!
 //! What a subject does not set comes from its context, and then from the registry's defaults.
 
 use serde::Deserialize;
@@ -16,6 +19,7 @@ use crate::registry::state::Fields;
 use crate::registry::subject;
 use crate::security::acl::AclOperation;
 
+const DEFAULT_CONTEXT_SCOPE: &str = "";
 const LEVEL_FIELD: &str = "compatibilityLevel";
 type TypeTest = fn(&Value) -> bool;
 /// The further fields of a config that kavka acts on, each with the test of its type.
@@ -24,8 +28,9 @@ const CONFIG_FIELDS: [(&str, TypeTest); 3] = [
     ("compatibilityGroup", Value::is_string),
     ("normalize", Value::is_boolean),
 ];
-/// These would change or refuse schemas, so they must not be accepted in silence.
-const LACKING_FIELDS: [&str; 6] = [
+/// The fields of a config that kavka does not implement. They would change or refuse schemas, so a config
+/// that sets one is refused instead of being ignored.
+const UNSUPPORTED_FIELDS: [&str; 6] = [
     "defaultMetadata",
     "defaultRuleSet",
     "overrideMetadata",
@@ -85,8 +90,8 @@ impl Level {
 pub(super) enum Mode {
     ReadWrite,
     ReadOnly,
-    /// In a context, it holds even for subjects with a mode of their own. In the default one, it holds for
-    /// all.
+    /// Set on a context, this holds even for its subjects that have a mode of their own. Set on the default
+    /// context, it holds for all contexts.
     ReadOnlyOverride,
     /// Schemas come with their ids, and are not checked against each other.
     Import,
@@ -132,12 +137,14 @@ impl Default for Defaults {
     }
 }
 
+/// The scope of the context in which `scope` lies.
 fn context_scope(scope: &str) -> String {
     subject::join(subject::context_of(scope), "")
 }
 
-fn lacking_field<'v>(value_of: impl Fn(&str) -> Option<&'v Value>) -> Option<&'static str> {
-    LACKING_FIELDS.into_iter().find(|name| {
+/// The first of the unsupported fields that is set. A value that is null, empty or `false` sets nothing.
+fn unsupported_field<'v>(value_of: impl Fn(&str) -> Option<&'v Value>) -> Option<&'static str> {
+    UNSUPPORTED_FIELDS.into_iter().find(|name| {
         value_of(name)
             .and_then(essence)
             .is_some_and(|value| value != false)
@@ -145,7 +152,8 @@ fn lacking_field<'v>(value_of: impl Fn(&str) -> Option<&'v Value>) -> Option<&'s
 }
 
 fn is_context(scope: &str) -> bool {
-    subject::split(scope).1.is_empty()
+    let (_, name) = subject::split(scope);
+    name.is_empty()
 }
 
 impl<'a> Case<'a> {
@@ -189,49 +197,68 @@ impl<'a> Case<'a> {
 
     pub(super) fn mode_of(self, scope: &str) -> Mode {
         let of_context = self.own_mode(&context_scope(scope));
-        if [of_context, self.own_mode("")].contains(&Some(Mode::ReadOnlyOverride)) {
+        let of_default_context = self.own_mode(DEFAULT_CONTEXT_SCOPE);
+        if [of_context, of_default_context].contains(&Some(Mode::ReadOnlyOverride)) {
             return Mode::ReadOnlyOverride;
         }
         self.own_mode(scope).or(of_context).unwrap_or(Mode::ReadWrite)
     }
 
     pub(super) fn require_writable(self, scope: &str) -> RegistryResult<()> {
-        match self.mode_of(scope) {
-            Mode::ReadWrite | Mode::Import => Ok(()),
-            _ if is_context(scope) => {
-                Err(Code::NotPermitted.because("The registry or context is in read-only mode"))
-            }
-            _ => Err(Code::NotPermitted.because(format!("Subject {scope} is in read-only mode"))),
+        if matches!(self.mode_of(scope), Mode::ReadWrite | Mode::Import) {
+            Ok(())
+        } else if is_context(scope) {
+            Err(Code::NotPermitted.because("The registry or context is in read-only mode"))
+        } else {
+            Err(Code::NotPermitted.because(format!("Subject {scope} is in read-only mode")))
         }
     }
 
-    /// A former registry may have stored such a config. A version without its rules could lack an encryption.
+    /// Fails if the subject's config sets an unsupported field, which a former registry may have stored. A
+    /// new version would go without the rules of that config, and those may demand an encryption.
     pub(super) fn require_known_config(self, subject: &str) -> RegistryResult<()> {
-        lacking_field(|name| self.config_field(subject, name)).map_or(Ok(()), |name| {
-            Err(Code::NotPermitted.because(format!(
+        match unsupported_field(|name| self.config_field(subject, name)) {
+            None => Ok(()),
+            Some(name) => Err(Code::NotPermitted.because(format!(
                 "The config of {subject} has {name}, which this registry does not act on. Delete that config."
-            )))
-        })
+            ))),
+        }
+    }
+
+    /// Everybody may read the settings of a context.
+    fn require_readable(self, scope: &str) -> RegistryResult<()> {
+        if is_context(scope) {
+            return Ok(());
+        }
+        self.call.require(AclOperation::Describe, scope)
     }
 
     /// True if the answer is to show what is in force, and not only what the scope sets itself.
-    fn shows_inherited(self, scope: &str) -> RegistryResult<bool> {
-        if !is_context(scope) {
-            self.call.require(AclOperation::Describe, scope)?;
-        }
-        Ok(is_context(scope) || self.call.has("defaultToGlobal"))
+    fn shows_inherited(self, scope: &str) -> bool {
+        is_context(scope) || self.call.has("defaultToGlobal")
     }
 
     fn config_json(self, scope: &str, with_inherited: bool) -> RegistryResult<Value> {
         let own = self.own_config(scope);
-        let inherited = self.own_config(&context_scope(scope)).filter(|_| with_inherited);
         if own.is_none() && !with_inherited {
             let reason = format!("Subject '{scope}' does not have subject-level compatibility configured");
             return Err(Code::NoConfig.because(reason));
         }
-        let fields = inherited.into_iter().chain(own).flatten();
-        let fields = fields.filter(|(name, value)| *name != "subject" && !value.is_null());
-        let mut shown = Fields::from_iter(fields.map(|(name, value)| (name.clone(), value.clone())));
+        let inherited = if with_inherited {
+            self.own_config(&context_scope(scope))
+        } else {
+            None
+        };
+        let mut shown = Fields::new();
+        // The scope's own fields come last, so that they replace the inherited ones.
+        for config in [inherited, own].into_iter().flatten() {
+            for (name, value) in config {
+                // The field `subject` only says whose config this is.
+                if name != "subject" && !value.is_null() {
+                    shown.insert(name.clone(), value.clone());
+                }
+            }
+        }
         if with_inherited {
             shown
                 .entry(LEVEL_FIELD)
@@ -241,21 +268,22 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn read_config(self, scope: &str) -> RegistryResult<Outcome> {
-        Ok(self.config_json(scope, self.shows_inherited(scope)?)?.into())
+        self.require_readable(scope)?;
+        Ok(self.config_json(scope, self.shows_inherited(scope))?.into())
     }
 
     /// The fields that the request leaves out stay as they are.
     pub(super) fn set_config(self, scope: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::AlterConfigs, scope)?;
-        let (mut given, mut answer) = (
-            tree_of::<Fields>(&self.call.body::<Box<RawValue>>()?)?,
-            Fields::new(),
-        );
+        let body: Box<RawValue> = self.call.body()?;
+        let mut given: Fields = tree_of(&body)?;
         given.retain(|_, value| !value.is_null());
-        if let Some(name) = lacking_field(|name| given.get(name)) {
+        if let Some(name) = unsupported_field(|name| given.get(name)) {
             return Err(Code::InvalidConfig.because(format!("This registry does not act on {name}.")));
         }
+        // Each accepted field goes into the config that is stored, and is repeated in the answer.
         let mut config = self.own_config(scope).cloned().unwrap_or_default();
+        let mut answer = Fields::new();
         if let Some(level) = given.get("compatibility").or(given.get(LEVEL_FIELD)) {
             let level = Level::parse(level.as_str().unwrap_or_default())?;
             config.insert(LEVEL_FIELD.to_owned(), level.name.into());
@@ -281,7 +309,9 @@ impl<'a> Case<'a> {
 
     pub(super) fn delete_config(self, scope: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::AlterConfigs, scope)?;
-        let former = self.config_json(scope, is_context(scope));
+        // The answer is the config that is deleted. A context always has one, if only by default.
+        let with_inherited = is_context(scope);
+        let former = self.config_json(scope, with_inherited);
         let former = former.map_err(|_| no_such_subject(scope))?;
         self.require_writable(scope)?;
         Ok(Outcome::after(
@@ -291,7 +321,8 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn read_mode(self, scope: &str) -> RegistryResult<Outcome> {
-        let mode = match self.shows_inherited(scope)? {
+        self.require_readable(scope)?;
+        let mode = match self.shows_inherited(scope) {
             true => Some(self.mode_of(scope)),
             false => self.own_mode(scope),
         };
@@ -329,28 +360,37 @@ impl<'a> Case<'a> {
                 )
             })?;
         if mode == Mode::Import {
-            // An import chooses among the ids of the whole context.
-            self.call.require(AclOperation::AlterConfigs, "")?;
-            let is_new = self.mode_of(scope) != Mode::Import && !self.call.has("force");
-            if is_new
-                && self
-                    .state
-                    .versions_in(scope)
-                    .any(|(_, version)| !version.is_deleted)
-            {
-                return Err(Code::NotPermitted.because("Cannot import since found existing subjects"));
-            }
+            self.require_importable(scope)?;
         }
         let record = self.setting_record(RecordKey::Mode, scope, mode.to_json());
         Ok(Outcome::after(vec![record], mode.to_json()))
     }
 
+    fn require_importable(self, scope: &str) -> RegistryResult<()> {
+        // An import chooses among the ids of the whole context. So even for one subject it needs the
+        // permission that a context needs, which is that on the cluster.
+        self.call
+            .require(AclOperation::AlterConfigs, DEFAULT_CONTEXT_SCOPE)?;
+        if self.mode_of(scope) == Mode::Import || self.call.has("force") {
+            return Ok(());
+        }
+        if self
+            .state
+            .versions_in(scope)
+            .any(|(_, version)| !version.is_deleted)
+        {
+            return Err(Code::NotPermitted.because("Cannot import since found existing subjects"));
+        }
+        Ok(())
+    }
+
     pub(super) fn delete_mode(self, scope: &str) -> RegistryResult<Outcome> {
         self.require_mode_change(scope)?;
-        let former = self
-            .own_mode(scope)
-            .or(is_context(scope).then_some(Mode::ReadWrite));
-        let former = former.ok_or_else(|| no_such_subject(scope))?;
+        let former = match self.own_mode(scope) {
+            Some(mode) => mode,
+            None if is_context(scope) => Mode::ReadWrite,
+            None => return Err(no_such_subject(scope)),
+        };
         Ok(Outcome::after(
             self.state.tombstones(&RecordKey::Mode(scope.to_owned())),
             former.to_json(),
@@ -378,7 +418,7 @@ impl<'a> Case<'a> {
     }
 
     fn setting_record(self, key: fn(String) -> RecordKey, scope: &str, mut value: Value) -> StoreRecord {
-        if !scope.is_empty() {
+        if scope != DEFAULT_CONTEXT_SCOPE {
             value["subject"] = scope.into();
         }
         self.state

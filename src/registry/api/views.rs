@@ -12,26 +12,23 @@ impl<'a> Case<'a> {
     /// With `format=serialized`, Protobuf is shown as a descriptor in Base64.
     pub(super) fn text_of(self, subject: &str, version: &Version) -> RegistryResult<String> {
         let is_protobuf = version.schema.kind == Some(SchemaType::Protobuf);
-        if is_protobuf
-            && self
-                .call
-                .parameter("format")
-                .is_some_and(|it| it.eq_ignore_ascii_case("serialized"))
-        {
-            return Ok(self
-                .parse_stored(subject, &version.schema)?
-                .serialized()
-                .unwrap_or_default());
+        let format = self.call.parameter("format");
+        if is_protobuf && format.is_some_and(|format| format.eq_ignore_ascii_case("serialized")) {
+            let parsed = self.parse_stored(subject, &version.schema)?;
+            return Ok(parsed.serialized().unwrap_or_default());
         }
         Ok(version.schema.text.to_string())
     }
 
     pub(super) fn schema_json(self, subject: &str, version: &Version) -> RegistryResult<Value> {
         let schema = &version.schema;
-        // A client asks for a referenced subject as it is shown, in the context of its own URL.
         let (context, mut references) = (subject::context_of(subject), schema.references.to_vec());
-        for reference in references.iter_mut().filter(|_| context != self.call.context) {
-            reference.subject = subject::qualified(context, &reference.subject);
+        // A client will ask for a referenced subject by the name that is shown, in the context of its own
+        // URL. So if the schema is in another context than the URL, the name must include the schema's.
+        if context != self.call.context {
+            for reference in &mut references {
+                reference.subject = subject::qualified(context, &reference.subject);
+            }
         }
         let mut shown =
             json!({ "schema": self.text_of(subject, version)?, "guid": schema.guid().to_string() });
@@ -72,7 +69,12 @@ impl<'a> Case<'a> {
 
     /// The versions that the call can see, from old to new. It fails if there are none.
     pub(super) fn shown_versions(self, subject: &str) -> RegistryResult<Vec<&'a Version>> {
-        let shown = Vec::from_iter(self.state.versions(subject).iter().filter(|it| self.shows(it)));
+        let shown = Vec::from_iter(
+            self.state
+                .versions(subject)
+                .iter()
+                .filter(|version| self.shows(version)),
+        );
         match shown.is_empty() {
             true => Err(no_such_subject(subject)),
             false => Ok(shown),
@@ -86,7 +88,9 @@ pub(super) fn choose<'a>(versions: &[&'a Version], wanted: &str) -> RegistryResu
         Some(number) => versions.iter().find(|version| version.number == number),
         None => versions.last(),
     };
-    (found.copied()).ok_or_else(|| Code::NoSuchVersion.because(format!("Version {wanted} not found.")))
+    found
+        .copied()
+        .ok_or_else(|| Code::NoSuchVersion.because(format!("Version {wanted} not found.")))
 }
 
 /// Returns `None` for the latest version.

@@ -8,8 +8,11 @@ use serde_json::{Value, json};
 
 use crate::registry::{CLIENT_ID, json};
 
-/// Karapace has 2, and goes by other rules.
+/// The version of the group's JSON. Karapace, another registry, sends 2 and goes by other rules.
 const VERSION: i64 = 1;
+// The values of `error` in an assignment.
+const NO_ERROR: i64 = 0;
+const DUPLICATE_URLS: i64 = 1;
 
 /// Where other instances reach this one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +46,8 @@ impl Identity {
         let Self {
             scheme, host, port, ..
         } = self;
-        match host.contains(':') && !host.starts_with('[') {
+        let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
+        match is_bare_ipv6 {
             true => format!("{scheme}://[{host}]:{port}"),
             false => format!("{scheme}://{host}:{port}"),
         }
@@ -61,21 +65,32 @@ pub(in crate::registry) enum Writer {
     Nobody(&'static str),
 }
 
+struct EligibleMember<'a> {
+    /// This is `None` if kavka does not understand the member.
+    url: Option<String>,
+    id: &'a str,
+    metadata: Value,
+}
+
 /// The assignment for all, given each member's id and metadata. If the group has eligible members that kavka
 /// does not understand, one of those is chosen, so that a former registry goes on writing until it is gone.
 pub(super) fn assignment(members: &[(&str, &[u8])]) -> String {
-    let members = members.iter().map(|(id, metadata)| {
+    let mut eligible = Vec::new();
+    for &(id, metadata) in members {
         let metadata: Value = json::parse(metadata).unwrap_or_default();
-        (
-            Identity::of(&metadata).map(|identity| identity.url()),
-            *id,
-            metadata,
-        )
-    });
-    let eligible = members.filter(|(_, _, metadata)| metadata["master_eligibility"] != false);
-    let chosen = eligible.min_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
-    let (id, identity) = chosen.map(|(_, id, metadata)| (id, metadata)).unzip();
-    json!({ "error": 0, "master": id, "master_identity": identity, "version": VERSION }).to_string()
+        let has_declined = metadata["master_eligibility"] == false;
+        if !has_declined {
+            let url = Identity::of(&metadata).map(|identity| identity.url());
+            eligible.push(EligibleMember { url, id, metadata });
+        }
+    }
+    // `None` sorts before every URL, so a member that is not understood wins.
+    let chosen = eligible
+        .iter()
+        .min_by(|one, other| (&one.url, one.id).cmp(&(&other.url, other.id)));
+    let id = chosen.map(|member| member.id);
+    let identity = chosen.map(|member| &member.metadata);
+    json!({ "error": NO_ERROR, "master": id, "master_identity": identity, "version": VERSION }).to_string()
 }
 
 pub(super) fn writer_in(assignment: &[u8], own_member_id: &str) -> Writer {
@@ -85,13 +100,14 @@ pub(super) fn writer_in(assignment: &[u8], own_member_id: &str) -> Writer {
         Identity::of(&assignment["master_identity"]),
     );
     match (assignment["error"].as_i64(), id, identity) {
-        (Some(0), Some(id), _) if id == own_member_id => Writer::This,
-        (Some(0), Some(id), Some(identity)) => Writer::Other {
+        (Some(NO_ERROR), Some(id), _) if id == own_member_id => Writer::This,
+        (Some(NO_ERROR), Some(id), Some(identity)) => Writer::Other {
             url: identity.url(),
+            // A member's id begins with its client id.
             is_kavka: id.starts_with(CLIENT_ID),
         },
-        (Some(0), None, _) => Writer::Nobody("no instance is eligible"),
-        (Some(1), ..) => Writer::Nobody("two instances have the same URL"),
+        (Some(NO_ERROR), None, _) => Writer::Nobody("no instance is eligible"),
+        (Some(DUPLICATE_URLS), ..) => Writer::Nobody("two instances have the same URL"),
         _ => Writer::Nobody("the group has a registry that kavka does not understand, such as Karapace"),
     }
 }

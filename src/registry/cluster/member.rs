@@ -1,4 +1,5 @@
-//! Keeps this instance in the group of its registry, and knows whom that has elected.
+//! Keeps this instance in the classic group that all instances of its registry form. Each rebalance of that
+//! group is an *election*: its assignment names the one instance that writes.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const HEARTBEATS_IN_SESSION: u32 = 6;
 /// The result of one election.
 #[derive(Debug, Clone)]
 pub(in crate::registry) struct Term {
-    /// It counts the elections that this instance has seen.
+    /// How many elections this instance has seen.
     pub(in crate::registry) number: u64,
     pub(in crate::registry) writer: Writer,
 }
@@ -38,7 +39,7 @@ pub(in crate::registry) struct Member {
     identity: Identity,
     session: Duration,
     id: Mutex<StrBytes>,
-    /// It is `None` during an election.
+    /// This is `None` during an election.
     term: watch::Sender<Option<Term>>,
     /// Why the last attempt to join has failed.
     trouble: Mutex<Option<String>>,
@@ -76,28 +77,31 @@ impl Member {
 
     /// Says why no writer is known, if none is.
     pub(in crate::registry) fn lack_of_writer(&self) -> Option<String> {
-        let usual = || {
+        let term = self.term.borrow();
+        if term.is_some() {
+            return None;
+        }
+        let still_electing = || {
             format!(
                 "The group {} is still electing the instance that writes.",
                 self.group
             )
         };
-        self.term
-            .borrow()
-            .is_none()
-            .then(|| self.trouble.lock().clone().unwrap_or_else(usual))
+        Some(self.trouble.lock().clone().unwrap_or_else(still_electing))
     }
 
     pub(in crate::registry) async fn take_part(&self) -> Infallible {
-        let (mut number, mut last_writer) = (0, None);
+        let mut number = 0;
+        let mut last_writer: Option<Writer> = None;
         loop {
             let error = match self.join().await {
                 Ok((generation, writer)) => {
                     number += 1;
-                    if last_writer.replace(writer.clone()).as_ref() != Some(&writer) {
+                    if last_writer.as_ref() != Some(&writer) {
                         log_writer(&writer);
+                        last_writer = Some(writer.clone());
                     }
-                    self.trouble.lock().take();
+                    *self.trouble.lock() = None;
                     self.term.send_replace(Some(Term { number, writer }));
                     self.send_heartbeats(generation).await
                 }
@@ -105,29 +109,45 @@ impl Member {
             };
             self.term.send_replace(None);
             match error.code() {
+                // These are ordinary steps of a rebalance, so the instance joins again at once.
                 ErrorCode::MemberIdRequired
                 | ErrorCode::RebalanceInProgress
                 | ErrorCode::IllegalGeneration => {}
                 ErrorCode::UnknownMemberId => *self.id.lock() = StrBytes::default(),
                 _ => {
-                    let reason = format!(
-                        "The schema registry cannot take part in its group {}: {error}",
-                        self.group
-                    );
-                    if self.trouble.lock().replace(reason.clone()).as_ref() != Some(&reason) {
-                        tracing::warn!("{reason}");
-                    }
+                    self.note_trouble(&error);
                     sleep(self.session / HEARTBEATS_IN_SESSION).await;
                 }
             }
         }
     }
 
+    /// Logs the error, unless it is the same as the last one.
+    fn note_trouble(&self, error: &ClusterError) {
+        let reason = format!(
+            "The schema registry cannot take part in its group {}: {error}",
+            self.group
+        );
+        let former = self.trouble.lock().replace(reason.clone());
+        if former.as_ref() != Some(&reason) {
+            tracing::warn!("{reason}");
+        }
+    }
+
     /// Returns the generation and its writer.
     async fn join(&self) -> ClusterResult<(i32, Writer)> {
-        let session_ms = i32::try_from(self.session.as_millis()).unwrap_or(i32::MAX);
         // The coordinator answers only when the others have joined, or their time for that is up.
         let patient = self.cluster.with_timeouts(3 * self.session, 3 * self.session);
+        let joined = self.join_group(&patient).await?;
+        let assigned = self.sync_group(&patient, &joined).await?;
+        Ok((
+            joined.generation_id,
+            election::writer_in(&assigned, &joined.member_id),
+        ))
+    }
+
+    async fn join_group(&self, cluster: &Cluster) -> ClusterResult<JoinGroupResponse> {
+        let session_ms = i32::try_from(self.session.as_millis()).unwrap_or(i32::MAX);
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text(PROTOCOL))
             .with_metadata(self.identity.to_metadata().into());
@@ -139,18 +159,23 @@ impl Member {
             .with_protocol_type(text(PROTOCOL_TYPE))
             .with_protocols(vec![protocol]);
         let read = |response: JoinGroupResponse| {
+            // The id is kept even with an error, because MEMBER_ID_REQUIRED brings the one to join with.
             if !response.member_id.is_empty() {
                 *self.id.lock() = response.member_id.clone();
             }
             check(response.error_code, None).map(|()| response)
         };
-        let joined = patient.call(self.route(), |_| request.clone(), read).await?;
-        // Only the group's leader is told the members.
+        cluster.call(self.route(), |_| request.clone(), read).await
+    }
+
+    /// Returns the assignment that this member gets.
+    async fn sync_group(&self, cluster: &Cluster, joined: &JoinGroupResponse) -> ClusterResult<Bytes> {
+        // Only the group's leader is told the members, so all others send no assignments.
         let members = Vec::from_iter(
             joined
                 .members
                 .iter()
-                .map(|it| (it.member_id.as_str(), &it.metadata[..])),
+                .map(|member| (member.member_id.as_str(), &member.metadata[..])),
         );
         let assignment = Bytes::from(election::assignment(&members));
         let assignments = joined.members.iter().map(|member| {
@@ -167,20 +192,19 @@ impl Member {
             .with_assignments(assignments.collect());
         let read =
             |response: SyncGroupResponse| check(response.error_code, None).map(|()| response.assignment);
-        let assigned = patient.call(self.route(), |_| request.clone(), read).await?;
-        Ok((
-            joined.generation_id,
-            election::writer_in(&assigned, &joined.member_id),
-        ))
+        cluster.call(self.route(), |_| request.clone(), read).await
     }
 
-    /// Returns why the generation has ended. It does so before the coordinator would elect without us.
+    /// Sends heartbeats until one fails, and returns its error.
     async fn send_heartbeats(&self, generation: i32) -> ClusterError {
         let request = HeartbeatRequest::default()
             .with_group_id(self.group_id())
             .with_generation_id(generation)
             .with_member_id(self.id.lock().clone());
-        let hasty = self.cluster.with_timeouts(self.session * 2 / 3, self.session / 3);
+        // The pause and all attempts of a heartbeat together are shorter than the session. So this instance
+        // ends its term before the coordinator would hold an election without it.
+        let (all_attempts, one_attempt) = (self.session * 2 / 3, self.session / 3);
+        let hasty = self.cluster.with_timeouts(all_attempts, one_attempt);
         loop {
             sleep(self.session / HEARTBEATS_IN_SESSION).await;
             let read = |response: HeartbeatResponse| check(response.error_code, None);

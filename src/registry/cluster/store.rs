@@ -1,6 +1,7 @@
 //! Follows the topic of the schemas, and publishes the state whenever it has reached the topic's end.
 //!
-//! No state is published before that, because a wrong 404 makes a consumer fail.
+//! No state is published before that. A partial one would answer 404 for schemas that exist, and that makes a
+//! consumer fail.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,6 +28,8 @@ use crate::registry::state::State;
 const FETCH_BYTES: usize = 1024 * 1024;
 const INFLATED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a failure, before the whole topic is read again.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 // The timestamps by which ListOffsets asks for the two ends of a log.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
@@ -46,19 +49,27 @@ pub(in crate::registry) struct Store {
     state: watch::Sender<Option<Arc<State>>>,
     /// Why the topic cannot be read just now.
     trouble: Mutex<Option<String>>,
-    /// One question for the topic's end serves all who were waiting when it was sent. The questions are
-    /// numbered, and the last answer is kept with its number.
+    /// Only the holder of this permit asks the broker for the topic's end. See `present_end`.
     asking: Semaphore,
+    /// How many such questions have been sent.
     questions: AtomicU64,
-    last_end: Mutex<(u64, i64)>,
+    last_end: Mutex<NumberedEnd>,
 }
 
-/// The newest leader that any broker has named. A former one may lack records that were acknowledged since.
+/// The topic's end offset, with the number of the question that it answers.
+#[derive(Clone, Copy, Default)]
+struct NumberedEnd {
+    question: u64,
+    offset: i64,
+}
+
+/// The newest leader that any broker has named. A former leader is never read from again, because it may lack
+/// records that were acknowledged since.
 #[derive(Default)]
 struct KnownLeader {
     topic_id: Uuid,
     epoch: i32,
-    /// It is `None` when it must be looked up again.
+    /// The broker's id, or `None` when it must be looked up again.
     id: Option<i32>,
 }
 
@@ -81,7 +92,7 @@ impl Store {
         loop {
             if let Err(error) = self.read_from_the_start(&mut leader).await {
                 self.note_trouble(&error);
-                sleep(10 * RETRY_PAUSE).await;
+                sleep(RESTART_PAUSE).await;
             }
         }
     }
@@ -91,12 +102,14 @@ impl Store {
             "The schema registry cannot read the topic {}: {error}",
             self.settings.name
         );
-        if self.trouble.lock().replace(text.clone()).as_ref() != Some(&text) {
+        let former = self.trouble.lock().replace(text.clone());
+        if former.as_ref() != Some(&text) {
             tracing::warn!("{text}");
         }
     }
 
-    /// Returns when the state has to be built anew. The published one is served meanwhile.
+    /// Builds a state from the whole topic, and keeps it up to date. Returns when the state has to be built
+    /// anew. The published one is served meanwhile.
     async fn read_from_the_start(&self, leader: &mut KnownLeader) -> ClusterResult<()> {
         let topic_id = self.find_or_create_topic().await?;
         if leader.topic_id != topic_id {
@@ -106,33 +119,41 @@ impl Store {
             };
         }
         let request_timeout = self.cluster.settings().request_timeout;
-        // A reader that is away for longer than tombstones are kept would miss deletions.
-        let absence_max = (self.check_topic().await? / 2).max(2 * request_timeout);
+        let tombstone_retention = self.check_topic().await?;
+        // A reader that is cut off for longer than tombstones are kept would miss deletions. So it starts
+        // anew well before that. The lower bound keeps an ordinary wait for records from counting as absence.
+        let absence_max = (tombstone_retention / 2).max(2 * request_timeout);
         let mut state = State::new(topic_id, self.offset_at(EARLIEST).await?);
-        let mut unpublished_below = Some(self.offset_at(LATEST).await?);
+        let end_at_start = self.offset_at(LATEST).await?;
+        let mut has_published = false;
+        // When the last successful fetch began, and when the last one that brought records did.
         let (mut last_fetch, mut last_record) = (Instant::now(), Instant::now());
         loop {
-            let (began, position, epoch) = (Instant::now(), state.position, leader.epoch);
-            let wait = if unpublished_below.is_some() {
-                Duration::ZERO
-            } else {
+            let began = Instant::now();
+            let (position_before, epoch_before) = (state.position, leader.epoch);
+            // Before the first publication a fetch must not wait, or an empty topic would delay the start.
+            let wait = if has_published {
                 request_timeout / 2
+            } else {
+                Duration::ZERO
             };
             let fetched = self.fetch(&state, leader, wait).await;
-            // The empty answers of a former leader may have hidden that this reader was cut off.
-            let last_contact = if leader.epoch == epoch {
+            // After a change of the leader, the last empty answers prove nothing. They may have come from a
+            // broker that had lost the lead, while the topic went on elsewhere.
+            let last_contact = if leader.epoch == epoch_before {
                 last_fetch
             } else {
                 last_record
             };
-            if leader.topic_id != topic_id || last_contact.elapsed() > absence_max {
+            let is_topic_replaced = leader.topic_id != topic_id;
+            if is_topic_replaced || last_contact.elapsed() > absence_max {
                 return Ok(());
             }
             let slice = match fetched {
                 Ok(slice) => slice,
                 Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Err(error),
                 Err(error) => {
-                    // A change of the leader is no trouble.
+                    // A short failure, as during a change of the leader, is not reported.
                     if last_fetch.elapsed() > 2 * request_timeout {
                         self.note_trouble(&error);
                     }
@@ -140,34 +161,35 @@ impl Store {
                     continue;
                 }
             };
-            let end = slice.last_stable_offset;
+            let end = slice.last_stable_offset.max(end_at_start);
             self.apply(slice, &mut state)?;
-            (last_fetch, *self.trouble.lock()) = (began, None);
-            if state.position > position {
+            *self.trouble.lock() = None;
+            last_fetch = began;
+            let has_advanced = state.position > position_before;
+            if has_advanced {
                 last_record = began;
             }
-            if state.position >= end.max(unpublished_below.unwrap_or(0)) {
-                let is_first = unpublished_below.take().is_some();
-                if is_first
-                    || self
-                        .state
-                        .borrow()
-                        .as_ref()
-                        .is_some_and(|it| it.position != state.position)
-                {
-                    self.publish(&state, is_first);
+            if state.position >= end {
+                if !has_published || self.differs_from_published(&state) {
+                    self.publish(&state, !has_published);
                 }
-            } else if state.position == position {
+                has_published = true;
+            } else if !has_advanced {
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
 
+    fn differs_from_published(&self, state: &State) -> bool {
+        let published = self.state.borrow();
+        published
+            .as_ref()
+            .is_some_and(|published| published.position != state.position)
+    }
+
     fn publish(&self, state: &State, is_first: bool) {
-        let (topic, former) = (
-            &self.settings.name,
-            self.state.send_replace(Some(Arc::new(state.clone()))),
-        );
+        let former = self.state.send_replace(Some(Arc::new(state.clone())));
+        let topic = &self.settings.name;
         if is_first {
             tracing::info!(
                 "The schema registry has read {} records of the topic {topic}.",
@@ -182,6 +204,8 @@ impl Store {
         }
     }
 
+    /// Fetches from the state's position. If `leader` has no id, the leader is looked up first, which may
+    /// change its `topic_id` and `epoch`. After a failure it has no id, so the next call looks it up.
     async fn fetch(&self, state: &State, leader: &mut KnownLeader, wait: Duration) -> ClusterResult<Slice> {
         let id = match leader.id.take() {
             Some(id) => id,
@@ -196,17 +220,18 @@ impl Store {
             isolation_level: IsolationLevel::ReadCommitted,
         };
         let slice = self.cluster.await_slice(&request, leader.epoch, wait).await?;
-        // A broker that has nothing new may have lost the lead without knowing it.
-        leader.id = (!slice.bytes.is_empty()).then_some(id);
+        // A broker that has nothing new may have lost the lead without knowing it. So its id is kept only if
+        // it has sent records.
+        if !slice.bytes.is_empty() {
+            leader.id = Some(id);
+        }
         Ok(slice)
     }
 
     async fn find_leader(&self, known: &mut KnownLeader) -> ClusterResult<i32> {
         let metadata = self.cluster.metadata(Some(&[&self.settings.name])).await?;
-        let (topic_id, partition) = (
-            metadata.topic(&self.settings.name)?.id,
-            metadata.partition(&self.partition)?,
-        );
+        let topic_id = metadata.topic(&self.settings.name)?.id;
+        let partition = metadata.partition(&self.partition)?;
         if topic_id == known.topic_id && partition.leader_epoch < known.epoch {
             return Err(ErrorCode::FencedLeaderEpoch.into());
         }
@@ -228,15 +253,14 @@ impl Store {
                 offsets.start
             )));
         }
-        // A copy of the topic has the markers too, so only the header tells that a batch is kavka's own.
+        // All instances of kavka write as one idempotent producer, and the next write needs its next sequence
+        // number. That number is taken from the batch headers and not from the records, because the records
+        // may be a copy from another topic.
         for (header, _) in Batches::of_bytes(&bytes).flatten() {
             if header.producer_id == PRODUCER_ID && header.base_offset < reading.reached {
+                let last_sequence = header.base_sequence.wrapping_add(header.last_offset_delta);
                 // Sequence numbers begin at 0 again after the largest `i32`.
-                state.next_sequence = header
-                    .base_sequence
-                    .wrapping_add(header.last_offset_delta)
-                    .wrapping_add(1)
-                    & i32::MAX;
+                state.next_sequence = last_sequence.wrapping_add(1) & i32::MAX;
             }
         }
         state.position = state.position.max(reading.reached);
@@ -257,17 +281,18 @@ impl Store {
                 }
                 Err(error) => error,
             };
-            if error.code() != ErrorCode::UnknownTopicOrPartition || self.state.borrow().is_some() {
+            let has_existed = self.state.borrow().is_some();
+            if error.code() != ErrorCode::UnknownTopicOrPartition || has_existed {
                 return Err(error);
             }
-            match self
-                .cluster
-                .create_topic(&self.new_topic(metadata.brokers.len()))
-                .await
+            let new_topic = self.new_topic(metadata.brokers.len());
+            if let Err(refusal) = self.cluster.create_topic(&new_topic).await
+                && refusal.code() != ErrorCode::TopicAlreadyExists
             {
-                Err(error) if error.code() != ErrorCode::TopicAlreadyExists => return Err(error),
-                _ => retry.pause(&error).await?,
+                return Err(refusal);
             }
+            // The topic exists now, but the metadata may not show it at once.
+            retry.pause(&error).await?;
         }
     }
 
@@ -303,7 +328,7 @@ impl Store {
         }
     }
 
-    /// Returns how long the topic keeps tombstones.
+    /// Fails unless the topic is compacted. Returns how long it keeps tombstones.
     async fn check_topic(&self) -> ClusterResult<Duration> {
         let configs = self
             .cluster
@@ -368,19 +393,22 @@ impl Store {
         .await
     }
 
+    /// Asks the broker for the topic's end. Concurrent callers share one answer, provided that its question
+    /// was sent after they came: an older answer could miss a write that was acknowledged in between.
     async fn present_end(&self) -> ClusterResult<i64> {
         let asked_before = self.questions.load(Ordering::Relaxed);
-        let _turn = self.asking.acquire().await;
-        let (number, end) = *self.last_end.lock();
-        if number > asked_before {
-            return Ok(end);
+        let _permit = self.asking.acquire().await;
+        let last_end = *self.last_end.lock();
+        if last_end.question > asked_before {
+            return Ok(last_end.offset);
         }
-        let number = self.questions.fetch_add(1, Ordering::Relaxed) + 1;
-        let end = self.offset_at(LATEST).await?;
-        *self.last_end.lock() = (number, end);
-        Ok(end)
+        let question = self.questions.fetch_add(1, Ordering::Relaxed) + 1;
+        let offset = self.offset_at(LATEST).await?;
+        *self.last_end.lock() = NumberedEnd { question, offset };
+        Ok(offset)
     }
 
+    /// Limits `work` to the time of one call. If it fails, the error names the reader's trouble, if any.
     async fn in_time<T>(&self, work: impl Future<Output = ClusterResult<T>>) -> RegistryResult<T> {
         let reason = match timeout(self.cluster.settings().call_timeout, work).await {
             Ok(Ok(value)) => return Ok(value),

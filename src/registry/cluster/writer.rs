@@ -2,8 +2,11 @@
 //!
 //! All instances act as one idempotent producer. A writer knows the next sequence number only if it has read
 //! the last batch. Say that A is paused with a batch for the number 7, and B takes over and writes 7. The
-//! broker then drops A's batch, as a duplicate or as out of order. Each batch ends with a marker. A finds
-//! B's nonce in the one for 7, and decides again.
+//! broker then drops A's batch, as a duplicate or as out of order.
+//!
+//! The broker's answer to a duplicate may look like a success, so a writer reads the topic to learn the
+//! outcome. Each batch ends with a *marker*: a record with the batch's sequence number and a random nonce.
+//! Writer A finds B's nonce in the marker for 7, and decides on its request again.
 //!
 //! A transactional id would fence A too. But its commit markers and aborted records would lie in the topic,
 //! and the readers of other registries expect neither.
@@ -35,16 +38,31 @@ pub(in crate::registry) enum Appended {
 }
 
 impl Store {
-    /// It may be cancelled at any point. The batch may then still be appended, unless another comes first.
+    /// The future may be dropped at any point. The batch may then still be appended, unless another comes
+    /// first.
     pub(in crate::registry) async fn append(
         &self,
         state: &State,
         records: &[StoreRecord],
         now_ms: i64,
     ) -> RegistryResult<Appended> {
+        // The marker is JSON, in which numbers below 2^53 are exact for any reader.
         let nonce = fastrand::u64(..1 << 53);
         let batch = batch_after(state, records, nonce, now_ms)?;
-        let later = loop {
+        let later = self.produce_and_read_back(state, &batch).await?;
+        self.outcome_of_append(state, later, records, nonce)
+    }
+
+    /// Sends the batch until some batch with its sequence number has been read back, whether this one or a
+    /// rival's. Returns the state after that.
+    async fn produce_and_read_back(&self, state: &State, batch: &Bytes) -> RegistryResult<Arc<State>> {
+        let is_overtaken = |code| {
+            matches!(
+                code,
+                ErrorCode::OutOfOrderSequenceNumber | ErrorCode::DuplicateSequenceNumber
+            )
+        };
+        loop {
             let result = self
                 .cluster
                 .produce_batch(
@@ -54,48 +72,57 @@ impl Store {
                     ErrorCode::is_retriable,
                 )
                 .await;
-            let is_overtaken = |code| {
-                matches!(
-                    code,
-                    ErrorCode::OutOfOrderSequenceNumber | ErrorCode::DuplicateSequenceNumber
-                )
-            };
             if let Err(error) = result
                 && !is_overtaken(error.code())
             {
                 return Err(self.refusal(&error));
             }
-            // The batch that has overtaken ours may be lost again, if its broker fails before it is
-            // committed.
+            // A batch has been read back once the next sequence number changes. A test may switch
+            // `RefuseLateSchemas` off. Batches then have no sequence numbers, so any new record will do.
             let next = self.state_where(|later| match is_off(Rule::RefuseLateSchemas) {
                 true => later.position > state.position,
                 false => later.next_sequence != state.next_sequence,
             });
+            // This wait has a limit, because a rival's batch never arrives if its broker fails before the
+            // batch is committed.
             if let Ok(later) = timeout(READ_BACK_PATIENCE, next).await {
-                break later;
-            }
-        };
-        let own = later.markers.iter().find(|marker| marker.nonce == nonce);
-        let has_rival = later
-            .markers
-            .iter()
-            .any(|marker| marker.sequence == state.next_sequence);
-        match own {
-            None if has_rival || records.is_empty() => Ok(Appended::Overtaken(later)),
-            // This instance was away for so long that the marker is gone. A deletion must not be made twice.
-            None => Err(Code::TimedOut.because("It is unknown whether the change has taken effect.")),
-            Some(own) if records.is_empty() || own.changes == state.changes + records.len() as u64 => {
-                Ok(Appended::Written)
-            }
-            Some(_) => {
-                let topic = &self.partition.topic;
-                let reason = format!(
-                    "Another program has written to {topic} at the same time. Is a registry in another group?"
-                );
-                tracing::error!("{reason}");
-                Err(Code::Store.because(reason))
+                return Ok(later);
             }
         }
+    }
+
+    /// Tells from the markers in the `later` state what has become of the batch with `nonce`. A batch without
+    /// `records` has only its marker and changes nothing, so it may always be repeated.
+    fn outcome_of_append(
+        &self,
+        state: &State,
+        later: Arc<State>,
+        records: &[StoreRecord],
+        nonce: u64,
+    ) -> RegistryResult<Appended> {
+        let Some(own) = later.markers.iter().find(|marker| marker.nonce == nonce) else {
+            let has_rival = later
+                .markers
+                .iter()
+                .any(|marker| marker.sequence == state.next_sequence);
+            if has_rival || records.is_empty() {
+                return Ok(Appended::Overtaken(later));
+            }
+            // Only the newest markers are kept, and this instance is so late that the one for its number is
+            // gone. The request is not decided again, because a deletion must not be made twice.
+            return Err(Code::TimedOut.because("It is unknown whether the change has taken effect."));
+        };
+        // `changes` counts the records that have been applied. If that count has grown by more than
+        // `records`, a program that uses no sequence numbers has written just before this batch.
+        if records.is_empty() || own.changes == state.changes + records.len() as u64 {
+            return Ok(Appended::Written);
+        }
+        let topic = &self.partition.topic;
+        let reason = format!(
+            "Another program has written to {topic} at the same time. Is a registry in another group?"
+        );
+        tracing::error!("{reason}");
+        Err(Code::Store.because(reason))
     }
 
     fn refusal(&self, error: &ClusterError) -> RegistryError {
@@ -126,13 +153,16 @@ fn batch_after(state: &State, records: &[StoreRecord], nonce: u64, now_ms: i64) 
         builder.append(now_ms, Some(key), value.as_deref(), &[]);
         after.apply(key, value.as_deref());
     }
-    // Its id would be given again, since no instance would know of it.
+    // A record that cannot be parsed again must not be written. Every instance would skip it, and so would
+    // give its id to another schema.
     if after.skipped != state.skipped {
         return Err(Code::TooLarge.because("The metadata or the rules are nested too deeply."));
     }
     let marker = Marker {
         sequence: state.next_sequence,
         nonce,
+        // The topic no longer shows the ids of schemas that are deleted for good, so the marker keeps them
+        // from being given again.
         highest_ids: after.highest_lost_ids(),
     };
     builder.append(

@@ -14,6 +14,9 @@ use super::{SchemaError, shorten};
 pub(super) const DATA_BYTES_MAX: usize = 32 << 20;
 /// Callers put the JSON into JSON of their own, and `serde_json` reads only 128 levels.
 pub(super) const LEVELS_MAX: usize = 100;
+const STEPS_MAX: usize = 32_000_000;
+/// Once the path in an error has this length, its outer steps are replaced by an ellipsis.
+const PATH_BYTES_MAX: usize = 200;
 
 pub(super) type Fallible<T = ()> = Result<T, DataError>;
 
@@ -24,7 +27,8 @@ pub(crate) struct DataError(Box<Fault>);
 
 #[derive(Debug, Clone)]
 struct Fault {
-    /// It is none if `text` is about the whole record, and has its own subject.
+    /// Where the faulty value lies, such as `.items[2]`, or empty for the outermost value. `text` then
+    /// continues a sentence about that value. A *fatal* error has no path, and its `text` is a sentence.
     path: Option<String>,
     text: String,
 }
@@ -82,17 +86,19 @@ impl DataError {
         self.0.path.as_ref().map_or(0, String::len)
     }
 
+    /// Says that the error lies in the member `name`. Steps are added from the inside outwards.
     pub(super) fn within(self, name: &str) -> Self {
-        self.behind(&format!(".{}", excerpt(name)))
+        self.prepend_to_path(&format!(".{}", excerpt(name)))
     }
 
+    /// Says that the error lies in this item of an array.
     pub(super) fn at(self, index: usize) -> Self {
-        self.behind(&format!("[{index}]"))
+        self.prepend_to_path(&format!("[{index}]"))
     }
 
-    fn behind(mut self, step: &str) -> Self {
+    fn prepend_to_path(mut self, step: &str) -> Self {
         if let Some(path) = self.0.path.as_mut().filter(|path| !path.starts_with('…')) {
-            path.insert_str(0, if path.len() < 200 { step } else { "…" });
+            path.insert_str(0, if path.len() < PATH_BYTES_MAX { step } else { "…" });
         }
         self
     }
@@ -106,8 +112,10 @@ pub(super) fn excerpt(text: &str) -> String {
 
 /// Names the first few of the things among which the user may choose.
 pub(super) fn choices<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    let names = names.take(9).enumerate();
-    Vec::from_iter(names.map(|(index, name)| excerpt(if index < 8 { name } else { "…" }))).join(", ")
+    const SHOWN: usize = 8;
+    // If there is one more name, an ellipsis stands in its place.
+    let names = names.take(SHOWN + 1).enumerate();
+    Vec::from_iter(names.map(|(index, name)| excerpt(if index < SHOWN { name } else { "…" }))).join(", ")
 }
 
 pub(super) fn cut_off() -> DataError {
@@ -141,13 +149,15 @@ pub(super) fn check_length(bytes: usize) -> Fallible {
 pub(super) struct Work(usize);
 
 impl Work {
+    /// The budget for a single input: a generous fixed part, and some steps for each of its bytes.
     pub(super) fn for_input(bytes: usize) -> Self {
-        Self(bytes.saturating_mul(32).saturating_add(2_000_000).min(32_000_000))
+        Self(bytes.saturating_mul(32).saturating_add(2_000_000).min(STEPS_MAX))
     }
 
-    /// A batch can hold a million tiny records, so one that is read gets little beyond what its size earns.
+    /// The budget for decoding a record of a batch. Its fixed part is small, because one batch can hold a
+    /// million tiny records.
     pub(super) fn for_record(bytes: usize) -> Self {
-        Self(bytes.saturating_mul(64).saturating_add(512).min(32_000_000))
+        Self(bytes.saturating_mul(64).saturating_add(512).min(STEPS_MAX))
     }
 
     pub(super) fn spend(&mut self, steps: usize) -> Fallible {
@@ -157,9 +167,11 @@ impl Work {
     }
 }
 
-/// The JSON of one record. A few bytes can stand for any number of nulls, so its length has a bound.
+/// The JSON of one record. A few bytes of input can stand for any number of nulls, so the length of the JSON
+/// has a bound, which grows with the length of the input.
 pub(super) struct Output<'a> {
     pub text: &'a mut String,
+    /// The length that `text` had before this record. It does not count towards `bytes_max`.
     start: usize,
     bytes_max: usize,
 }
@@ -219,6 +231,7 @@ impl<'a> Output<'a> {
         write_digits(self.text, number.unsigned_abs(), 1);
     }
 
+    /// A finite number is printed in its own type, since a widened `f32` would show further digits.
     pub(super) fn float(&mut self, number: impl Into<f64> + Debug + Copy) {
         match number.into() {
             wide if wide.is_finite() => _ = write!(self.text, "{number:?}"),
@@ -229,8 +242,9 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Fills up to `width` with zeros. It is several times as fast as `write!`.
+/// Writes `number` with leading zeros up to `width` digits. This is several times as fast as `write!`.
 pub(super) fn write_digits(out: &mut String, mut number: u64, width: usize) {
+    // The digits are collected with the lowest first.
     let (mut digits, mut count) = ([b'0'; 20], 0);
     for digit in &mut digits {
         if number == 0 {
@@ -240,6 +254,7 @@ pub(super) fn write_digits(out: &mut String, mut number: u64, width: usize) {
         (number, count) = (number / 10, count + 1);
     }
     for digit in digits.iter().take(count.max(width)).rev() {
+        // The mask changes no digit, but shows the compiler that the character takes one byte.
         out.push(char::from(digit & 127));
     }
 }
@@ -272,13 +287,17 @@ pub(super) fn read_base64(value: &Value) -> Fallible<Vec<u8>> {
     bytes.ok_or_else(|| DataError::needs("bytes in Base64", value))
 }
 
-/// `text` is what `value` holds, if the format allows a number to be written so.
+/// Reads `value` as a float: either one of the strings "NaN", "Infinity" and "-Infinity", or a finite number.
+/// The caller passes the digits of `value` as `text`, or `None` if its format takes no number from that kind
+/// of JSON value.
 pub(super) fn read_float<T: FromStr + Into<f64> + Copy>(text: Option<&str>, value: &Value) -> Fallible<T> {
-    let word = value
-        .text()
-        .filter(|word| ["NaN", "Infinity", "-Infinity"].contains(word));
-    let number = word.or(text).and_then(|text| text.parse::<T>().ok());
-    let number = number.filter(|number| word.is_some() || (*number).into().is_finite());
+    let number = match value.text() {
+        Some(word @ ("NaN" | "Infinity" | "-Infinity")) => word.parse::<T>().ok(),
+        // A number that is too large parses as infinite, and is refused.
+        _ => text
+            .and_then(|text| text.parse::<T>().ok())
+            .filter(|number| (*number).into().is_finite()),
+    };
     number.ok_or_else(|| DataError::needs(format_args!("a float of {} bits", 8 * size_of::<T>()), value))
 }
 

@@ -1,6 +1,6 @@
 //! Parses, prints and compares the schemas of Avro, Protobuf and JSON Schema, and converts records. Pure.
 //!
-//! `value` reads the JSON in which two of them are written, and `walk` has what all comparisons share.
+//! `value` reads the JSON in which Avro and JSON Schema are written. `walk` has what all comparisons share.
 //! `data`, `clock` and `decimal` serve to turn records into JSON and back. Schemas and records come from
 //! clients, so all nesting and all work is bounded. Nothing here opens a file or a URL.
 
@@ -77,7 +77,7 @@ pub(crate) struct Schema {
 /// What follows the magic byte and the id in a record.
 #[derive(Debug)]
 pub(crate) struct Encoded {
-    /// They are as Confluent's wire format has them, and empty unless the schema is Protobuf.
+    /// The indexes of Protobuf's message in Confluent's wire format. Other types of schema have none.
     pub message_indexes: Vec<u8>,
     pub body: Vec<u8>,
 }
@@ -89,7 +89,7 @@ enum Parsed {
 }
 
 impl Schema {
-    /// `is_new` is false for a stored schema. Then whatever only validates is skipped.
+    /// `is_new` is false for a stored schema. The checks that only validate a schema are then skipped.
     pub(crate) fn parse(
         kind: SchemaType,
         text: &str,
@@ -99,7 +99,12 @@ impl Schema {
         check_size("The schema", text.len(), SCHEMA_BYTES_MAX)?;
         let mut latest = HashMap::new();
         let mut dependencies = dependencies.to_vec();
-        dependencies.retain(|each| latest.insert(each.name, each.text) != Some(each.text));
+        // The list may repeat a schema. A dependency is dropped if the previous one of its name had the same
+        // text, so that the repeat is neither counted nor parsed.
+        dependencies.retain(|each| {
+            let former_text = latest.insert(each.name, each.text);
+            former_text != Some(each.text)
+        });
         let bytes = dependencies.iter().map(|each| each.text.len()).sum();
         check_size("The text of the references", bytes, DEPENDENCY_BYTES_MAX)?;
         let parsed = match kind {
@@ -134,7 +139,9 @@ impl Schema {
             Parsed::Protobuf(schema) => schema.decode(bytes, &mut out).map(Some),
             Parsed::Json(_) => json::copy_on_one_line(bytes, &mut out).map(|()| None),
         }?;
-        out.check_room(0).map(|()| message)
+        // Asking for no further room checks that the JSON so far is within its bound.
+        out.check_room(0)?;
+        Ok(message)
     }
 
     /// `message` is the full or simple name of Protobuf's message. Without it, the first one is meant.
@@ -148,7 +155,7 @@ impl Schema {
             Parsed::Avro(schema) => plain(schema.encode(&value, work)?),
             Parsed::Protobuf(schema) => schema.encode(&value, message, work)?,
             Parsed::Json(schema) => {
-                // The text is sent as it is, so it must not have the comments that `Value` passes over.
+                // The text is sent as it is. `read_json` tolerates comments, so `decode` checks it strictly.
                 self.decode(json.as_bytes(), &mut String::new())?;
                 schema.validate(&value, work)?;
                 plain(json.into())
@@ -167,7 +174,7 @@ impl Schema {
         self.parsed.print(true)
     }
 
-    /// Equal for two texts that must get one id without `normalize`.
+    /// Without `normalize=true`, two schemas get the same id if this text is equal.
     pub(crate) fn identity(&self) -> String {
         match &self.parsed {
             Parsed::Protobuf(schema) => schema.identity(),
@@ -212,8 +219,8 @@ impl Parsed {
     }
 }
 
-/// Equal for any two texts whose identity or normalized text may be equal, and different for most others.
-/// It only scans the text, so that a look-up can find its candidates among all stored ones.
+/// A hash that is equal for any two texts whose identity or normalized text may be equal, and different for
+/// most others. The text is only scanned, so that a look-up can find its candidates among all stored schemas.
 pub(crate) fn rough_fingerprint(kind: SchemaType, text: &str) -> u64 {
     let fingerprint = match kind {
         SchemaType::Avro => avro::fingerprint(text),

@@ -5,8 +5,11 @@ use super::{Budget, Schema, SchemaType, decode_raw_protobuf, rough_fingerprint};
 /// Checks all that must hold for any text, and returns the schema if the text is a valid new one.
 pub(crate) fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
     let fingerprint = rough_fingerprint(kind, text);
-    let stored = Schema::parse(kind, text, &[], false);
-    let Ok(schema) = Schema::parse(kind, text, &[], true) else {
+    let parse = |text: &str, is_new: bool| Schema::parse(kind, text, &[], is_new);
+    let (as_stored, as_new) = (false, true);
+    let stored = parse(text, as_stored);
+    let Ok(schema) = parse(text, as_new) else {
+        // A text that is valid only as a stored schema must at least print without a panic.
         let _ = stored.map(|stored| (stored.normalized(), stored.identity(), stored.serialized()));
         return None;
     };
@@ -16,34 +19,33 @@ pub(crate) fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
         Some(&canonical),
         "{text}"
     );
-    for form in [
-        Some(canonical.clone()),
-        Some(normalized.clone()),
-        schema.serialized(),
-    ]
-    .iter()
-    .flatten()
+    let serialized = schema.serialized();
+    for form in [Some(&canonical), Some(&normalized), serialized.as_ref()]
+        .into_iter()
+        .flatten()
     {
         assert_eq!(rough_fingerprint(kind, form), fingerprint, "{text}\n{form}");
     }
-    let again = |text: &str| Schema::parse(kind, text, &[], false).map_err(|why| why.to_string());
-    let forms = again(&canonical).map(|again| (again.canonical(), again.identity(), again.normalized()));
+    // Parsing a printed form must lead to the same forms.
+    let reparse = |text: &str| parse(text, as_stored).map_err(|why| why.to_string());
+    let forms = reparse(&canonical).map(|again| (again.canonical(), again.identity(), again.normalized()));
     assert_eq!(
         forms,
         Ok((canonical, schema.identity(), normalized.clone())),
         "{text}"
     );
     assert_eq!(
-        again(&normalized).map(|again| again.normalized()),
+        reparse(&normalized).map(|again| again.normalized()),
         Ok(normalized),
         "{text}"
     );
-    let own = schema.incompatibilities(&schema, true, &mut Budget::default());
+    let with_itself = schema.incompatibilities(&schema, true, &mut Budget::default());
     // Aliases can make a field of Avro ambiguous in its own record.
-    assert!(
-        text.contains("aliases") || own.is_err() || own.is_ok_and(|own| own.is_empty()),
-        "{text}"
-    );
+    if !text.contains("aliases")
+        && let Ok(incompatibilities) = with_itself
+    {
+        assert!(incompatibilities.is_empty(), "{text}");
+    }
     Some(schema)
 }
 
@@ -103,14 +105,17 @@ pub(crate) fn check_record(schema: &Schema, bytes: &[u8]) {
         encoded.map(|encoded| [encoded.message_indexes, encoded.body].concat())
     };
     let (mut raw, mut json, mut again) = (String::new(), String::new(), String::new());
+    let has_indexes = true;
     assert!(
-        decode_raw_protobuf(bytes, true, &mut raw).is_err() || read(&raw).is_some(),
+        decode_raw_protobuf(bytes, has_indexes, &mut raw).is_err() || read(&raw).is_some(),
         "{raw}"
     );
+    // Taken as JSON, the bytes may be refused, but must not cause a panic.
     let _ = encode(&String::from_utf8_lossy(bytes), None);
     let Ok(message) = schema.decode(bytes, &mut json) else {
         return;
     };
+    // A record that can be decoded must keep its value if it is encoded and decoded again.
     let value = read(&json);
     match encode(&json, message) {
         Ok(encoded) => {

@@ -1,4 +1,6 @@
-//! JSON that keeps the order of keys and the spelling of numbers, both of which stored texts show. Pure.
+//! Reads and writes JSON. Pure.
+//!
+//! A value keeps the order of its keys and the spelling of its numbers, because a stored text shows both.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -99,7 +101,8 @@ impl Value {
         self.items()?.iter().map(Self::text).collect()
     }
 
-    /// Writes the value without spaces. `spell` chooses the text of a number.
+    /// Writes the value without spaces. With `sort`, the keys of each object are sorted. `spell` turns a
+    /// number as it was read into the text to write.
     pub(super) fn write(&self, out: &mut String, sort: bool, spell: fn(&str) -> String) {
         match self {
             Self::Null => out.push_str("null"),
@@ -142,6 +145,7 @@ pub(super) fn write_members(out: &mut String, members: &Members, sort: bool, spe
     }
 }
 
+/// Writes `"key":` into an open object, with a comma before it unless it is the object's first key.
 pub(super) fn write_key(out: &mut String, key: &str) {
     if !out.ends_with('{') {
         out.push(',');
@@ -153,12 +157,14 @@ pub(super) fn write_key(out: &mut String, key: &str) {
 /// Escapes as Java's Jackson does.
 pub(super) fn quote(out: &mut String, text: &str) {
     out.push('"');
-    // Without an early end, the compiler checks many bytes at once.
-    if text.bytes().fold(true, |is_plain, byte| {
+    // Unlike `all`, a fold does not end early, so the compiler can check many bytes at once.
+    let needs_no_escape = text.bytes().fold(true, |is_plain, byte| {
         is_plain & (byte >= b' ') & (byte != b'"') & (byte != b'\\')
-    }) {
+    });
+    if needs_no_escape {
         out.push_str(text);
-        return out.push('"');
+        out.push('"');
+        return;
     }
     for letter in text.chars() {
         match letter {
@@ -178,6 +184,7 @@ pub(super) fn quote(out: &mut String, text: &str) {
 /// A whole scalar, or the beginning of a list or an object.
 pub(super) enum Token<'a> {
     Text(Cow<'a, str>),
+    /// A run of characters without quotes, such as `true` or a number. The scanner does not validate it.
     Word(&'a str),
     List,
     Object,
@@ -211,13 +218,14 @@ impl<'a> Scanner<'a> {
         let read = self.text.get(..self.at).unwrap_or(self.text);
         let (line, column) = (
             read.split('\n').count(),
-            read.chars().rev().take_while(|it| *it != '\n').count() + 1,
+            read.chars().rev().take_while(|letter| *letter != '\n').count() + 1,
         );
         invalid(format!(
             "The text is not valid JSON near line {line}, column {column}"
         ))
     }
 
+    /// Skips white space and comments, and returns the next byte without taking it.
     fn peek(&mut self) -> Option<u8> {
         loop {
             match *self.text.as_bytes().get(self.at)? {
@@ -263,6 +271,7 @@ impl<'a> Scanner<'a> {
 
     fn string(&mut self) -> Outcome<Cow<'a, str>> {
         let rest = self.rest();
+        // The search begins after the opening quote, and leaves `end` at the closing one.
         let (mut end, mut is_plain) = (1, true);
         loop {
             match rest.as_bytes().get(end) {
@@ -282,7 +291,7 @@ impl<'a> Scanner<'a> {
         text.ok_or_else(|| self.unexpected())
     }
 
-    /// True if another item follows in the list or the object that `end` closes.
+    /// Takes the comma before the next item and returns true, or takes the closing `end` and returns false.
     pub(super) fn has_more(&mut self, end: u8) -> Outcome<bool> {
         let is_first = std::mem::take(&mut self.has_just_opened);
         if self.take(end) {
@@ -311,9 +320,8 @@ impl<'a> Scanner<'a> {
 /// The length of the comment with which `text` begins.
 pub(super) fn comment_length(text: &str) -> Option<usize> {
     match text.strip_prefix("/*") {
-        Some(rest) => rest.find("*/").map(|end| end + 4),
-        None => text
-            .starts_with("//")
-            .then(|| text.find('\n').unwrap_or(text.len())),
+        Some(rest) => rest.find("*/").map(|end| end + "/**/".len()),
+        None if text.starts_with("//") => Some(text.find('\n').unwrap_or(text.len())),
+        None => None,
     }
 }

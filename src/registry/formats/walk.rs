@@ -1,4 +1,4 @@
-//! What the comparisons of all formats share: their budget, their messages and their memory. Pure.
+//! What the comparisons of all formats share: their budget, their messages and their cached verdicts. Pure.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write};
@@ -10,6 +10,9 @@ const STEPS: usize = 4_000_000;
 const MESSAGES_MAX: usize = 50;
 /// Names let a flat text describe a deep type, so the bound on the nesting of the text is not enough.
 const DEPTH_MAX: usize = 250;
+/// What it costs to look up the verdict on a pair, and to note a pair that has none.
+const LOOK_UP_STEPS: usize = 4;
+const NEW_PAIR_STEPS: usize = 8;
 
 /// The work that all comparisons of one request may take together. A step is about one look-up in a map.
 pub(crate) struct Budget {
@@ -42,14 +45,16 @@ impl Budget {
 #[derive(Clone, Copy)]
 enum Verdict {
     Fits,
+    /// The pair has failed without a message. Outside of a trial it is compared again, to get one.
     FailedInTrial,
+    /// The pair has failed outside of a trial.
     Reported,
 }
 
 /// One comparison. `K` names a pair of a reader's and a writer's type.
 pub(super) struct Walk<'a, K> {
     pub budget: &'a mut Budget,
-    /// While this is set, a failure is only one of several ways that are tried, and makes no message.
+    /// True while the caller tries one of several alternatives. A failure then makes no message.
     pub is_trial: bool,
     reader_is_new: bool,
     path: String,
@@ -57,7 +62,7 @@ pub(super) struct Walk<'a, K> {
     verdicts: HashMap<K, Verdict>,
     /// The pairs that fit or are assumed to, in the order in which they were begun.
     assumed: Vec<K>,
-    /// Where in `assumed` the pairs are that are being compared.
+    /// For each pair that is begun but not ended, its position in `assumed`.
     open: Vec<usize>,
 }
 
@@ -78,7 +83,7 @@ impl<'a, K: Clone + Eq + Hash> Walk<'a, K> {
     /// Returns the verdict if it is known. Otherwise the caller compares the pair and calls `end`. Until
     /// then the pair is assumed to fit, which ends the comparison of recursive types.
     pub(super) fn begin(&mut self, pair: &K) -> Outcome<Option<bool>> {
-        self.budget.spend(4)?;
+        self.budget.spend(LOOK_UP_STEPS)?;
         match self.verdicts.get(pair) {
             Some(Verdict::Fits) => return Ok(Some(true)),
             Some(Verdict::Reported) => return Ok(Some(false)),
@@ -86,17 +91,18 @@ impl<'a, K: Clone + Eq + Hash> Walk<'a, K> {
             _ => {}
         }
         check_depth(self.open.len(), DEPTH_MAX)?;
-        self.budget.spend(8)?;
+        self.budget.spend(NEW_PAIR_STEPS)?;
         self.verdicts.insert(pair.clone(), Verdict::Fits);
         self.open.push(self.assumed.len());
         self.assumed.push(pair.clone());
         Ok(None)
     }
 
+    /// Notes the verdict on the pair that was begun last, and returns `fits`.
     pub(super) fn end(&mut self, pair: K, fits: bool) -> bool {
         let start = self.open.pop().unwrap_or(0);
-        // What was found meanwhile may rest on the assumption that has just proved wrong. Outside of a
-        // trial that does not matter, because the whole comparison has failed.
+        // The pairs that were begun since this one may fit only because this one was assumed to. So a failed
+        // trial forgets their verdicts. A failure outside of a trial need not, as it fails the whole walk.
         if !fits && self.is_trial {
             for doubtful in self.assumed.drain(start..) {
                 self.verdicts.remove(&doubtful);

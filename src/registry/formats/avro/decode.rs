@@ -1,6 +1,8 @@
 //! Turns Avro's binary encoding into JSON. Pure.
 //!
-//! Each value writes at least one byte, so the bound on the output also bounds the work.
+//! Each value writes at least one byte, so the bound on the output also bounds the work. A `Form` says how
+//! the values of one type look in JSON. `level` counts the arrays and objects around a value, and `deeper`
+//! adds one to it or fails at the limit.
 
 use std::fmt::Write;
 
@@ -65,6 +67,7 @@ impl<'a> Decoder<'a, '_> {
         self.take(Some(N))?.try_into().map_err(|_| cut_off())
     }
 
+    /// Reads an index, and returns the item at it.
     fn choose<T>(&mut self, among: &'a [T], what: &str) -> Fallible<&'a T> {
         let index = self.long()?;
         let chosen = usize::try_from(index).ok().and_then(|index| among.get(index));
@@ -72,27 +75,32 @@ impl<'a> Decoder<'a, '_> {
     }
 
     fn value(&mut self, index: usize, level: usize) -> Fallible {
+        // This fails if the output has already grown beyond its bound.
         self.out.check_room(0)?;
         match form_at(self.forms, index)? {
             Form::Record(fields) => {
                 let level = deeper(level)?;
                 self.out.text.push('{');
-                for (key, name, of) in fields {
+                for field in fields {
                     self.out.separate();
-                    self.out.text.push_str(key);
-                    self.value(*of, level).map_err(|error| error.within(name))?;
+                    self.out.text.push_str(&field.json_key);
+                    self.value(field.type_index, level)
+                        .map_err(|error| error.within(&field.name))?;
                 }
                 self.out.text.push('}');
                 Ok(())
             }
             Form::Union(union) => self.union(union, level),
-            Form::Array(of) => self.blocks(*of, false, deeper(level)?),
-            Form::Map(of) => self.blocks(*of, true, deeper(level)?),
+            form @ (Form::Array(element) | Form::Map(element)) => {
+                let is_map = matches!(form, Form::Map(_));
+                self.blocks(*element, is_map, deeper(level)?)
+            }
             scalar => self.scalar(scalar),
         }
     }
 
-    fn blocks(&mut self, of: usize, is_map: bool, level: usize) -> Fallible {
+    /// An array or a map is a series of blocks, each a count and so many items. A count of 0 ends it.
+    fn blocks(&mut self, element: usize, is_map: bool, level: usize) -> Fallible {
         self.out.text.push(if is_map { '{' } else { '[' });
         let mut index = 0;
         loop {
@@ -101,7 +109,7 @@ impl<'a> Decoder<'a, '_> {
                 self.out.text.push(if is_map { '}' } else { ']' });
                 return Ok(());
             } else if count < 0 {
-                // The size of the block only serves to skip it.
+                // A negated count is followed by the block's size in bytes, which is not needed here.
                 self.long()?;
             }
             for _ in 0..count.unsigned_abs() {
@@ -110,32 +118,38 @@ impl<'a> Decoder<'a, '_> {
                     let key = self.take(None)?;
                     self.out.string(key)?;
                     self.out.text.push(':');
-                    self.value(of, level)
+                    self.value(element, level)
                         .map_err(|error| error.within(&String::from_utf8_lossy(key)))?;
                 } else {
-                    self.value(of, level).map_err(|error| error.at(index))?;
+                    self.value(element, level).map_err(|error| error.at(index))?;
                 }
                 index += 1;
             }
         }
     }
 
+    /// Writes the value bare if a reader can tell its branch from that, and otherwise wrapped in the name of
+    /// the branch, as in `{"int":1}`.
     fn union(&mut self, union: &'a Union, level: usize) -> Fallible {
         let branch = self.choose(&union.branches, "branch")?;
-        if branch.is_named || (branch.is_map && self.begins_with_name(union)) {
+        if branch.is_wrapped || (branch.is_map && self.begins_with_name(union)) {
             self.out.text.push('{');
             quote(self.out.text, &branch.name);
             self.out.text.push(':');
-            self.value(branch.of, deeper(level)?)
+            self.value(branch.type_index, deeper(level)?)
                 .map_err(|error| error.within(&branch.name))?;
             self.out.text.push('}');
             return Ok(());
         }
         let start = self.out.text.len();
-        self.value(branch.of, level)?;
-        // NaN is a string, and a time out of range is a number. Another branch could claim either.
+        self.value(branch.type_index, level)?;
+        // A few values do not have the usual look of their branch: NaN is a string, and a time out of range
+        // is a number. They are wrapped after all if there is another branch that they could be taken for.
         let is_text = self.out.text.as_bytes().get(start) == Some(&b'"');
-        if union.only.is_none() && is_text != (branch.look == Look::Text) {
+        let looks_unusual = is_text != (branch.look == Look::Text);
+        let has_other_branches = union.only.is_none();
+        if looks_unusual && has_other_branches {
+            // The wrapper must not exceed the limit on nesting either.
             deeper(level)?;
             self.out
                 .text
@@ -145,17 +159,25 @@ impl<'a> Decoder<'a, '_> {
         Ok(())
     }
 
-    /// True if the first key of the map that follows could be taken for the name of a branch.
+    /// True if the first key of the map that follows could be taken for the name of a branch. This only
+    /// looks ahead, and consumes nothing.
     fn begins_with_name(&mut self, union: &Union) -> bool {
         let start = self.rest;
-        let has_key = self
-            .long()
-            .is_ok_and(|count| count > 0 || (count < 0 && self.long().is_ok()));
-        let key = has_key
-            .then(|| str::from_utf8(self.take(None).ok()?).ok())
-            .flatten();
+        let key = self.read_first_key();
         self.rest = start;
         key.is_some_and(|key| union.names.contains_key(key))
+    }
+
+    fn read_first_key(&mut self) -> Option<&'a str> {
+        let count = self.long().ok()?;
+        if count == 0 {
+            return None;
+        }
+        if count < 0 {
+            // The block's size follows.
+            self.long().ok()?;
+        }
+        str::from_utf8(self.take(None).ok()?).ok()
     }
 
     fn scalar(&mut self, form: &'a Form) -> Fallible {
@@ -169,61 +191,89 @@ impl<'a> Decoder<'a, '_> {
                     )));
                 }
             },
-            Form::Integer(bits) => self.integer(*bits).map(|number| self.out.integer(number))?,
-            Form::Time(bits, clock, per_second) => {
+            Form::Integer(bits) => {
                 let number = self.integer(*bits)?;
-                let (seconds, part) = match clock {
-                    Clock::Date => (number * 86_400, 0),
-                    _ => (number.div_euclid(*per_second), number.rem_euclid(*per_second)),
-                };
-                if !clock.write(self.out.text, seconds, part * (1_000_000_000 / per_second)) {
-                    self.out.integer(number);
-                }
+                self.out.integer(number);
             }
-            Form::Float => self
-                .array()
-                .map(|bytes| self.out.float(f32::from_le_bytes(bytes)))?,
-            Form::Double => self
-                .array()
-                .map(|bytes| self.out.float(f64::from_le_bytes(bytes)))?,
-            Form::Text => self.take(None).and_then(|bytes| self.out.string(bytes))?,
-            Form::Bytes(size, meaning) => self.take(*size).and_then(|bytes| self.bytes(bytes, *meaning))?,
-            Form::Enum(symbols) => self
-                .choose(symbols, "symbol")
-                .map(|symbol| quote(self.out.text, symbol))?,
+            Form::Time {
+                bits,
+                clock,
+                per_second,
+            } => {
+                let number = self.integer(*bits)?;
+                self.time(number, *clock, *per_second);
+            }
+            Form::Float => {
+                let number = f32::from_le_bytes(self.array()?);
+                self.out.float(number);
+            }
+            Form::Double => {
+                let number = f64::from_le_bytes(self.array()?);
+                self.out.float(number);
+            }
+            Form::Text => {
+                let bytes = self.take(None)?;
+                self.out.string(bytes)?;
+            }
+            Form::Bytes(size, meaning) => {
+                let bytes = self.take(*size)?;
+                self.bytes(bytes, *meaning)?;
+            }
+            Form::Enum(symbols) => {
+                let symbol = self.choose(symbols, "symbol")?;
+                quote(self.out.text, symbol);
+            }
+            // Only `Form::Null` is left, since `value` handles the forms that are not scalar.
             _ => self.out.text.push_str("null"),
         }
         Ok(())
     }
 
-    fn bytes(&mut self, bytes: &[u8], meaning: Meaning) -> Fallible {
-        let out = &mut *self.out.text;
-        match meaning {
-            Meaning::Plain => return self.out.base64(bytes),
-            Meaning::Decimal(decimal) => return decimal.write(out, bytes),
-            Meaning::Uuid => {
-                out.push('"');
-                for (index, byte) in bytes.iter().enumerate() {
-                    out.extend(matches!(index, 4 | 6 | 8 | 10).then_some('-'));
-                    out.extend(
-                        [byte >> 4, byte & 15]
-                            .iter()
-                            .filter_map(|half| char::from_digit((*half).into(), 16)),
-                    );
-                }
-            }
-            Meaning::Duration => {
-                let all = bytes
-                    .iter()
-                    .rev()
-                    .fold(0, |all, byte| all << 8 | u128::from(*byte));
-                let (months, days, millis) = (all as u32, (all >> 32) as u32, (all >> 64) as u64);
-                let _ = write!(out, "\"P{months}M{days}DT{}", millis / 1000);
-                write_fraction(out, millis % 1000 * 1_000_000);
-                out.push('S');
-            }
+    /// A time that is out of the clock's range is written as its plain number.
+    fn time(&mut self, number: i64, clock: Clock, per_second: i64) {
+        let (seconds, units) = match clock {
+            Clock::Date => (number * 86_400, 0),
+            _ => (number.div_euclid(per_second), number.rem_euclid(per_second)),
+        };
+        let nanos = units * (1_000_000_000 / per_second);
+        let is_written = clock.write(self.out.text, seconds, nanos);
+        if !is_written {
+            self.out.integer(number);
         }
-        out.push('"');
+    }
+
+    fn bytes(&mut self, bytes: &[u8], meaning: Meaning) -> Fallible {
+        match meaning {
+            Meaning::Plain => self.out.base64(bytes)?,
+            Meaning::Decimal(decimal) => decimal.write(self.out.text, bytes)?,
+            Meaning::Uuid => write_uuid(self.out.text, bytes),
+            Meaning::Duration => write_duration(self.out.text, bytes),
+        }
         Ok(())
     }
+}
+
+fn write_uuid(out: &mut String, bytes: &[u8]) {
+    out.push('"');
+    for (index, byte) in bytes.iter().enumerate() {
+        if matches!(index, 4 | 6 | 8 | 10) {
+            out.push('-');
+        }
+        for half in [byte >> 4, byte & 15] {
+            out.extend(char::from_digit(half.into(), 16));
+        }
+    }
+    out.push('"');
+}
+
+/// The 12 bytes are three little-endian numbers of 32 bits: months, days and milliseconds.
+fn write_duration(out: &mut String, bytes: &[u8]) {
+    let all = bytes
+        .iter()
+        .rev()
+        .fold(0, |all, byte| all << 8 | u128::from(*byte));
+    let (months, days, millis) = (all as u32, (all >> 32) as u32, (all >> 64) as u64);
+    let _ = write!(out, "\"P{months}M{days}DT{}", millis / 1000);
+    write_fraction(out, millis % 1000 * 1_000_000);
+    out.push_str("S\"");
 }

@@ -1,4 +1,8 @@
 //! Turns JSON into Avro's binary encoding. Pure.
+//!
+//! A `Shape` is a type as the schema defines it, and its `Form` says how its values look in JSON. `level`
+//! counts the arrays and objects around a value. `work` bounds the time for one record: each value costs a
+//! step, and a long text one more for every 16 bytes that are copied or 64 that are hashed.
 
 use std::collections::HashMap;
 use std::mem::replace;
@@ -12,7 +16,7 @@ use super::super::data::{
 };
 use super::super::decimal::read_integer;
 use super::super::value::{Members, Value};
-use super::form::{Form, Look, Meaning, Union, form_at};
+use super::form::{Branch, Form, Look, Meaning, Union, form_at};
 use super::{Avro, Field, Shape};
 
 impl Avro {
@@ -33,17 +37,34 @@ impl Avro {
     }
 }
 
-/// A branch of a union, its value, and the name that stood around that.
-type Choice<'a> = (usize, &'a Value, Option<&'a str>);
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+const NANOS_PER_DAY: i64 = 86_400 * NANOS_PER_SECOND;
+/// The work that a branch costs if it is tried in vain.
+const FAILED_TRY_STEPS: usize = 16;
+
+/// One way to encode the value of a union.
+#[derive(Clone, Copy)]
+struct BranchChoice<'a> {
+    /// The position of the branch in the union.
+    place: usize,
+    value: &'a Value,
+    /// The name in which the JSON has wrapped `value`, such as `int` in `{"int": 1}`.
+    wrapper: Option<&'a str>,
+    /// True if the user may well have meant this branch, so that its error is worth reporting.
+    is_likely: bool,
+}
 
 struct Encoder<'a> {
     schema: &'a Avro,
     out: Vec<u8>,
     work: Work,
-    /// A default names no branches, knows no logical types, and has one character for each byte.
+    /// True while a field's default from the schema is encoded. Such JSON names no branches, knows no logical
+    /// types, and writes bytes as a string with one character for each.
     is_default: bool,
-    /// What came of each union and value that took several tries. Without it, the time is exponential.
-    chosen: HashMap<(usize, *const Value), Fallible<Choice<'a>>>,
+    /// The branch that a union has chosen for an array or object after a failed try, by the index of the
+    /// union and the address of the value. When an outer union tries another branch, the same value is
+    /// encoded again. Repeating the inner tries each time would take exponential time.
+    chosen: HashMap<(usize, *const Value), Fallible<BranchChoice<'a>>>,
 }
 
 impl<'a> Encoder<'a> {
@@ -57,8 +78,8 @@ impl<'a> Encoder<'a> {
     }
 
     fn value(&mut self, index: usize, value: &'a Value, level: usize) -> Fallible {
-        self.work
-            .spend(1 + value.text().or(value.number()).map_or(0, str::len) / 16)?;
+        let text_length = value.text().or(value.number()).map_or(0, str::len);
+        self.work.spend(1 + text_length / 16)?;
         check_length(self.out.len())?;
         let shape = &self.schema.types.get(index).ok_or_else(undefined)?.shape;
         match (form_at(self.schema.forms(), index)?, shape, value) {
@@ -66,11 +87,11 @@ impl<'a> Encoder<'a> {
             (_, Shape::Record(fields), Value::Object(members)) => {
                 self.record(fields, members, deeper(level)?)
             }
-            (Form::Array(of), _, Value::List(items)) => {
-                self.block(*of, items.iter().map(|item| (None, item)), deeper(level)?)
+            (Form::Array(element), _, Value::List(items)) => {
+                self.block(*element, items.iter().map(|item| (None, item)), deeper(level)?)
             }
-            (Form::Map(of), _, Value::Object(members)) => self.block(
-                *of,
+            (Form::Map(element), _, Value::Object(members)) => self.block(
+                *element,
                 members.iter().map(|(key, member)| (Some(key), member)),
                 deeper(level)?,
             ),
@@ -78,9 +99,10 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Writes an array, or a map if the items have keys: their count, the items, and a 0 for the end.
     fn block(
         &mut self,
-        of: usize,
+        element: usize,
         items: impl ExactSizeIterator<Item = (Option<&'a String>, &'a Value)>,
         level: usize,
     ) -> Fallible {
@@ -92,7 +114,7 @@ impl<'a> Encoder<'a> {
                 self.work.spend(key.len() / 16)?;
                 self.with_length(key.as_bytes());
             }
-            self.value(of, item, level).map_err(|error| match key {
+            self.value(element, item, level).map_err(|error| match key {
                 Some(key) => error.within(key),
                 None => error.at(index),
             })?;
@@ -117,57 +139,72 @@ impl<'a> Encoder<'a> {
             };
             let is_default = self.is_default || given.is_none();
             let outer = replace(&mut self.is_default, is_default);
-            let outcome = self.value(field.of, value, level);
+            let outcome = self.value(field.type_index, value, level);
             self.is_default = outer;
             outcome.map_err(|error| error.within(name))?;
         }
-        // A misspelled field is both unknown and missing, and the first helps more.
-        for name in members.keys().take_while(|_| !self.is_default) {
-            self.work.spend(1 + name.len() / 64)?;
-            if !fields.contains_key(name) {
-                return Err(DataError::new("is not in the schema").within(name));
+        // A misspelled field is both unknown and missing. It is reported as unknown, which helps more. A
+        // default may have unknown members, because the check of the schema has accepted them.
+        if !self.is_default {
+            for name in members.keys() {
+                self.work.spend(1 + name.len() / 64)?;
+                if !fields.contains_key(name) {
+                    return Err(DataError::new("is not in the schema").within(name));
+                }
             }
         }
-        missing.map_or(Ok(()), |name| {
-            Err(DataError::new("is missing and has no default").within(name))
+        match missing {
+            Some(name) => Err(DataError::new("is missing and has no default").within(name)),
+            None => Ok(()),
+        }
+    }
+
+    fn branch(&mut self, union: &Union, choice: BranchChoice<'a>, level: usize) -> Fallible {
+        self.long(choice.place as i64);
+        let branch = union.branches.get(choice.place).ok_or_else(undefined)?;
+        let outcome = self.value(branch.type_index, choice.value, level);
+        outcome.map_err(|error| match choice.wrapper {
+            Some(name) => error.within(name),
+            None => error,
         })
     }
 
-    fn branch(&mut self, union: &Union, (place, value, name): Choice<'a>, level: usize) -> Fallible {
-        self.long(place as i64);
-        let outcome = self.value(union.branches.get(place).ok_or_else(undefined)?.of, value, level);
-        outcome.map_err(|error| name.into_iter().fold(error, DataError::within))
+    /// The branch that the value names, if it is an object whose only key is the name of one.
+    fn named_branch(&mut self, union: &Union, value: &'a Value) -> Fallible<Option<BranchChoice<'a>>> {
+        let only_member = match value.members() {
+            Some(members) if members.len() == 1 && !self.is_default => members.first(),
+            _ => None,
+        };
+        let Some((name, inner)) = only_member else {
+            return Ok(None);
+        };
+        self.work.spend(name.len() / 64)?;
+        Ok(union.names.get(name).map(|place| BranchChoice {
+            place: *place,
+            value: inner,
+            wrapper: Some(name.as_str()),
+            is_likely: true,
+        }))
     }
 
-    /// Tries the branch that the value names, then those whose values look like it, then the others.
+    /// Tries the branch that the value names, and then the others, until one takes the value.
     fn union(&mut self, index: usize, union: &'a Union, value: &'a Value, level: usize) -> Fallible {
         let key = (index, std::ptr::from_ref(value));
         if let Some(known) = self.chosen.get(&key).cloned() {
             return self.branch(union, known?, level);
         }
-        let (look, is_default, start) = (Look::of(value), self.is_default, self.out.len());
-        let single = value
-            .members()
-            .filter(|members| members.len() == 1 && !is_default)
-            .and_then(Members::first);
-        self.work
-            .spend(union.branches.len() / 16 + single.map_or(0, |(name, _)| name.len() / 64))?;
-        let named =
-            single.and_then(|(name, inner)| Some((*union.names.get(name)?, inner, Some(name.as_str()))));
-        let bare = |is_alike: bool| {
-            let places = (0..).zip(&union.branches);
-            let places = places.filter(move |(_, branch)| (is_default || branch.look == look) == is_alike);
-            places.map(move |(place, _)| ((place, value, None), is_alike || union.only == Some(place)))
-        };
+        let start = self.out.len();
+        self.work.spend(union.branches.len() / 16)?;
+        let named = self.named_branch(union, value)?;
         let tries = named
-            .map(|choice| (choice, true))
             .into_iter()
-            .chain(bare(true))
-            .chain(bare(false));
+            .chain(bare_choices(union, value, self.is_default));
         let (mut found, mut has_failed) = (None, false);
-        // The branch that came furthest is most likely the one that the user meant.
-        let mut best: Option<((usize, usize), DataError)> = None;
-        for (choice, is_likely) in tries {
+        // If all fail, the error is that of the likely branch that came furthest. The progress of a branch is
+        // the number of bytes that it wrote, and among equals the length of its error's path.
+        let mut best_progress: Option<(usize, usize)> = None;
+        let mut best_error: Option<DataError> = None;
+        for choice in tries {
             let Err(error) = self.branch(union, choice, level) else {
                 found = Some(choice);
                 break;
@@ -175,21 +212,26 @@ impl<'a> Encoder<'a> {
             if error.is_fatal() {
                 return Err(error);
             }
-            self.work.spend(16)?;
-            let progress = (self.out.len() - start, error.path_length());
-            if is_likely && best.as_ref().is_none_or(|(furthest, _)| progress > *furthest) {
-                best = Some((progress, error));
+            self.work.spend(FAILED_TRY_STEPS)?;
+            let bytes_written = self.out.len() - start;
+            let progress = Some((bytes_written, error.path_length()));
+            if choice.is_likely && progress > best_progress {
+                (best_progress, best_error) = (progress, Some(error));
             }
             self.out.truncate(start);
             has_failed = true;
         }
-        let outcome = found.ok_or_else(|| best.map_or_else(|| no_branch(union, value), |(_, error)| error));
-        if has_failed && matches!(look, Look::List | Look::Object) {
+        let outcome = match found {
+            Some(choice) => Ok(choice),
+            None => Err(best_error.unwrap_or_else(|| no_branch(union, value))),
+        };
+        if has_failed && matches!(value, Value::List(_) | Value::Object(_)) {
             self.chosen.insert(key, outcome.clone());
         }
         outcome.map(drop)
     }
 
+    /// Also makes the error for an array, a map or a record that has been given the wrong kind of JSON.
     fn scalar(&mut self, form: &Form, shape: &Shape, value: &Value) -> Fallible {
         let needs = |what| Err(DataError::needs(what, value));
         match (form, value) {
@@ -197,29 +239,18 @@ impl<'a> Encoder<'a> {
             (Form::Null, _) => return needs("null"),
             (Form::Boolean, Value::Bool(flag)) => self.out.push((*flag).into()),
             (Form::Boolean, _) => return needs("true or false"),
-            (Form::Integer(bits), _) | (Form::Time(bits, ..), Value::Number(_)) => {
-                self.long(read_integer(value.number(), value, *bits, true)? as i64);
+            (Form::Integer(bits), _) | (Form::Time { bits, .. }, Value::Number(_)) => {
+                let is_signed = true;
+                self.long(read_integer(value.number(), value, *bits, is_signed)? as i64);
             }
-            (Form::Time(_, clock, per_second), _) => {
-                let time = value
-                    .text()
-                    .filter(|_| !self.is_default)
-                    .and_then(|text| clock.read(text));
-                let (seconds, nanos) = time.ok_or_else(|| DataError::needs(clock.example(), value))?;
-                let unit = if *clock == Clock::Date {
-                    86_400_000_000_000
-                } else {
-                    1_000_000_000 / per_second
-                };
-                if nanos % unit != 0 {
-                    return needs(&format!("a time with at most {} places", per_second.ilog10()));
-                }
-                let number = (i128::from(seconds) * 1_000_000_000 + i128::from(nanos)) / i128::from(unit);
-                self.long(
-                    number
-                        .try_into()
-                        .map_err(|_| DataError::needs("a time from 1678 to 2261", value))?,
-                );
+            (
+                Form::Time {
+                    clock, per_second, ..
+                },
+                _,
+            ) => {
+                let number = self.read_time(*clock, *per_second, value)?;
+                self.long(number);
             }
             (Form::Float, _) => self
                 .out
@@ -249,20 +280,70 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    fn bytes(&mut self, size: Option<usize>, meaning: Meaning, value: &Value) -> Fallible<Vec<u8>> {
-        let text = value.text();
-        let (bytes, what) = match meaning {
-            _ if self.is_default => (text.and_then(read_latin1), "bytes"),
-            Meaning::Plain => return read_base64(value),
-            Meaning::Decimal(decimal) => return decimal.read(value, size, &mut self.work),
-            Meaning::Uuid => (text.and_then(read_uuid), "a UUID"),
-            Meaning::Duration => (
-                text.and_then(read_duration),
-                "a duration such as \"P1M2DT3.004S\"",
-            ),
+    /// Turns the text of a date into days, and that of a time into units of which a second has `per_second`.
+    fn read_time(&self, clock: Clock, per_second: i64, value: &Value) -> Fallible<i64> {
+        let time = match value.text() {
+            Some(text) if !self.is_default => clock.read(text),
+            _ => None,
         };
-        bytes.ok_or_else(|| DataError::needs(what, value))
+        let (seconds, nanos) = time.ok_or_else(|| DataError::needs(clock.example(), value))?;
+        let nanos_per_unit = if clock == Clock::Date {
+            NANOS_PER_DAY
+        } else {
+            NANOS_PER_SECOND / per_second
+        };
+        if nanos % nanos_per_unit != 0 {
+            let places = per_second.ilog10();
+            return Err(DataError::needs(
+                format_args!("a time with at most {places} places"),
+                value,
+            ));
+        }
+        let all_nanos = i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(nanos);
+        // Only a count of nanoseconds can be too large for 64 bits.
+        i64::try_from(all_nanos / i128::from(nanos_per_unit))
+            .map_err(|_| DataError::needs("a time from 1678 to 2261", value))
     }
+
+    /// Returns the bytes that `value` stands for, without writing them.
+    fn bytes(&mut self, size: Option<usize>, meaning: Meaning, value: &Value) -> Fallible<Vec<u8>> {
+        let read = |parse: fn(&str) -> Option<Vec<u8>>, what: &str| {
+            value
+                .text()
+                .and_then(parse)
+                .ok_or_else(|| DataError::needs(what, value))
+        };
+        if self.is_default {
+            return read(read_latin1, "bytes");
+        }
+        match meaning {
+            Meaning::Plain => read_base64(value),
+            Meaning::Decimal(decimal) => decimal.read(value, size, &mut self.work),
+            Meaning::Uuid => read(read_uuid, "a UUID"),
+            Meaning::Duration => read(read_duration, "a duration such as \"P1M2DT3.004S\""),
+        }
+    }
+}
+
+/// Each branch with the value as it stands. Those whose values are the same kind of JSON come first.
+fn bare_choices<'a>(
+    union: &'a Union,
+    value: &'a Value,
+    is_default: bool,
+) -> impl Iterator<Item = BranchChoice<'a>> {
+    let look = Look::of(value);
+    // A default may not have the usual look of its type, so the branches keep their order for it.
+    let is_alike = move |branch: &Branch| is_default || branch.look == look;
+    let all = union.branches.iter().enumerate();
+    let alike = all.clone().filter(move |(_, branch)| is_alike(branch));
+    let others = all.filter(move |(_, branch)| !is_alike(branch));
+    alike.chain(others).map(move |(place, branch)| BranchChoice {
+        place,
+        value,
+        wrapper: None,
+        // `only` is the one branch that is not null.
+        is_likely: is_alike(branch) || union.only == Some(place),
+    })
 }
 
 fn no_branch(union: &Union, value: &Value) -> DataError {
@@ -275,13 +356,16 @@ fn read_latin1(text: &str) -> Option<Vec<u8>> {
 }
 
 fn read_uuid(text: &str) -> Option<Vec<u8>> {
+    // `from_str_radix` would accept a plus sign.
     let has_form = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.starts_with('+');
-    let number = u128::from_str_radix(&text.replace('-', ""), 16)
-        .ok()
-        .filter(|_| has_form)?;
+    if !has_form {
+        return None;
+    }
+    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
     Some(number.to_be_bytes().to_vec())
 }
 
+/// Turns `P1M2DT3.004S` into three little-endian numbers: months, days and milliseconds.
 fn read_duration(text: &str) -> Option<Vec<u8>> {
     let (months, rest) = text.strip_prefix('P')?.split_once('M')?;
     let (days, seconds) = rest.strip_suffix('S')?.split_once("DT")?;

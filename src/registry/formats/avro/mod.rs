@@ -25,7 +25,7 @@ pub(super) struct Avro {
     types: Vec<Type>,
     first_own: usize,
     root: usize,
-    /// One for each type. They are made for the first record.
+    /// How the values of each type look in JSON. This is computed when the first record is converted.
     forms: OnceLock<Vec<form::Form>>,
 }
 
@@ -45,16 +45,19 @@ struct Type {
 enum Shape {
     #[default]
     Primitive,
-    /// An array or a map, with the key that holds the type of its elements.
+    /// An array or a map, with the key that names the type of its elements (`items` or `values`), and that
+    /// type's index.
     Collection(&'static str, usize),
     Union(Vec<usize>),
+    /// The size in bytes.
     Fixed(i32),
+    /// The symbols, and the default symbol.
     Enum(IndexSet<String>, Option<String>),
     Record(IndexMap<String, Field>),
 }
 
 struct Field {
-    of: usize,
+    type_index: usize,
     doc: Option<String>,
     default: Option<Value>,
     order: Option<String>,
@@ -74,14 +77,68 @@ fn namespace_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(namespace, _)| namespace)
 }
 
-/// Hashes only what each way to write a schema keeps: its structure, simple names, docs and outer namespace.
+/// A hash that is equal for all ways to write one schema. It therefore covers only the structure, the simple
+/// names, the docs and the outermost namespace. The text is only scanned, which is cheaper than parsing it.
 pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
     let mut scanner = Scanner::new(text);
     let token = scanner.next()?;
-    scan(&mut scanner, token, false, true)
+    scan(&mut scanner, token, ScanPlace::Root)
 }
 
-fn scan(scanner: &mut Scanner<'_>, token: Token<'_>, is_field: bool, is_root: bool) -> Outcome<u64> {
+/// Where a JSON value stands in the schema.
+#[derive(Clone, Copy, PartialEq)]
+enum ScanPlace {
+    Root,
+    /// The list of a record's fields, or one field in it.
+    Field,
+    Other,
+}
+
+/// Hashes the JSON value that begins with `token`.
+fn scan(scanner: &mut Scanner<'_>, token: Token<'_>, place: ScanPlace) -> Outcome<u64> {
+    match token {
+        // Numbers, booleans and null do not count.
+        Token::Word(_) => Ok(0),
+        Token::Text(name) => Ok(hash(0, simple_name(&name))),
+        Token::List => {
+            let item_place = if place == ScanPlace::Root {
+                ScanPlace::Other
+            } else {
+                place
+            };
+            let mut sum = 1u64;
+            while scanner.has_more(b']')? {
+                let item = scanner.next()?;
+                let item_hash = scan(scanner, item, item_place)?;
+                // Mixing after each item makes their order count.
+                sum = hash(sum.wrapping_add(item_hash), "");
+            }
+            Ok(sum)
+        }
+        Token::Object => scan_object(scanner, place),
+    }
+}
+
+/// A member of an object: its text if it is a string, and otherwise its hash.
+#[derive(Default)]
+struct ScannedMember<'a> {
+    text: Cow<'a, str>,
+    hash: u64,
+}
+
+impl ScannedMember<'_> {
+    /// The hash of the member, where a string is the name of a type.
+    fn type_hash(&self) -> u64 {
+        if self.text.is_empty() {
+            self.hash
+        } else {
+            hash(0, simple_name(&self.text))
+        }
+    }
+}
+
+/// Hashes a type or a field. Its members may come in any order, so they are collected first.
+fn scan_object(scanner: &mut Scanner<'_>, place: ScanPlace) -> Outcome<u64> {
     const KEYS: [&str; 8] = [
         "type",
         "name",
@@ -92,57 +149,46 @@ fn scan(scanner: &mut Scanner<'_>, token: Token<'_>, is_field: bool, is_root: bo
         "values",
         "symbols",
     ];
-    match token {
-        Token::Word(_) => return Ok(0),
-        Token::Text(name) => return Ok(hash(0, simple_name(&name))),
-        Token::List => {
-            let mut sum = 1u64;
-            while scanner.has_more(b']')? {
-                let item = scanner.next()?;
-                sum = hash(sum.wrapping_add(scan(scanner, item, is_field, false)?), "");
-            }
-            return Ok(sum);
-        }
-        Token::Object => {}
-    }
-    let mut found: [(Cow<'_, str>, u64); 8] = Default::default();
+    let mut found: [ScannedMember<'_>; 8] = Default::default();
     while let Some(key) = scanner.key()? {
-        let member = match scanner.next()? {
-            Token::Text(text) => (text, 0),
-            token => (Cow::default(), scan(scanner, token, key == "fields", false)?),
+        let member_place = if key == "fields" {
+            ScanPlace::Field
+        } else {
+            ScanPlace::Other
         };
-        if let Some((_, place)) = KEYS.iter().zip(&mut found).find(|(known, _)| **known == key) {
-            *place = member;
+        let mut member = ScannedMember::default();
+        match scanner.next()? {
+            Token::Text(text) => member.text = text,
+            token => member.hash = scan(scanner, token, member_place)?,
+        }
+        if let Some((_, slot)) = KEYS.iter().zip(&mut found).find(|(known, _)| **known == key) {
+            *slot = member;
         }
     }
     let [kind, name, namespace, doc, fields, items, values, symbols] = &found;
-    let of = |(text, sum): &(Cow<'_, str>, u64)| {
-        if text.is_empty() {
-            *sum
-        } else {
-            hash(0, simple_name(text))
+    let content = if place == ScanPlace::Field {
+        kind.type_hash()
+    } else {
+        match &*kind.text {
+            "record" | "error" => fields.type_hash(),
+            "enum" => symbols.type_hash(),
+            "fixed" => 0,
+            // The remaining kinds have no name and no doc.
+            "array" => return Ok(hash(items.type_hash(), "array")),
+            "map" => return Ok(hash(values.type_hash(), "map")),
+            _ => return Ok(kind.type_hash()),
         }
     };
-    let content = match &*kind.0 {
-        _ if is_field => of(kind),
-        "record" | "error" => of(fields),
-        "enum" => of(symbols),
-        "fixed" => 0,
-        "array" => return Ok(hash(of(items), "array")),
-        "map" => return Ok(hash(of(values), "map")),
-        _ => return Ok(of(kind)),
-    };
-    let namespace = if name.0.contains('.') {
-        namespace_of(&name.0)
+    let with_name_and_doc = hash(hash(content, simple_name(&name.text)), &doc.text);
+    if place != ScanPlace::Root {
+        return Ok(with_name_and_doc);
+    }
+    let namespace = if name.text.contains('.') {
+        namespace_of(&name.text)
     } else {
-        &namespace.0
+        &namespace.text
     };
-    let content = hash(hash(content, simple_name(&name.0)), &doc.0);
-    Ok(if is_root {
-        hash(content, namespace)
-    } else {
-        content
-    })
+    Ok(hash(with_name_and_doc, namespace))
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! Reads an Avro schema, and accepts what Avro's library for Java accepts. Pure.
+//!
+//! The result is one list of types, which refer to each other by their index. It has the primitives, then the
+//! types of the *dependencies* (the schemas that this one refers to), and from `first_own` on its own types.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,6 +11,7 @@ use super::super::value::{Members, Value};
 use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid, simple_name};
 use super::{Avro, Field, PRIMITIVES, Shape, Type, namespace_of};
 
+/// The keys that have a meaning in a type. Any other key is kept as a property, and likewise in a field.
 const TYPE_KEYS: &[&str] = &[
     "type",
     "name",
@@ -23,6 +27,8 @@ const TYPE_KEYS: &[&str] = &[
 const FIELD_KEYS: &[&str] = &["type", "name", "doc", "aliases", "default", "order"];
 
 impl Avro {
+    /// Only a schema that `is_new` gets all checks. Stored schemas, and so all dependencies, are read more
+    /// leniently.
     pub(in super::super) fn parse(
         text: &str,
         dependencies: &[Dependency<'_>],
@@ -60,7 +66,7 @@ impl Avro {
             };
             for (name, field) in fields {
                 if let Some(default) = &field.default
-                    && !self.allows(field.of, default, &mut budget)?
+                    && !self.allows(field.type_index, default, &mut budget)?
                 {
                     return Err(invalid(format!(
                         "Invalid default for field {name} of {}",
@@ -72,12 +78,15 @@ impl Avro {
         Ok(())
     }
 
-    /// No union holds a union, so the depth of the value bounds the recursion.
+    /// True if `value` is a valid default for the type at `index`. No union holds a union, so the depth of
+    /// the value bounds the recursion.
     fn allows(&self, index: usize, value: &Value, budget: &mut Budget) -> Outcome<bool> {
+        // Each value costs a step of the budget, and a long number costs more.
         budget.read(value.number().unwrap_or(""))?;
-        let of = self.get(index)?;
+        let wanted = self.get(index)?;
+        // The items or members of the value, each with the index of its type. They are checked at the end.
         let mut parts = Vec::new();
-        match (&of.shape, of.kind, value) {
+        match (&wanted.shape, wanted.kind, value) {
             (Shape::Union(branches), ..) => {
                 for branch in branches {
                     if self.allows(*branch, value, budget)? {
@@ -96,7 +105,7 @@ impl Avro {
                 for (name, field) in fields {
                     budget.read(name)?;
                     match members.get(name) {
-                        Some(member) => parts.push((field.of, member)),
+                        Some(member) => parts.push((field.type_index, member)),
                         None if field.default.is_some() => {}
                         None => return Ok(false),
                     }
@@ -113,6 +122,7 @@ impl Avro {
             | (_, "string" | "bytes" | "enum" | "fixed", Value::Text(_)) => {}
             _ => return Ok(false),
         }
+        // Listing the parts has taken work too, even if the first of them ends the check.
         budget.spend(parts.len() / 8)?;
         for (index, part) in parts {
             if !self.allows(index, part, budget)? {
@@ -127,14 +137,18 @@ impl Avro {
 struct Parser {
     types: Vec<Type>,
     names: HashMap<String, usize>,
+    /// The index of the first type of the text that is being read.
     first_own: usize,
+    /// True only while a new schema's own text is read. Stored texts are read more leniently.
     validates: bool,
 }
 
 impl Parser {
+    /// Reads one text. Like the methods below, it returns the index of the type that it has read.
     fn document(&mut self, text: &str) -> Outcome<usize> {
         self.first_own = self.types.len();
-        self.schema(&Value::parse(text)?, "")
+        let no_namespace = "";
+        self.schema(&Value::parse(text)?, no_namespace)
     }
 
     fn add(&mut self, new: Type) -> usize {
@@ -169,7 +183,7 @@ impl Parser {
             "record" | "error" | "enum" | "fixed" => return self.named(kind, value, namespace),
             "array" | "map" => {
                 let key = if kind == "array" { "items" } else { "values" };
-                Shape::Collection(key, self.schema(required(value, key, Some)?, namespace)?)
+                Shape::Collection(key, self.schema(required_value(value, key)?, namespace)?)
             }
             _ => Shape::Primitive,
         };
@@ -224,15 +238,19 @@ impl Parser {
                 .collect(),
             doc: text_of(value, "doc"),
             properties: properties(value, TYPE_KEYS),
+            // This is replaced below. The name must be known first, since a field may refer to its record.
             shape: Shape::Primitive,
         };
         if kind == "enum" {
+            // An enum's default belongs to its shape.
             new.properties.shift_remove("default");
         }
         let index = self.add(new);
-        // Two dependencies may each have a copy of one type.
+        // No text may define a name twice. A stored text may define a name again that a dependency has
+        // defined, but a new schema may not.
         let former = self.names.insert(name.clone(), index);
-        if former.is_some_and(|former| self.validates || former >= self.first_own) {
+        let is_twice_in_text = former.is_some_and(|former| former >= self.first_own);
+        if is_twice_in_text || (self.validates && former.is_some()) {
             return Err(invalid(format!("Can't redefine: {name}")));
         }
         let shape = match kind {
@@ -270,28 +288,12 @@ impl Parser {
         for value in values {
             let name = required(value, "name", Value::text)?;
             self.check_name(name)?;
-            let of = self.schema(required(value, "type", Some)?, namespace)?;
-            let order = text_of(value, "order").map(|order| order.to_ascii_lowercase());
-            let order = order.filter(|order| order != "ascending");
-            if order
-                .as_ref()
-                .is_some_and(|order| order != "descending" && order != "ignore")
-            {
-                return Err(invalid(format!("Invalid order of field {name}")));
-            }
-            let mut default = value.get("default").cloned();
-            if self
-                .types
-                .get(of)
-                .is_some_and(|of| matches!(of.kind, "float" | "double"))
-                && let Some(Value::Text(text)) = &default
-                && let Some(number) = text.parse().ok().filter(|number: &f64| number.is_finite())
-            {
-                default = Some(Value::Number(format!("{number:e}")));
-            }
+            let type_index = self.schema(required_value(value, "type")?, namespace)?;
+            let order = order_of(value, name)?;
+            let default = self.default_of(value, type_index);
             let (doc, properties) = (text_of(value, "doc"), properties(value, FIELD_KEYS));
             let field = Field {
-                of,
+                type_index,
                 doc,
                 default,
                 order,
@@ -303,6 +305,19 @@ impl Parser {
             }
         }
         Ok(Shape::Record(fields))
+    }
+
+    /// A float's default that is a number in quotes, such as `"1.5"`, becomes that number.
+    fn default_of(&self, field: &Value, type_index: usize) -> Option<Value> {
+        let default = field.get("default")?;
+        let kind = self.types.get(type_index).map(|found| found.kind);
+        if matches!(kind, Some("float" | "double"))
+            && let Value::Text(text) = default
+            && let Some(number) = text.parse::<f64>().ok().filter(|number| number.is_finite())
+        {
+            return Some(Value::Number(format!("{number:e}")));
+        }
+        Some(default.clone())
     }
 
     fn check_name(&self, name: &str) -> Outcome<()> {
@@ -317,6 +332,17 @@ impl Parser {
     }
 }
 
+/// Returns `None` for the usual order, which is ascending.
+fn order_of(field: &Value, name: &str) -> Outcome<Option<String>> {
+    let order = text_of(field, "order").map(|order| order.to_ascii_lowercase());
+    match order.as_deref() {
+        None | Some("ascending") => Ok(None),
+        Some("descending" | "ignore") => Ok(order),
+        Some(_) => Err(invalid(format!("Invalid order of field {name}"))),
+    }
+}
+
+/// A name with a dot has its own namespace, which is empty in `.name`. Any other name gets `namespace`.
 fn full_name(name: &str, namespace: &str) -> String {
     match name.rsplit_once('.').unwrap_or((namespace, name)) {
         ("", name) => name.to_owned(),
@@ -329,6 +355,10 @@ fn required<'a, T>(value: &'a Value, key: &str, read: impl Fn(&'a Value) -> Opti
         let owner = value.get("name").and_then(Value::text).unwrap_or("a type");
         invalid(format!("The \"{key}\" of {owner} is missing or invalid"))
     })
+}
+
+fn required_value<'a>(value: &'a Value, key: &str) -> Outcome<&'a Value> {
+    required(value, key, Some)
 }
 
 fn text_of(value: &Value, key: &str) -> Option<String> {

@@ -16,7 +16,8 @@ impl Avro {
             printed: HashSet::new(),
             names: self.types.iter().map(|each| each.name.as_str()).collect(),
         };
-        printer.schema(&mut out, self.root, "");
+        let no_namespace = "";
+        printer.schema(&mut out, self.root, no_namespace);
         out
     }
 }
@@ -24,22 +25,24 @@ impl Avro {
 struct Printer<'a> {
     schema: &'a Avro,
     normalize: bool,
+    /// The indexes of the named types whose definitions have been printed.
     printed: HashSet<usize>,
+    /// The full names of all types.
     names: HashSet<&'a str>,
 }
 
 impl Printer<'_> {
-    /// A type is defined where the text defined it, so the recursion is no deeper than the text was.
+    /// Prints the type at `index`, within the namespace `outer`. A named type is defined at its first use, as
+    /// in the parsed text, so the recursion is no deeper than that text was.
     fn schema(&mut self, out: &mut String, index: usize, outer: &str) {
         let Ok(own) = self.schema.get(index) else { return };
         let is_named = !own.name.is_empty();
-        if is_named && (index < self.schema.first_own || !self.printed.insert(index)) {
-            // A type without a namespace needs a dot where the outer namespace has one of the same name.
-            let is_hidden = !own.name.contains('.') && self.names.contains(&*format!("{outer}.{}", own.name));
-            return match is_hidden {
-                true => quote(out, &format!(".{}", own.name)),
-                false => quote(out, relative(&own.name, outer)),
-            };
+        if is_named {
+            let is_of_dependency = index < self.schema.first_own;
+            if is_of_dependency || self.printed.contains(&index) {
+                return self.reference(out, &own.name, outer);
+            }
+            self.printed.insert(index);
         }
         match &own.shape {
             Shape::Primitive if own.properties.is_empty() => return quote(out, own.kind),
@@ -59,6 +62,15 @@ impl Printer<'_> {
         write_members(out, &own.properties, self.normalize, java_number);
         self.aliases(out, own.aliases.iter(), Some(namespace));
         out.push('}');
+    }
+
+    fn reference(&self, out: &mut String, name: &str, outer: &str) {
+        // A type without a namespace needs a dot where the outer namespace has one of the same name.
+        let is_hidden = !name.contains('.') && self.names.contains(&*format!("{outer}.{name}"));
+        match is_hidden {
+            true => quote(out, &format!(".{name}")),
+            false => quote(out, relative(name, outer)),
+        }
     }
 
     fn content(&mut self, out: &mut String, own: &Type, namespace: &str) {
@@ -90,7 +102,7 @@ impl Printer<'_> {
         out.push('{');
         member(out, "name", Some(name));
         write_key(out, "type");
-        self.schema(out, field.of, namespace);
+        self.schema(out, field.type_index, namespace);
         member(out, "doc", field.doc.as_deref());
         if let Some(default) = &field.default {
             write_key(out, "default");
@@ -102,6 +114,7 @@ impl Printer<'_> {
         out.push('}');
     }
 
+    /// `namespace` is that of the type whose aliases these are. The aliases of a field have none.
     fn aliases<'a>(&self, out: &mut String, all: impl Iterator<Item = &'a String>, namespace: Option<&str>) {
         let mut aliases = Vec::from_iter(all);
         if self.normalize {
@@ -128,6 +141,7 @@ fn member(out: &mut String, key: &str, text: Option<&str>) {
     }
 }
 
+/// Leaves out the namespace if it is the given one, unless the rest would read as a keyword such as `int`.
 fn relative<'a>(name: &'a str, namespace: &str) -> &'a str {
     let simple = simple_name(name);
     let is_a_kind = PRIMITIVES.contains(&simple)
@@ -141,12 +155,12 @@ fn relative<'a>(name: &'a str, namespace: &str) -> &'a str {
 
 /// Leaves an integer as it is, and spells any other number as Java's `Double.toString` does.
 fn java_number(text: &str) -> String {
-    let Some(number) = text
-        .parse::<f64>()
-        .ok()
-        .filter(|_| text.contains(['.', 'e', 'E']))
-    else {
+    let is_integer = !text.contains(['.', 'e', 'E']);
+    if is_integer {
         return if text == "-0" { "0" } else { text }.to_owned();
+    }
+    let Ok(number) = text.parse::<f64>() else {
+        return text.to_owned();
     };
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");

@@ -1,4 +1,10 @@
 //! Decides whether one Avro schema reads the data of another, as Avro's `SchemaCompatibility` does. Pure.
+//!
+//! Types are named by their index in their schema. `own` is always the reader's, and `other` the writer's.
+//!
+//! The `Walk` keeps the path, the messages and the budget of work. Its `fail` notes a message and returns
+//! false, and so do `fail_at` and `mismatch` here. During a *trial*, which tests one of several branches, no
+//! messages are noted.
 
 use std::collections::HashMap;
 use std::mem::{discriminant, replace};
@@ -9,6 +15,7 @@ use super::super::walk::Walk;
 use super::super::{Budget, Outcome, simple_name};
 use super::{Avro, Field, Shape, Type};
 
+/// Returns the reasons why `reader` cannot read what `writer` wrote, or none if it can.
 pub(in super::super) fn compare(
     reader: &Avro,
     writer: &Avro,
@@ -30,7 +37,8 @@ struct Resolver<'a> {
     reader: &'a Avro,
     writer: &'a Avro,
     walk: Walk<'a, (usize, usize)>,
-    /// The branches of the reader's unions by simple name and by alias, so that a wide union costs little.
+    /// For each union of the reader, its branches by simple name and by alias. With this, a wide union is not
+    /// searched again for each of the writer's types.
     unions: HashMap<usize, HashMap<&'a str, Vec<usize>>>,
 }
 
@@ -41,6 +49,7 @@ impl Resolver<'_> {
             self.walk.budget.spend(1)?;
             return Ok(is_promoted(other.kind, own.kind) || self.mismatch(own, other));
         }
+        // A pair that is still being compared is assumed to fit, which ends the recursion of recursive types.
         if let Some(known) = self.walk.begin(&(reader, writer))? {
             return Ok(known);
         }
@@ -53,13 +62,18 @@ impl Resolver<'_> {
                 fits
             }
             (Shape::Union(branches), _) => self.union(reader, branches, writer)?,
-            (Shape::Collection(key, own), Shape::Collection(other_key, other)) if key == other_key => {
-                self.reads_at(key, *own, *other)?
+            // The key is "items" for an array, and "values" for a map.
+            (Shape::Collection(key, element), Shape::Collection(other_key, written)) if key == other_key => {
+                self.reads_at(key, *element, *written)?
             }
-            (one, two) if !own.name.is_empty() && discriminant(one) == discriminant(two) => {
-                self.named(own, other)?
+            (own_shape, other_shape) => {
+                let is_same_kind = discriminant(own_shape) == discriminant(other_shape);
+                if is_same_kind && !own.name.is_empty() {
+                    self.named(own, other)?
+                } else {
+                    self.mismatch(own, other)
+                }
             }
-            _ => self.mismatch(own, other),
         };
         Ok(self.walk.end((reader, writer), fits))
     }
@@ -91,18 +105,15 @@ impl Resolver<'_> {
         )
     }
 
-    fn union(&mut self, union: usize, branches: &[usize], writer: usize) -> Outcome<bool> {
-        let other = self.writer.get(writer)?;
+    /// The branches of the reader's union that have the name of `other`, or have it as an alias. Types
+    /// without a name all have the empty one, so they are candidates for each other.
+    fn candidates(&mut self, union: usize, branches: &[usize], other: &Type) -> Outcome<Vec<usize>> {
         let by_name = self.unions.entry(union).or_default();
         if by_name.is_empty() {
             for branch in branches {
                 let own = self.reader.get(*branch)?;
-                for name in own
-                    .aliases
-                    .iter()
-                    .map(String::as_str)
-                    .chain([simple_name(&own.name)])
-                {
+                let aliases = own.aliases.iter().map(String::as_str);
+                for name in aliases.chain([simple_name(&own.name)]) {
                     self.walk.budget.read(name)?;
                     by_name.entry(name).or_default().push(*branch);
                 }
@@ -110,18 +121,26 @@ impl Resolver<'_> {
         }
         let mut names = vec![other.name.as_str(), simple_name(&other.name)];
         names.dedup();
-        let candidates = Vec::from_iter(
-            names
-                .iter()
-                .filter_map(|name| by_name.get(name))
-                .flatten()
-                .copied(),
-        );
+        Ok(names
+            .iter()
+            .filter_map(|name| by_name.get(*name))
+            .flatten()
+            .copied()
+            .collect())
+    }
+
+    /// True if one of the `branches` of the reader's `union` reads the writer's type.
+    fn union(&mut self, union: usize, branches: &[usize], writer: usize) -> Outcome<bool> {
+        let other = self.writer.get(writer)?;
+        let candidates = self.candidates(union, branches, other)?;
         self.walk.budget.spend(candidates.len())?;
         let was_trial = replace(&mut self.walk.is_trial, true);
         let mut fits = false;
         for candidate in &candidates {
-            fits = fits || self.reads(*candidate, writer)?;
+            if self.reads(*candidate, writer)? {
+                fits = true;
+                break;
+            }
         }
         self.walk.is_trial = was_trial;
         if !fits && !was_trial {
@@ -131,14 +150,18 @@ impl Resolver<'_> {
                 "the union in READER lacks a type of WRITER",
                 &detail,
             );
-            // Avro's library stops here, but the user wants to know what is wrong with the namesake.
-            if let Some(namesake) = candidates.first().filter(|_| !other.name.is_empty()) {
+            // Avro's library stops here. But if a branch has the same name, the user wants to know what is
+            // wrong with it. So it is compared again outside of the trial, only for the messages.
+            if !other.name.is_empty()
+                && let Some(namesake) = candidates.first()
+            {
                 self.reads(*namesake, writer)?;
             }
         }
         Ok(fits)
     }
 
+    /// Compares two records, two enums or two types `fixed`.
     fn named(&mut self, own: &Type, other: &Type) -> Outcome<bool> {
         let mut fits =
             simple_name(&own.name) == simple_name(&other.name) || own.aliases.contains(&other.name);
@@ -161,19 +184,22 @@ impl Resolver<'_> {
                 let mut missing = Vec::new();
                 for symbol in written {
                     self.walk.budget.read(symbol)?;
-                    missing.extend((!known.contains(symbol)).then_some(symbol.as_str()));
+                    if !known.contains(symbol) {
+                        missing.push(symbol.as_str());
+                    }
                 }
                 self.walk.budget.read(default.as_deref().unwrap_or(""))?;
-                if !missing.is_empty() && !default.as_ref().is_some_and(|default| known.contains(default)) {
+                let has_default = default.as_ref().is_some_and(|default| known.contains(default));
+                if !missing.is_empty() && !has_default {
                     let what = "the enum in READER lacks symbols of WRITER, and has no default";
                     let detail = format!("[{}]", missing.join(", "));
                     fits = self.fail_at("symbols", "MISSING_ENUM_SYMBOLS", what, &detail);
                 }
             }
-            (Shape::Record(own), Shape::Record(other)) => {
-                for (index, (name, field)) in own.iter().enumerate() {
+            (Shape::Record(fields), Shape::Record(written)) => {
+                for (index, (name, field)) in fields.iter().enumerate() {
                     let outer = self.walk.enter(format_args!("fields/{index}"));
-                    fits &= self.field(name, field, other)?;
+                    fits &= self.field(name, field, written)?;
                     self.walk.leave(outer);
                 }
             }
@@ -183,13 +209,14 @@ impl Resolver<'_> {
     }
 
     fn field(&mut self, name: &String, field: &Field, written: &IndexMap<String, Field>) -> Outcome<bool> {
+        // The writer's fields that have the name of the reader's field, or one of its aliases.
         let mut sources = Vec::new();
         for name in field.aliases.iter().filter(|alias| *alias != name).chain([name]) {
             self.walk.budget.read(name)?;
             sources.extend(written.get(name));
         }
         Ok(match sources.as_slice() {
-            [source] => self.reads_at("type", field.of, source.of)?,
+            [source] => self.reads_at("type", field.type_index, source.type_index)?,
             [] if field.default.is_some() => true,
             [] => {
                 let what = "a field of READER has no default value and is missing in WRITER";
@@ -216,6 +243,7 @@ fn is_promoted(from: &str, to: &str) -> bool {
         )
 }
 
+/// The kind of a type as the messages name it. Avro's kind `error` is a record under another name.
 fn java_kind(of: &Type) -> String {
     of.kind.replace("error", "record").to_ascii_uppercase()
 }

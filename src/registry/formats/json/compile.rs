@@ -1,6 +1,11 @@
 //! Checks the keywords of a JSON Schema and turns them into nodes. Pure.
 //!
 //! A `$ref` is only ever looked up among the schema's own parts and its dependencies.
+//!
+//! The nodes lie in one list, and refer to each other by their index. The first two are `ANYTHING` and
+//! `NOTHING`. A `Node::Rules` holds the keywords that speak of one value, and a `Node::Opaque` is a condition
+//! about which nothing can be proved. Two schemas with equal lists count as compatible without a proof. So
+//! where a keyword matters but yields no node, an opaque one that nothing refers to makes the lists differ.
 
 use std::collections::HashMap;
 use std::ptr;
@@ -44,18 +49,20 @@ impl Json {
         let documents = dependencies
             .iter()
             .map(|each| Value::parse(each.text).map_err(|why| each.blame(why)));
-        let (documents, document) = (documents.collect::<Outcome<Vec<_>>>()?, Value::parse(text)?);
+        let documents = documents.collect::<Outcome<Vec<_>>>()?;
+        let document = Value::parse(text)?;
         let mut compiler = Compiler::default();
-        compiler
-            .nodes
-            .extend([Node::All(Vec::new()), Node::Any(Vec::new())]);
+        let (anything, nothing) = (Node::All(Vec::new()), Node::Any(Vec::new()));
+        compiler.nodes.extend([anything, nothing]);
         for (dependency, document) in dependencies.iter().zip(&documents) {
             compiler
                 .document(dependency.name, document)
                 .map_err(|why| dependency.blame(why))?;
         }
+        // The dependencies are stored schemas, so only the schema itself can need validation.
         compiler.validates = is_new;
-        let root = compiler.document("", &document)?;
+        let no_name = "";
+        let root = compiler.document(no_name, &document)?;
         let nodes = compiler.nodes;
         Ok(Self {
             document,
@@ -67,6 +74,7 @@ impl Json {
 
 #[derive(Clone, Default)]
 struct Scope {
+    /// The URI against which a `$ref` or an `$id` is resolved.
     base: std::rc::Rc<str>,
     /// A schema that names no draft may use the keywords of all.
     draft: Option<u16>,
@@ -92,12 +100,14 @@ impl Scope {
 struct Part<'a> {
     value: &'a Value,
     scope: Scope,
+    /// True in a new schema, and false in a stored one.
     validates: bool,
 }
 
 impl<'a> Part<'a> {
     fn get(&self, keyword: &str) -> Option<&'a Value> {
-        self.value.get(keyword).filter(|_| self.scope.knows(keyword))
+        let value = self.value.get(keyword)?;
+        self.scope.knows(keyword).then_some(value)
     }
 
     /// A keyword of the wrong type is refused in a new schema, and passed over in a stored one.
@@ -111,6 +121,7 @@ impl<'a> Part<'a> {
     fn count(&self, min: &str, max: &str) -> Outcome<Count> {
         let count = |value: &Value| {
             let text = value.number()?;
+            // A count may also be written as 2.0 or 1e3.
             let float = || {
                 text.parse()
                     .ok()
@@ -124,20 +135,38 @@ impl<'a> Part<'a> {
         })
     }
 
+    /// Reads a pair such as `minimum` and `exclusiveMinimum`. Each bound comes with whether it is exclusive.
     fn bounds(&self, inclusive: &str, exclusive: &str) -> Outcome<Vec<(Number, bool)>> {
         let number = |value: &Value| value.number().map(Number::new);
-        let flag = self
-            .get(exclusive)
-            .and_then(flag)
-            .filter(|_| self.scope.knows("id"));
-        let mut bounds = Vec::from_iter(self.read(inclusive, number)?.map(|at| (at, flag == Some(true))));
-        if flag.is_none() {
-            bounds.extend(self.read(exclusive, number)?.map(|at| (at, true)));
+        // In draft 4 the second keyword is a flag that makes the first exclusive. Later it is a bound itself.
+        let may_be_draft_4 = matches!(self.scope.draft, None | Some(4));
+        let exclusive_flag = if may_be_draft_4 {
+            self.get(exclusive).and_then(flag)
+        } else {
+            None
+        };
+        let mut bounds = Vec::new();
+        if let Some(bound) = self.read(inclusive, number)? {
+            bounds.push((bound, exclusive_flag == Some(true)));
+        }
+        if exclusive_flag.is_none()
+            && let Some(bound) = self.read(exclusive, number)?
+        {
+            bounds.push((bound, true));
         }
         Ok(bounds)
     }
 
+    /// The keywords for the first items of an array, each with its own schema, and for the other items.
+    fn item_keywords(&self) -> (&'static str, &'static str) {
+        match self.get("items") {
+            Some(Value::List(_)) => ("items", "additionalItems"),
+            _ => ("prefixItems", "items"),
+        }
+    }
+
     fn scalar_rules(&self) -> Outcome<Box<Rules>> {
+        // These make no rules, and are only checked for their type.
         for keyword in ["title", "description", "$schema", "$id"] {
             self.read(keyword, Value::text)?;
         }
@@ -172,10 +201,12 @@ struct Compiler<'a> {
     /// The nodes that wait for the target of their `$ref`.
     references: Vec<(usize, &'a str, Scope)>,
     budget: Budget,
+    /// True while a new schema is compiled, and false for a stored one.
     validates: bool,
 }
 
 impl<'a> Compiler<'a> {
+    /// Compiles a whole text, which others refer to as `name`. Returns the index of its root.
     fn document(&mut self, name: &str, value: &'a Value) -> Outcome<usize> {
         check_size("The name of a reference", name.len(), NAME_BYTES_MAX)?;
         let uri = value.get("$schema").and_then(Value::text).unwrap_or("");
@@ -187,13 +218,22 @@ impl<'a> Compiler<'a> {
             base: name.into(),
             draft,
         };
-        let inner = self.part(value, &scope)?.scope;
+        // The root's own `$id` may change the base for the references in it.
+        let inner = self.register_part(value, &scope)?.scope;
         self.resources.insert(name.to_owned(), (value, inner));
         let root = self.schema(value, &scope)?;
+        self.resolve_references()?;
+        Ok(root)
+    }
+
+    /// Fills in the node of each `$ref`. Compiling a target may add further ones to the list.
+    fn resolve_references(&mut self) -> Outcome<()> {
         while let Some((index, reference, scope)) = self.references.pop() {
+            // Nothing is ever downloaded, so a reference to a draft's own schema is accepted as opaque.
+            let is_meta_schema = reference.contains("://json-schema.org/");
             let node = match self.target(reference, &scope) {
                 Some((target, scope)) => Node::All(vec![self.schema(target, &scope)?]),
-                None if self.validates && !reference.contains("://json-schema.org/") => {
+                None if self.validates && !is_meta_schema => {
                     return Err(invalid(format!(
                         "The $ref {reference} is neither in the schema nor a reference"
                     )));
@@ -204,9 +244,11 @@ impl<'a> Compiler<'a> {
                 *place = node;
             }
         }
-        Ok(root)
+        Ok(())
     }
 
+    /// Finds the schema to which a `$ref` points. Its path is tried against the base first, and then as it
+    /// stands, which finds a dependency by its name.
     fn target(&self, reference: &str, scope: &Scope) -> Option<(&'a Value, Scope)> {
         let (path, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let find = |uri: &str| self.resources.get(uri);
@@ -214,9 +256,11 @@ impl<'a> Compiler<'a> {
         let fragment = percent_encoding::percent_decode_str(fragment)
             .decode_utf8()
             .ok()?;
-        if !fragment.is_empty() && !fragment.starts_with('/') {
+        let is_anchor = !fragment.is_empty() && !fragment.starts_with('/');
+        if is_anchor {
             return find(&format!("{}#{fragment}", scope.base)).cloned();
         }
+        // The fragment is a JSON Pointer, in which `~1` stands for `/`, and `~0` for `~`.
         for step in fragment.split('/').skip(1) {
             value = match value {
                 Value::List(items) => items.get(step.parse::<usize>().ok()?)?,
@@ -227,7 +271,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Notes the names under which a `$ref` finds the schema.
-    fn part(&mut self, value: &'a Value, outer: &Scope) -> Outcome<Part<'a>> {
+    fn register_part(&mut self, value: &'a Value, outer: &Scope) -> Outcome<Part<'a>> {
         let mut part = Part {
             value,
             scope: outer.clone(),
@@ -245,13 +289,10 @@ impl<'a> Compiler<'a> {
             self.resources
                 .insert(part.scope.base.to_string(), (value, part.scope.clone()));
         }
-        let anchors = ["$anchor", "$dynamicAnchor"].map(|keyword| part.get(keyword).and_then(Value::text));
-        for anchor in anchors
-            .into_iter()
-            .flatten()
-            .chain([fragment])
-            .filter(|name| !name.is_empty())
-        {
+        let anchor_in = |keyword: &str| part.get(keyword).and_then(Value::text).unwrap_or_default();
+        // The fragment of an id is an anchor too.
+        let anchors = [anchor_in("$anchor"), anchor_in("$dynamicAnchor"), fragment];
+        for anchor in anchors.into_iter().filter(|name| !name.is_empty()) {
             self.resources.insert(
                 format!("{}#{anchor}", part.scope.base),
                 (value, part.scope.clone()),
@@ -266,25 +307,32 @@ impl<'a> Compiler<'a> {
     }
 
     fn schema(&mut self, value: &'a Value, outer: &Scope) -> Outcome<usize> {
-        match (value, self.compiled.get(&ptr::from_ref(value))) {
-            (_, Some(index)) => return Ok(*index),
-            (Value::Bool(allows), _) => return Ok(if *allows { ANYTHING } else { NOTHING }),
-            (Value::Object(_), _) => {}
+        if let Some(index) = self.compiled.get(&ptr::from_ref(value)) {
+            return Ok(*index);
+        }
+        match value {
+            Value::Bool(allows) => return Ok(if *allows { ANYTHING } else { NOTHING }),
+            Value::Object(_) => {}
             _ => return Err(invalid("A schema must be an object or a boolean")),
         }
-        let part = self.part(value, outer)?;
+        let part = self.register_part(value, outer)?;
         let mut rules = part.scalar_rules()?;
-        rules.values = part
-            .read("enum", Value::items)?
-            .map(|values| self.by_text(values))
-            .transpose()?;
+        if let Some(values) = part.read("enum", Value::items)? {
+            rules.values = Some(self.by_text(values)?);
+        }
         self.array_rules(&part, &mut rules)?;
         self.object_rules(&part, &mut rules)?;
+        // A value must fulfil all of these nodes.
         let mut all = self.combinations(&part)?;
-        self.unevaluated(&part, &mut rules, &mut all)?;
+        let others = &mut rules.other_properties;
+        all.extend(self.unevaluated(&part, "unevaluatedProperties", "additionalProperties", others)?);
+        let (_, other_items_keyword) = part.item_keywords();
+        let others = &mut rules.other_items;
+        all.extend(self.unevaluated(&part, "unevaluatedItems", other_items_keyword, others)?);
         if *rules != Rules::default() {
             all.push(self.add(Node::Rules(rules)));
         }
+        // Definitions demand nothing of the value. Compiling them checks them and registers their names.
         self.children(&part, "definitions")?;
         self.children(&part, "$defs")?;
         if let Some(reference) = part.read("$ref", Value::text)? {
@@ -292,9 +340,10 @@ impl<'a> Compiler<'a> {
             if part.scope.draft.is_some_and(|draft| draft <= 7) {
                 all.clear();
             }
-            all.push(self.nodes.len());
-            self.references.push((self.nodes.len(), reference, part.scope));
-            self.add(Node::All(Vec::new()));
+            // `resolve_references` replaces this node.
+            let placeholder = self.add(Node::All(Vec::new()));
+            all.push(placeholder);
+            self.references.push((placeholder, reference, part.scope));
         }
         let index = match all.as_slice() {
             [] => ANYTHING,
@@ -305,17 +354,20 @@ impl<'a> Compiler<'a> {
         Ok(index)
     }
 
-    /// A `$ref` may lead into a value, which is then copied again, so the copies have a budget.
+    /// Copies the values of `enum` or `const`, each under a text that equal values share. This spends the
+    /// budget, because a `$ref` may point into such a value, whose parts are then copied once more.
     fn by_text(&mut self, values: &[Value]) -> Outcome<IndexMap<String, Value>> {
         let entry = |value: &Value| {
             let mut text = String::new();
-            value.write(&mut text, true, Number::spell);
+            let sorts_keys = true;
+            value.write(&mut text, sorts_keys, Number::spell);
             self.budget.spend(text.len())?;
             Ok((text, value.clone()))
         };
         values.iter().map(entry).collect()
     }
 
+    /// Compiles the schema under `keyword`. `list` does so for an array, and `children` for an object.
     fn child(&mut self, part: &Part<'a>, keyword: &str) -> Outcome<Option<usize>> {
         let value = part.read(keyword, |value| is_schema(value).then_some(value))?;
         value.map(|value| self.schema(value, &part.scope)).transpose()
@@ -335,15 +387,16 @@ impl<'a> Compiler<'a> {
     fn children(&mut self, part: &Part<'a>, keyword: &str) -> Outcome<IndexMap<String, usize>> {
         let mut nodes = IndexMap::new();
         for (name, value) in part.read(keyword, Value::members)?.into_iter().flatten() {
-            let node = match value.texts().filter(|_| keyword.starts_with("depend")) {
-                Some(names) => {
+            let node = match value.texts() {
+                // Under `dependencies` and its successors, a list of names means that those are required.
+                Some(names) if keyword.starts_with("depend") => {
                     let required = names.into_iter().map(str::to_owned).collect();
                     self.add(Node::Rules(Box::new(Rules {
                         required,
                         ..Rules::default()
                     })))
                 }
-                None => self.schema(value, &part.scope)?,
+                _ => self.schema(value, &part.scope)?,
             };
             nodes.insert(name.clone(), node);
         }
@@ -351,10 +404,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn array_rules(&mut self, part: &Part<'a>, rules: &mut Rules) -> Outcome<()> {
-        let (prefix, others) = match part.get("items") {
-            Some(Value::List(_)) => ("items", "additionalItems"),
-            _ => ("prefixItems", "items"),
-        };
+        let (prefix, others) = part.item_keywords();
         rules.prefix_items = self.list(part, prefix)?.unwrap_or_default();
         rules.other_items = self.child(part, others)?.unwrap_or(ANYTHING);
         if let Some(node) = self.child(part, "contains")? {
@@ -378,6 +428,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
+    /// Compiles the keywords that get nodes of their own. A value must fulfil all that are returned.
     fn combinations(&mut self, part: &Part<'a>) -> Outcome<Vec<usize>> {
         let mut nodes = Vec::new();
         nodes.extend(self.list(part, "anyOf")?.map(Node::Any));
@@ -385,11 +436,8 @@ impl<'a> Compiler<'a> {
         nodes.extend(self.child(part, "not")?.map(Node::Not));
         if let Some(condition) = self.child(part, "if")? {
             let then = self.child(part, "then")?.unwrap_or(ANYTHING);
-            nodes.push(Node::If([
-                condition,
-                then,
-                self.child(part, "else")?.unwrap_or(ANYTHING),
-            ]));
+            let otherwise = self.child(part, "else")?.unwrap_or(ANYTHING);
+            nodes.push(Node::If([condition, then, otherwise]));
         }
         if let Some(value) = part.get("const") {
             let values = Some(self.by_text(std::slice::from_ref(value))?);
@@ -404,7 +452,8 @@ impl<'a> Compiler<'a> {
                     .map(|to| Node::Opaque(format!("{keyword} {to}"))),
             );
         }
-        // An anchor demands nothing, but two schemas that differ in it must not have equal nodes.
+        // These anchors demand nothing, but decide where a dynamic reference leads. So they must show in the
+        // list of nodes.
         for anchor in ["$dynamicAnchor", "$recursiveAnchor"]
             .into_iter()
             .filter_map(|key| part.get(key))
@@ -412,38 +461,37 @@ impl<'a> Compiler<'a> {
             self.add(Node::Opaque(format!("{:?}", (anchor.text(), flag(anchor)))));
         }
         let mut all = self.list(part, "allOf")?.unwrap_or_default();
-        all.extend(nodes.into_iter().map(|node| self.add(node)));
+        for node in nodes {
+            all.push(self.add(node));
+        }
         Ok(all)
     }
 
-    fn unevaluated(&mut self, part: &Part<'a>, rules: &mut Rules, all: &mut Vec<usize>) -> Outcome<()> {
-        let has = |keywords: &[&str]| keywords.iter().any(|keyword| part.get(keyword).is_some());
-        let is_tuple = part.get("items").is_some_and(|items| items.items().is_some());
-        let items = if is_tuple { "additionalItems" } else { "items" };
-        for (keyword, plain, others) in [
-            (
-                "unevaluatedProperties",
-                "additionalProperties",
-                &mut rules.other_properties,
-            ),
-            ("unevaluatedItems", items, &mut rules.other_items),
-        ] {
-            match self.child(part, keyword)? {
-                // The plain keyword leaves nothing unevaluated.
-                _ if has(&[plain]) => {}
-                None | Some(ANYTHING) => {}
-                Some(node) if has(&IN_PLACE) || has(&["contains"]) => {
-                    all.push(self.add(Node::Opaque(format!("{keyword} {node}"))));
-                    continue;
-                }
-                Some(node) => *others = node,
+    /// Compiles a `keyword` such as `unevaluatedProperties`. If nothing else evaluates a part of the value,
+    /// it means the same as its `plain` counterpart, such as `additionalProperties`, and its node replaces
+    /// that of the counterpart in `others`. Otherwise this returns an opaque node that the value must fulfil.
+    fn unevaluated(
+        &mut self,
+        part: &Part<'a>,
+        keyword: &str,
+        plain: &str,
+        others: &mut usize,
+    ) -> Outcome<Option<usize>> {
+        let has = |name: &str| part.get(name).is_some();
+        let node = self.child(part, keyword)?.unwrap_or(ANYTHING);
+        // If the plain keyword is there, it leaves nothing unevaluated.
+        if node != ANYTHING && !has(plain) {
+            if IN_PLACE.into_iter().any(has) || has("contains") {
+                return Ok(Some(self.add(Node::Opaque(format!("{keyword} {node}")))));
             }
-            // An outer `unevaluated` keyword tells a schema that allows the rest from one that is silent.
-            if *others == ANYTHING && has(&[plain, keyword]) {
-                self.add(Node::Opaque(plain.to_owned()));
-            }
+            *others = node;
         }
-        Ok(())
+        // To allow the rest expressly is to evaluate it, which matters to an `unevaluated` keyword further
+        // out. So this must not yield the same list of nodes as a schema that says nothing.
+        if *others == ANYTHING && (has(plain) || has(keyword)) {
+            self.add(Node::Opaque(plain.to_owned()));
+        }
+        Ok(None)
     }
 }
 
@@ -459,6 +507,7 @@ fn flag(value: &Value) -> Option<bool> {
     }
 }
 
+/// Reads the value of `type` as a set with one bit for each type.
 fn types(value: &Value) -> Option<u8> {
     let names = value.text().map(|name| vec![name]).or_else(|| value.texts())?;
     names.into_iter().try_fold(0, |types, name| {
@@ -480,19 +529,25 @@ fn types(value: &Value) -> Option<u8> {
 fn join(base: &str, path: &str) -> String {
     if path.is_empty() {
         return base.to_owned();
-    } else if path.split('/').next().is_some_and(|first| first.contains(':')) {
+    }
+    let has_scheme = path.split('/').next().is_some_and(|first| first.contains(':'));
+    if has_scheme {
         return path.to_owned();
     }
     let mut steps = Vec::from_iter(base.split('/'));
+    // `https://host` splits into three steps, which always stay.
     let fixed = if base.contains("://") { 3 } else { 0 };
-    steps.truncate(if path.starts_with('/') {
+    // An absolute path replaces all other steps, and a relative one only the last.
+    let kept = if path.starts_with('/') {
         fixed
     } else {
         (steps.len() - 1).max(fixed)
-    });
+    };
+    steps.truncate(kept);
     for step in path.split('/') {
         match step {
             "." => {}
+            // A leading slash makes an empty step, which would double the slash behind the host.
             "" if fixed > 0 => {}
             ".." if steps.len() > fixed => _ = steps.pop(),
             _ => steps.push(step),

@@ -1,14 +1,24 @@
 //! Proves that the keywords for numbers, strings, arrays and objects accept all values of a writer. Pure.
+//!
+//! A schema is a list of *nodes*, and a `usize` is the index of one. `wanted` has the reader's keywords.
+//! `given` is all that is known of the writer's value, and `known` lists the keywords that this value
+//! fulfils. Below a `not` the two schemas change roles, and `is_swapped` is then true.
+//!
+//! Each check returns true if it has a proof. Otherwise it calls `walk.fail`, which notes a message and
+//! returns false. Within a `trial`, no message is noted. `budget` bounds the work, and its error ends all.
 
 use std::cmp::Ordering;
 
 use indexmap::IndexSet;
-use regex::bytes::RegexBuilder;
+use regex::bytes::{Regex, RegexBuilder};
 
 use super::super::Outcome;
 use super::cover::{Given, Prover};
 use super::number::Number;
 use super::{ANYTHING, ARRAY, Count, FRACTION, NOTHING, NUMBER, OBJECT, Rules, STRING};
+
+const MATCHED_BYTES_MAX: usize = 500;
+const COMPILE_STEPS: usize = 10_000;
 
 impl<'a> Prover<'a> {
     pub(super) fn keywords(&mut self, wanted: &'a Rules, given: &Given) -> Outcome<bool> {
@@ -26,6 +36,7 @@ impl<'a> Prover<'a> {
                 .fail(kind, "READER does not allow a type that WRITER allows", ""));
         }
         if let Some(allowed) = &wanted.values {
+            // `values` is `None` if the writer has no `enum` or `const`, and so may write anything.
             let lacking = values
                 .iter()
                 .flatten()
@@ -41,29 +52,31 @@ impl<'a> Prover<'a> {
                 );
             }
         }
-        let value = if let Some([(_, only)]) = values.as_deref() {
-            Some(*only)
-        } else {
-            None
+        let only_value = match values.as_deref() {
+            Some([(_, only)]) => Some(*only),
+            _ => None,
         };
         if given.types & NUMBER != 0 {
-            let value = value.and_then(|value| value.number()).map(Number::new);
-            fits &= self.numbers(wanted, &known, value, given.types & FRACTION == 0)?;
+            let number = only_value.and_then(|value| value.number()).map(Number::new);
+            let is_whole = given.types & FRACTION == 0;
+            fits &= self.numbers(wanted, &known, number, is_whole)?;
         }
         if given.types & STRING != 0 {
-            fits &= self.strings(wanted, &known, value.and_then(|value| value.text()))?;
+            fits &= self.strings(wanted, &known, only_value.and_then(|value| value.text()))?;
         }
         if given.types & ARRAY != 0 {
             fits &= self.arrays(wanted, &known, given.is_swapped)?;
         }
-        if given.types & OBJECT != 0 && (fits || !self.walk.is_trial) {
+        // A trial notes no messages, so after a failure it can skip the work on objects.
+        let is_failed_trial = !fits && self.walk.is_trial;
+        if given.types & OBJECT != 0 && !is_failed_trial {
             fits &= self.objects(wanted, &known, given)?;
         }
         Ok(fits)
     }
 
-    /// Reports a keyword that the reader has added, or has changed as `change` says.
-    fn stricter(&mut self, keyword: &str, was_there: bool, change: &str) -> bool {
+    /// Reports a keyword that the reader has added, or has changed as `change` says. Returns false.
+    fn fail_stricter(&mut self, keyword: &str, was_there: bool, change: &str) -> bool {
         let kind = [keyword, if was_there { change } else { "ADDED" }].join("_");
         self.walk.fail(
             &kind,
@@ -73,65 +86,61 @@ impl<'a> Prover<'a> {
     }
 
     fn counts(&mut self, noun: &str, wanted: Count, known: Count) -> bool {
-        let is_short = wanted
+        let keeps_min = wanted.min <= known.min;
+        let keeps_max = wanted
             .max
             .is_none_or(|max| known.max.is_some_and(|known| known <= max));
-        (wanted.min <= known.min || self.stricter(&format!("MIN_{noun}"), known.min > 0, "INCREASED"))
-            & (is_short || self.stricter(&format!("MAX_{noun}"), known.max.is_some(), "DECREASED"))
+        let mut fits = keeps_min || self.fail_stricter(&format!("MIN_{noun}"), known.min > 0, "INCREASED");
+        fits &= keeps_max || self.fail_stricter(&format!("MAX_{noun}"), known.max.is_some(), "DECREASED");
+        fits
     }
 
+    /// `value` is the writer's number, if it allows only one.
     fn numbers(
         &mut self,
         wanted: &Rules,
         known: &[&Rules],
         value: Option<Number>,
-        whole: bool,
+        is_whole: bool,
     ) -> Outcome<bool> {
-        let own = wanted
+        let limits = wanted
             .minimum
             .iter()
             .chain(&wanted.maximum)
-            .map(|(at, _)| at)
-            .chain(&wanted.multiple_of);
-        self.walk
-            .budget
-            .spend(own.map(Number::steps).sum::<usize>() * (1 + known.len()))?;
+            .map(|(limit, _)| limit);
+        let steps: usize = limits.chain(&wanted.multiple_of).map(Number::steps).sum();
+        self.walk.budget.spend(steps * (1 + known.len()))?;
+        // A single number is its own minimum and maximum, and neither is exclusive.
         let exact = value.clone().map(|value| (value, false));
         let mut fits = true;
-        for (keyword, change, inward, bounds) in [
+        // `tighter` is how a bound that allows less compares with the reader's limit.
+        for (keyword, change, tighter, limits) in [
             ("MINIMUM", "INCREASED", Ordering::Greater, &wanted.minimum),
             ("MAXIMUM", "DECREASED", Ordering::Less, &wanted.maximum),
         ] {
-            for (limit, is_exclusive) in bounds {
-                let own = known.iter().flat_map(|own| {
-                    if inward.is_gt() {
-                        &own.minimum
-                    } else {
-                        &own.maximum
-                    }
+            for (limit, is_exclusive) in limits {
+                let bounds = known.iter().flat_map(|rules| match tighter {
+                    Ordering::Greater => &rules.minimum,
+                    _ => &rules.maximum,
                 });
-                let is_kept =
-                    own.clone()
-                        .chain(&exact)
-                        .any(|(own, own_is_exclusive)| match own.compare(limit) {
-                            Some(Ordering::Equal) => *own_is_exclusive || !is_exclusive,
-                            order => order == Some(inward),
-                        });
+                let keeps_limit = |(bound, bound_is_exclusive): &(Number, bool)| match bound.compare(limit) {
+                    Some(Ordering::Equal) => *bound_is_exclusive || !is_exclusive,
+                    order => order == Some(tighter),
+                };
+                let is_kept = bounds.clone().chain(&exact).any(keeps_limit);
                 let prefix = if *is_exclusive { "EXCLUSIVE_" } else { "" };
-                fits &= is_kept || self.stricter(&[prefix, keyword].concat(), own.count() > 0, change);
+                fits &=
+                    is_kept || self.fail_stricter(&[prefix, keyword].concat(), bounds.count() > 0, change);
             }
         }
         if let Some(divisor) = &wanted.multiple_of {
-            let (own, one) = (
-                known.iter().flat_map(|own| &own.multiple_of),
-                whole.then(|| Number::new("1")),
-            );
-            fits &= own
-                .clone()
-                .chain(&value)
-                .chain(&one)
-                .any(|own| own.is_multiple_of(divisor))
-                || self.stricter("MULTIPLE_OF", own.count() > 0, "CHANGED");
+            let factors = known.iter().flat_map(|rules| &rules.multiple_of);
+            let divides = |number: &Number| number.is_multiple_of(divisor);
+            // Each whole number is a multiple of 1.
+            let is_kept = factors.clone().any(divides)
+                || value.as_ref().is_some_and(divides)
+                || (is_whole && divides(&Number::new("1")));
+            fits &= is_kept || self.fail_stricter("MULTIPLE_OF", factors.count() > 0, "CHANGED");
         }
         Ok(fits)
     }
@@ -145,52 +154,45 @@ impl<'a> Prover<'a> {
         let mut fits = self.counts(
             "LENGTH",
             wanted.length,
-            tightest(known.iter().map(|own| own.length).chain(exact)),
+            tightest(known.iter().map(|rules| rules.length).chain(exact)),
         );
         if let Some(pattern) = &wanted.pattern {
             self.walk.budget.spend(known.len() * pattern.len() / 64)?;
-            let own = known.iter().flat_map(|own| &own.pattern);
-            fits &= own.clone().any(|own| own == pattern)
-                || value.map(|text| self.matches(pattern, text)).transpose()? == Some(Some(true))
-                || self.stricter("PATTERN", own.count() > 0, "CHANGED");
+            let patterns = known.iter().flat_map(|rules| &rules.pattern);
+            let mut is_kept = patterns.clone().any(|other| other == pattern);
+            if !is_kept && let Some(text) = value {
+                is_kept = self.matches(pattern, text)? == Some(true);
+            }
+            fits &= is_kept || self.fail_stricter("PATTERN", patterns.count() > 0, "CHANGED");
         }
         // The specification lets a validator ignore formats, but those of several clients check them.
         if let Some(format) = &wanted.format {
             self.walk.budget.spend(known.len() * format.len() / 64)?;
-            let own = known.iter().flat_map(|own| &own.format);
-            fits &=
-                own.clone().any(|own| own == format) || self.stricter("FORMAT", own.count() > 0, "CHANGED");
+            let formats = known.iter().flat_map(|rules| &rules.format);
+            let is_kept = formats.clone().any(|other| other == format);
+            fits &= is_kept || self.fail_stricter("FORMAT", formats.count() > 0, "CHANGED");
         }
         Ok(fits)
     }
 
-    /// Gives no answer where the dialect of JavaScript may give another than that of Rust.
+    /// Returns `None` if the match is too costly, or if JavaScript's regex may answer otherwise than Rust's.
     fn matches(&mut self, pattern: &'a str, text: &str) -> Outcome<Option<bool>> {
         self.walk.budget.read(pattern)?;
-        if pattern.len() > 500 || text.len() > 500 || !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        let is_printable_ascii = |byte: u8| matches!(byte, b' '..=b'~');
+        if pattern.len().max(text.len()) > MATCHED_BYTES_MAX || !text.bytes().all(is_printable_ascii) {
             return Ok(None);
         }
-        self.walk.budget.spend(
-            text.len()
-                * if pattern.contains('{') {
-                    100
-                } else {
-                    1 + pattern.len() / 16
-                },
-        )?;
+        // A counted repetition such as `a{99}` makes a regex far larger than its text.
+        let has_repetition = pattern.contains('{');
+        let steps_per_byte = if has_repetition {
+            100
+        } else {
+            1 + pattern.len() / 16
+        };
+        self.walk.budget.spend(text.len() * steps_per_byte)?;
         if !self.patterns.contains_key(pattern) {
-            self.walk.budget.spend(10_000)?;
-            let has_inner_class = pattern.split(']').any(|part| part.matches('[').count() > 1);
-            let differs = ["&&", "--", "~~", "[]", "[^]", "\\<", "\\>", "\\A", "\\z"];
-            let is_common = !has_inner_class && !differs.iter().any(|mark| pattern.contains(mark));
-            let mut builder = RegexBuilder::new(pattern);
-            builder
-                .unicode(false)
-                .nest_limit(16)
-                .size_limit(1 << 15)
-                .dfa_size_limit(1 << 15);
-            self.patterns
-                .insert(pattern, builder.build().ok().filter(|_| is_common));
+            self.walk.budget.spend(COMPILE_STEPS)?;
+            self.patterns.insert(pattern, compile(pattern));
         }
         Ok(self
             .patterns
@@ -198,32 +200,42 @@ impl<'a> Prover<'a> {
             .and_then(|regex| Some(regex.as_ref()?.is_match(text.as_bytes()))))
     }
 
-    fn arrays(&mut self, wanted: &Rules, known: &[&Rules], side: bool) -> Outcome<bool> {
-        let closed = known.iter().filter(|own| own.other_items == NOTHING);
-        let closed = closed.map(|own| Count {
+    fn arrays(&mut self, wanted: &Rules, known: &[&Rules], is_swapped: bool) -> Outcome<bool> {
+        // A schema that allows no further items also bounds their count.
+        let closed = known.iter().filter(|rules| rules.other_items == NOTHING);
+        let closed = closed.map(|rules| Count {
             min: 0,
-            max: Some(own.prefix_items.len() as u64),
+            max: Some(rules.prefix_items.len() as u64),
         });
-        let count = tightest(known.iter().map(|own| own.item_count).chain(closed));
+        let count = tightest(known.iter().map(|rules| rules.item_count).chain(closed));
         let mut fits = self.counts("ITEMS", wanted.item_count, count);
         if wanted.has_unique_items && count.max.is_none_or(|max| max > 1) {
-            fits &= known.iter().any(|own| own.has_unique_items) || self.stricter("UNIQUE_ITEMS", false, "");
+            fits &= known.iter().any(|rules| rules.has_unique_items)
+                || self.fail_stricter("UNIQUE_ITEMS", false, "");
         }
+        fits &= self.items(wanted, known, is_swapped, count)?;
+        fits &= self.contained_items(wanted, known, is_swapped)?;
+        Ok(fits)
+    }
+
+    /// Compares the items place by place. The place after the longest prefix stands for all further items.
+    fn items(&mut self, wanted: &Rules, known: &[&Rules], is_swapped: bool, count: Count) -> Outcome<bool> {
+        let mut fits = true;
         let item = |rules: &Rules, place: usize| *rules.prefix_items.get(place).unwrap_or(&rules.other_items);
         let longest = known
             .iter()
             .chain([&wanted])
-            .map(|own| own.prefix_items.len())
+            .map(|rules| rules.prefix_items.len())
             .max()
             .unwrap_or(0);
         for place in (0..=longest).take_while(|place| count.max.is_none_or(|max| (*place as u64) < max)) {
-            let own = Vec::from_iter(known.iter().map(|own| item(own, place)));
-            let given = self.given(side, &own)?;
+            let nodes = Vec::from_iter(known.iter().map(|rules| item(rules, place)));
+            let given = self.given(is_swapped, &nodes)?;
             let outer = match place == longest {
                 true => self.walk.enter("items"),
                 false => self.walk.enter(format_args!("items/{place}")),
             };
-            let is_added = place < wanted.prefix_items.len() && own.iter().all(|own| *own == ANYTHING);
+            let is_added = place < wanted.prefix_items.len() && nodes.iter().all(|node| *node == ANYTHING);
             let change = match item(wanted, place) {
                 NOTHING if place == longest => Some("ADDITIONAL_ITEMS_REMOVED"),
                 NOTHING => Some("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"),
@@ -232,26 +244,27 @@ impl<'a> Prover<'a> {
             fits &= self.member(item(wanted, place), &given, change)?;
             self.walk.leave(outer);
         }
-        if let Some((node, count)) = wanted.contains {
-            let mut is_kept = false;
-            for (own, own_count) in known.iter().filter_map(|own| own.contains) {
-                is_kept |= self.trial(|prover| {
-                    Ok(prover.counts("CONTAINS", count, own_count)
-                        && prover.covers_node(node, side, own)?
-                        && (count.max.is_none() || prover.covers_node(own, !side, node)?))
-                })?;
-            }
-            fits &= is_kept
-                || self.stricter(
-                    "CONTAINS",
-                    known.iter().any(|own| own.contains.is_some()),
-                    "CHANGED",
-                );
-        }
         Ok(fits)
     }
 
-    /// Compares an item or a property. If the content model has changed, a failure is reported as that.
+    fn contained_items(&mut self, wanted: &Rules, known: &[&Rules], is_swapped: bool) -> Outcome<bool> {
+        let Some((node, count)) = wanted.contains else {
+            return Ok(true);
+        };
+        let mut is_kept = false;
+        for (known_node, known_count) in known.iter().filter_map(|rules| rules.contains) {
+            // With a maximum, the reader also must not count an item that the writer does not.
+            is_kept |= self.trial(|prover| {
+                Ok(prover.counts("CONTAINS", count, known_count)
+                    && prover.covers_node(node, is_swapped, known_node)?
+                    && (count.max.is_none() || prover.covers_node(known_node, !is_swapped, node)?))
+            })?;
+        }
+        let was_there = known.iter().any(|rules| rules.contains.is_some());
+        Ok(is_kept || self.fail_stricter("CONTAINS", was_there, "CHANGED"))
+    }
+
+    /// Compares an item or a property. With a `change`, a failure is reported once, under that error type.
     fn member(&mut self, wanted: usize, given: &Given, change: Option<&str>) -> Outcome<bool> {
         let Some(kind) = change else {
             return self.covers(wanted, given);
@@ -260,20 +273,29 @@ impl<'a> Prover<'a> {
             true => "READER limits a value that the open content model of WRITER leaves free",
             false => "READER does not accept a value that the content model of WRITER allows",
         };
-        Ok(self.trial(|own| own.covers(wanted, given))? || self.walk.fail(kind, what, ""))
+        Ok(self.trial(|prover| prover.covers(wanted, given))? || self.walk.fail(kind, what, ""))
     }
 
-    /// The nodes that apply to a property. Those that only may apply are included if `or_may` is set.
-    fn applying(&mut self, rules: &'a Rules, name: &str, or_may: bool) -> Outcome<Vec<usize>> {
+    /// The nodes that apply to a property. A pattern that `matches` cannot decide may or may not apply, and
+    /// so may `additionalProperties` then. `with_doubtful` includes such nodes.
+    fn applying(&mut self, rules: &'a Rules, name: &str, with_doubtful: bool) -> Outcome<Vec<usize>> {
         self.walk.budget.read(name)?;
         let mut nodes = Vec::from_iter(rules.properties.get(name).copied());
         let mut is_other = nodes.is_empty();
         for (pattern, node) in &rules.pattern_properties {
-            let matches = self.matches(pattern, name)?;
-            nodes.extend(matches.unwrap_or(or_may).then_some(node));
-            is_other &= !matches.unwrap_or(!or_may);
+            match self.matches(pattern, name)? {
+                Some(true) => {
+                    nodes.push(*node);
+                    is_other = false;
+                }
+                Some(false) => {}
+                None if with_doubtful => nodes.push(*node),
+                None => is_other = false,
+            }
         }
-        nodes.extend(is_other.then_some(rules.other_properties));
+        if is_other {
+            nodes.push(rules.other_properties);
+        }
         Ok(nodes)
     }
 
@@ -288,24 +310,27 @@ impl<'a> Prover<'a> {
     }
 
     fn objects(&mut self, wanted: &'a Rules, known: &[&'a Rules], given: &Given) -> Outcome<bool> {
-        let required = known.iter().map(|own| Count {
-            min: own.required.len() as u64,
+        let required = known.iter().map(|rules| Count {
+            min: rules.required.len() as u64,
             max: None,
         });
-        let count = tightest(known.iter().map(|own| own.property_count).chain(required));
+        let count = tightest(known.iter().map(|rules| rules.property_count).chain(required));
         let mut fits = self.counts("PROPERTIES", wanted.property_count, count);
         for name in &wanted.required {
             self.walk
                 .budget
                 .spend((1 + known.len()) * (1 + name.len() / 64))?;
-            if !known.iter().any(|own| own.required.contains(name)) {
+            if !known.iter().any(|rules| rules.required.contains(name)) {
                 let what = "READER requires a property that WRITER does not require";
                 fits = self.walk.fail("REQUIRED_ATTRIBUTE_ADDED", what, name);
             }
         }
-        let mut names = IndexSet::new();
         let limits_others = wanted.other_properties != ANYTHING || !wanted.pattern_properties.is_empty();
-        for rules in [wanted].iter().chain(known.iter().filter(|_| limits_others)) {
+        // A property that only the writer names matters only if the reader limits those that it does not
+        // name.
+        let also_naming: &[&Rules] = if limits_others { known } else { &[] };
+        let mut names = IndexSet::new();
+        for rules in [wanted].iter().chain(also_naming) {
             for name in rules.properties.keys() {
                 self.walk.budget.read(name)?;
                 names.insert(name);
@@ -315,6 +340,7 @@ impl<'a> Prover<'a> {
             if !fits && self.walk.is_trial {
                 return Ok(false);
             }
+            // The one `leave` undoes both steps.
             let outer = self.walk.enter("properties");
             self.walk.enter(name);
             fits &= self.named_property(wanted, known, given, name)?;
@@ -324,8 +350,8 @@ impl<'a> Prover<'a> {
             fits &= self.other_properties(wanted, known, given.is_swapped)?;
         }
         if wanted.property_names != ANYTHING {
-            let own = Vec::from_iter(known.iter().map(|own| own.property_names));
-            let mut names = self.given(given.is_swapped, &own)?;
+            let nodes = Vec::from_iter(known.iter().map(|rules| rules.property_names));
+            let mut names = self.given(given.is_swapped, &nodes)?;
             names.types &= STRING;
             fits &= self.member(wanted.property_names, &names, Some("PROPERTY_NAMES_NARROWED"))?;
         }
@@ -342,8 +368,8 @@ impl<'a> Prover<'a> {
         let given = self.property(object, name)?;
         let is_open = known
             .iter()
-            .all(|own| own.other_properties == ANYTHING && own.pattern_properties.is_empty());
-        let was_named = known.iter().any(|own| own.properties.contains_key(name));
+            .all(|rules| rules.other_properties == ANYTHING && rules.pattern_properties.is_empty());
+        let was_named = known.iter().any(|rules| rules.properties.contains_key(name));
         let change = match (was_named, wanted.properties.contains_key(name)) {
             (true, true) => None,
             (false, _) if is_open => Some("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"),
@@ -359,30 +385,25 @@ impl<'a> Prover<'a> {
     }
 
     /// Compares the properties that neither schema names. Any two patterns that differ may overlap.
-    fn other_properties(&mut self, wanted: &Rules, known: &[&Rules], side: bool) -> Outcome<bool> {
+    fn other_properties(&mut self, wanted: &Rules, known: &[&Rules], is_swapped: bool) -> Outcome<bool> {
         let patterns = wanted
             .pattern_properties
             .iter()
-            .map(|(pattern, node)| (Some(pattern), *node));
+            .map(|(pattern, node)| (Some(pattern.as_str()), *node));
         let mut fits = true;
+        // The last round, which has no pattern, is for `additionalProperties`.
         for (pattern, node) in patterns.chain([(None, wanted.other_properties)]) {
-            let mut is_kept = known.is_empty() && self.trial(|own| own.covers_node(node, side, ANYTHING))?;
+            // The value fulfils all of `known`, so a proof from any one of them is enough. If there is none,
+            // the writer allows anything.
+            let mut is_kept =
+                known.is_empty() && self.trial(|prover| prover.covers_node(node, is_swapped, ANYTHING))?;
             for rules in known {
-                self.walk.budget.read(pattern.map_or("", String::as_str))?;
-                let mut sources = Vec::from_iter(pattern.and_then(|same| rules.pattern_properties.get(same)));
-                if sources.is_empty() {
-                    for (own, source) in &rules.pattern_properties {
-                        self.walk.budget.read(own)?;
-                        let may_apply = pattern.is_some() || !wanted.pattern_properties.contains_key(own);
-                        sources.extend(may_apply.then_some(source));
-                    }
-                    sources.push(&rules.other_properties);
+                let mut covers_all = true;
+                for source in self.sources(wanted, rules, pattern)? {
+                    covers_all =
+                        covers_all && self.trial(|prover| prover.covers_node(node, is_swapped, source))?;
                 }
-                let mut all = true;
-                for source in sources {
-                    all = all && self.trial(|own| own.covers_node(node, side, *source))?;
-                }
-                is_kept |= all;
+                is_kept |= covers_all;
             }
             let kind = if node == NOTHING {
                 "ADDITIONAL_PROPERTIES_REMOVED"
@@ -390,24 +411,42 @@ impl<'a> Prover<'a> {
                 "ADDITIONAL_PROPERTIES_NARROWED"
             };
             let what = "READER does not accept all further properties that WRITER allows";
-            fits &= is_kept || self.walk.fail(kind, what, pattern.map_or("", String::as_str));
+            fits &= is_kept || self.walk.fail(kind, what, pattern.unwrap_or(""));
         }
         Ok(fits)
+    }
+
+    /// The nodes of the writer's `rules` that may allow a property to which the reader applies `pattern`.
+    fn sources(&mut self, wanted: &Rules, rules: &Rules, pattern: Option<&str>) -> Outcome<Vec<usize>> {
+        self.walk.budget.read(pattern.unwrap_or(""))?;
+        if let Some(node) = pattern.and_then(|same| rules.pattern_properties.get(same)) {
+            return Ok(vec![*node]);
+        }
+        let mut sources = Vec::new();
+        for (other, node) in &rules.pattern_properties {
+            self.walk.budget.read(other)?;
+            // What matches a pattern that the reader has too is no additional property there.
+            if pattern.is_some() || !wanted.pattern_properties.contains_key(other) {
+                sources.push(*node);
+            }
+        }
+        sources.push(rules.other_properties);
+        Ok(sources)
     }
 
     fn dependencies(&mut self, wanted: &Rules, known: &[&Rules], given: &Given) -> Outcome<bool> {
         let mut fits = true;
         for (name, node) in &wanted.dependencies {
-            let own = known.iter().flat_map(|own| &own.dependencies);
-            self.walk
-                .budget
-                .spend(own.clone().count() * (1 + name.len() / 64) / 4)?;
-            let own = Vec::from_iter(own.filter(|(own, _)| own == name).map(|(_, node)| *node));
-            let mut object = self.and(given.clone(), &own)?;
+            let all = known.iter().flat_map(|rules| &rules.dependencies);
+            let steps = all.clone().count() * (1 + name.len() / 64) / 4;
+            self.walk.budget.spend(steps)?;
+            let nodes = Vec::from_iter(all.filter(|(other, _)| other == name).map(|(_, node)| *node));
+            let mut object = self.and(given.clone(), &nodes)?;
             object.types &= OBJECT;
-            if self.property(given, name)?.types != 0 && !self.trial(|own| own.covers(*node, &object))? {
+            let may_be_present = self.property(given, name)?.types != 0;
+            if may_be_present && !self.trial(|prover| prover.covers(*node, &object))? {
                 let what = "READER demands more of an object with this property than WRITER";
-                let kind = if own.is_empty() {
+                let kind = if nodes.is_empty() {
                     "DEPENDENCY_ADDED"
                 } else {
                     "DEPENDENCY_EXTENDED"
@@ -419,9 +458,21 @@ impl<'a> Prover<'a> {
     }
 }
 
+/// Returns `None` for a pattern that is invalid or too large, or that JavaScript may read otherwise.
+fn compile(pattern: &str) -> Option<Regex> {
+    let has_inner_class = pattern.split(']').any(|part| part.matches('[').count() > 1);
+    let differing = ["&&", "--", "~~", "[]", "[^]", "\\<", "\\>", "\\A", "\\z"];
+    if has_inner_class || differing.iter().any(|mark| pattern.contains(mark)) {
+        return None;
+    }
+    let mut builder = RegexBuilder::new(pattern);
+    builder.unicode(false).nest_limit(16);
+    builder.size_limit(1 << 15).dfa_size_limit(1 << 15).build().ok()
+}
+
 fn tightest(counts: impl Iterator<Item = Count>) -> Count {
     counts.fold(Count::default(), |all, next| Count {
         min: all.min.max(next.min),
-        max: all.max.into_iter().chain(next.max).min(),
+        max: [all.max, next.max].into_iter().flatten().min(),
     })
 }

@@ -18,7 +18,7 @@ pub(super) use self::validate::copy_on_one_line;
 use super::value::{Scanner, Token, Value};
 use super::{Outcome, hash};
 
-/// These are the first two nodes of each schema.
+/// The indexes of the first two nodes of each schema: one accepts each value, and the other none.
 const ANYTHING: usize = 0;
 const NOTHING: usize = 1;
 
@@ -39,6 +39,7 @@ pub(super) struct Json {
     root: usize,
 }
 
+/// A condition. Each `usize` here and in `Rules` is the index of a node, so the default is `ANYTHING`.
 #[derive(PartialEq)]
 enum Node {
     All(Vec<usize>),
@@ -48,7 +49,7 @@ enum Node {
     /// The nodes of `if`, `then` and `else`.
     If([usize; 3]),
     Rules(Box<Rules>),
-    /// A condition about which nothing is proved, with what tells it from others.
+    /// A condition that is not understood. Its text only serves to tell it from other such conditions.
     Opaque(String),
 }
 
@@ -58,7 +59,7 @@ struct Rules {
     forbidden_types: u8,
     /// The values of `enum` or `const`, by a text that equal values share.
     values: Option<IndexMap<String, Value>>,
-    /// Each bound says whether it is exclusive.
+    /// The flag beside each bound is true if the bound is exclusive.
     minimum: Vec<(Number, bool)>,
     maximum: Vec<(Number, bool)>,
     multiple_of: Option<Number>,
@@ -106,12 +107,22 @@ fn type_of(value: &Value) -> u8 {
     }
 }
 
-/// Hashes all but the order of keys.
+/// Hashes a JSON text so that the order of the keys in an object makes no difference.
 pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
     scan(&mut Scanner::new(text), &mut Vec::new())
 }
 
-fn scan(scanner: &mut Scanner<'_>, members: &mut Vec<(u64, usize, u64)>) -> Outcome<u64> {
+/// The hashes of one key of an object and of its value. Members sort by key, and then by place in the text.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HashedMember {
+    key: u64,
+    place: usize,
+    value: u64,
+}
+
+/// Hashes the next value. `members` is scratch space: each object pushes its members there, and removes them
+/// at its end. The seeds 1 to 3 tell strings, bare words and keys apart, and their values do not matter.
+fn scan(scanner: &mut Scanner<'_>, members: &mut Vec<HashedMember>) -> Outcome<u64> {
     let mut sum = 0u64;
     match scanner.next()? {
         Token::Text(text) => sum = hash(1, &text),
@@ -125,13 +136,15 @@ fn scan(scanner: &mut Scanner<'_>, members: &mut Vec<(u64, usize, u64)>) -> Outc
             let start = members.len();
             while let Some(key) = scanner.key()? {
                 let value = scan(scanner, members)?;
-                members.push((hash(3, &key), members.len(), value));
+                let (key, place) = (hash(3, &key), members.len());
+                members.push(HashedMember { key, place, value });
             }
             let own = members.get_mut(start..).unwrap_or_default();
             own.sort_unstable();
             // Of a key that comes twice, only the last value counts.
-            for (key, _, value) in own.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::last) {
-                sum = hash(hash(sum ^ key, ":") ^ value, "}");
+            let by_key = own.chunk_by(|one, next| one.key == next.key);
+            for member in by_key.filter_map(<[_]>::last) {
+                sum = hash(hash(sum ^ member.key, ":") ^ member.value, "}");
             }
             members.truncate(start);
         }

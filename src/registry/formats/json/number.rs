@@ -8,7 +8,8 @@ use super::{FRACTION, INTEGER, NUMBER};
 #[derive(Clone, PartialEq)]
 pub(super) struct Number {
     rough: f64,
-    /// The digits without zeros at their end, and the power of ten. It is the text if they do not fit.
+    /// The digits without zeros at their end, and the power of ten: 1.50 is `(15, -1)`. If they do not fit
+    /// these types, `Err` keeps the text.
     exact: Result<(i128, i64), String>,
 }
 
@@ -47,10 +48,13 @@ impl Number {
             .map_or_else(|text| text, |(digits, power)| format!("{digits}e{power}"))
     }
 
+    /// The bit of its type, or both bits if that is not known.
     pub(super) fn types(&self) -> u8 {
-        self.exact
-            .as_ref()
-            .map_or(NUMBER, |(_, power)| if *power < 0 { FRACTION } else { INTEGER })
+        match self.exact {
+            Ok((_, ..0)) => FRACTION,
+            Ok(_) => INTEGER,
+            Err(_) => NUMBER,
+        }
     }
 
     /// What it costs to compare the number.
@@ -58,11 +62,13 @@ impl Number {
         self.exact.as_ref().map_or_else(|text| text.len() / 64, |_| 0)
     }
 
-    /// Both as whole numbers of one unit, if they fit.
+    /// Both as whole numbers of one unit, if they fit. For example, 1.5 and 20 become 15 and 200.
     pub(super) fn aligned(&self, other: &Self) -> Option<(i128, i128)> {
-        let (own, other) = (*self.exact.as_ref().ok()?, *other.exact.as_ref().ok()?);
+        let own @ (_, own_power) = *self.exact.as_ref().ok()?;
+        let other @ (_, other_power) = *other.exact.as_ref().ok()?;
+        let unit_power = own_power.min(other_power);
         let scale = |(digits, power): (i128, i64)| {
-            digits.checked_mul(10i128.checked_pow(u32::try_from(power - own.1.min(other.1)).ok()?)?)
+            digits.checked_mul(10i128.checked_pow(u32::try_from(power - unit_power).ok()?)?)
         };
         Some((scale(own)?, scale(other)?))
     }

@@ -1,7 +1,8 @@
 //! Checks that a record is JSON, and that a document fits a JSON Schema. Pure.
 //!
 //! A keyword that cannot be checked must never refuse a document, not even below `not` or `oneOf`. So a check
-//! that passes returns whether it is sure.
+//! has three results: `Err` if the value does not fit, `Ok(true)` if it surely fits, and `Ok(false)` if it
+//! may fit, because a keyword was not checked. A schema is a list of *nodes*, which name each other by index.
 
 use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
@@ -19,8 +20,13 @@ use super::{
 
 /// Each level of a document may pass several nodes, and a `$ref` may lead in a circle.
 const NODES_DEEP_MAX: usize = 600;
+/// The work that is charged for an error after which the validation goes on.
+const CAUGHT_ERROR_STEPS: usize = 16;
+/// The limits on the size of a compiled regex. A larger one costs more work, so the small one is tried first.
+const REGEX_SIZE_LIMITS: [usize; 2] = [1 << 14, 1 << 20];
 
-/// A text of one line stays as it is. Any other loses the space between its tokens.
+/// Checks that the bytes are JSON that is not nested too deeply, and appends them. A text of one line stays
+/// as it is. Any other loses the space between its tokens.
 pub(in super::super) fn copy_on_one_line(bytes: &[u8], out: &mut Output<'_>) -> Fallible {
     out.check_room(bytes.len())?;
     let text = str::from_utf8(bytes).map_err(|_| DataError::new("is not valid UTF-8"))?;
@@ -34,6 +40,7 @@ pub(in super::super) fn copy_on_one_line(bytes: &[u8], out: &mut Output<'_>) -> 
     let text = json.get();
     let has_lines = text.contains('\n') || text.contains('\r');
     let (mut level, mut start, mut is_in_string) = (0, 0, false);
+    // One pass checks the nesting and drops the space. The text from `start` on has yet to be appended.
     let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match byte {
@@ -69,6 +76,12 @@ impl Json {
     }
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Combination {
+    AnyOf,
+    OneOf,
+}
+
 struct Validator<'a> {
     nodes: &'a [Node],
     work: Work,
@@ -79,11 +92,13 @@ impl<'a> Validator<'a> {
     fn node(&mut self, index: usize, value: &Value, depth: usize) -> Fallible<bool> {
         self.work.spend(1)?;
         let depth = depth + 1;
+        if depth > NODES_DEEP_MAX {
+            return Err(DataError::fatal("The references of the schema lead too deep"));
+        }
+        if index == NOTHING {
+            return Err(DataError::new("is not allowed by the schema"));
+        }
         match self.nodes.get(index) {
-            _ if depth > NODES_DEEP_MAX => {
-                Err(DataError::fatal("The references of the schema lead too deep"))
-            }
-            _ if index == NOTHING => Err(DataError::new("is not allowed by the schema")),
             Some(Node::All(all)) => {
                 let mut is_sure = true;
                 for each in all {
@@ -91,25 +106,30 @@ impl<'a> Validator<'a> {
                 }
                 Ok(is_sure)
             }
-            Some(Node::Any(branches)) => self.branches(branches, false, value, depth),
-            Some(Node::One(branches)) => self.branches(branches, true, value, depth),
+            Some(Node::Any(branches)) => self.branches(branches, Combination::AnyOf, value, depth),
+            Some(Node::One(branches)) => self.branches(branches, Combination::OneOf, value, depth),
             Some(Node::Not(inner)) => match self.attempt(*inner, value, depth)? {
                 Ok(true) => Err(DataError::new("fits a schema that \"not\" forbids")),
-                outcome => Ok(outcome.is_err()),
+                Ok(false) => Ok(false),
+                Err(_) => Ok(true),
             },
             Some(Node::If([condition, then, otherwise])) => match self.attempt(*condition, value, depth)? {
                 Ok(true) => self.node(*then, value, depth),
+                // The condition is undecided, so it is enough that either branch may fit.
                 Ok(false) => self
-                    .branches(&[*then, *otherwise], false, value, depth)
+                    .branches(&[*then, *otherwise], Combination::AnyOf, value, depth)
                     .map(|_| false),
                 Err(_) => self.node(*otherwise, value, depth),
             },
-            Some(Node::Rules(rules)) => Ok(self.own_rules(rules, value)?
-                & match value {
+            Some(Node::Rules(rules)) => {
+                let is_sure = self.own_rules(rules, value)?;
+                let are_parts_sure = match value {
                     Value::List(items) => self.array(rules, items, depth)?,
                     Value::Object(members) => self.object(rules, value, members, depth)?,
                     _ => true,
-                }),
+                };
+                Ok(is_sure && are_parts_sure)
+            }
             Some(Node::Opaque(_)) | None => Ok(false),
         }
     }
@@ -118,7 +138,7 @@ impl<'a> Validator<'a> {
     fn attempt(&mut self, index: usize, value: &Value, depth: usize) -> Fallible<Fallible<bool>> {
         match self.node(index, value, depth) {
             Err(error) if error.is_fatal() => Err(error),
-            Err(error) => self.work.spend(16).map(|()| Err(error)),
+            Err(error) => self.work.spend(CAUGHT_ERROR_STEPS).map(|()| Err(error)),
             fits => Ok(fits),
         }
     }
@@ -126,14 +146,16 @@ impl<'a> Validator<'a> {
     fn branches(
         &mut self,
         branches: &[usize],
-        only_one: bool,
+        combination: Combination,
         value: &Value,
         depth: usize,
     ) -> Fallible<bool> {
+        // If no branch fits, the error with the longest path into the value is reported. If all errors are
+        // about the value as a whole, a general one takes their place.
         let (mut sure, mut unsure, mut deepest) = (0, 0, None::<DataError>);
         for branch in branches {
             match self.attempt(*branch, value, depth)? {
-                Ok(true) if !only_one => return Ok(true),
+                Ok(true) if combination == Combination::AnyOf => return Ok(true),
                 Ok(true) => sure += 1,
                 Ok(false) => unsure += 1,
                 Err(error) if error.path_length() > deepest.as_ref().map_or(0, DataError::path_length) => {
@@ -142,13 +164,12 @@ impl<'a> Validator<'a> {
                 Err(_) => {}
             }
         }
-        let keyword = if only_one {
-            "a value that fits a schema of \"oneOf\""
-        } else {
-            "a value that fits a schema of \"anyOf\""
+        let what = match combination {
+            Combination::OneOf => "a value that fits a schema of \"oneOf\"",
+            Combination::AnyOf => "a value that fits a schema of \"anyOf\"",
         };
         match (sure, unsure) {
-            (0, 0) => Err(deepest.unwrap_or_else(|| DataError::needs(keyword, value))),
+            (0, 0) => Err(deepest.unwrap_or_else(|| DataError::needs(what, value))),
             (2.., _) => Err(DataError::new("fits more than one schema of \"oneOf\"")),
             _ => Ok(unsure == 0),
         }
@@ -161,6 +182,7 @@ impl<'a> Validator<'a> {
         self.work.spend(1 + text.len() / 2).map(|()| text)
     }
 
+    /// Checks the keywords that do not look into an array or an object.
     fn own_rules(&mut self, rules: &'a Rules, value: &Value) -> Fallible<bool> {
         self.work
             .spend(value.number().map_or(0, |text| 4 + text.len() / 8))?;
@@ -171,6 +193,7 @@ impl<'a> Validator<'a> {
         if let Some(values) = &rules.values
             && !values.contains_key(&self.spell(value)?)
         {
+            // `choices` shows eight names, and a ninth as dots.
             let names: Option<Vec<_>> = values
                 .values()
                 .take(9)
@@ -186,31 +209,37 @@ impl<'a> Validator<'a> {
         }
         match value {
             Value::Number(text) => {
-                Ok(self.number(rules, &Number::new(text), value)? && types & !allowed == 0)
+                // A number with too many digits has both types, since it may or may not be whole.
+                let is_type_sure = types & rules.forbidden_types == 0;
+                Ok(self.number(rules, &Number::new(text), value)? && is_type_sure)
             }
-            Value::Text(text) => {
-                self.work.spend(
-                    text.len() / 64 + rules.pattern.as_ref().map_or(0, |pattern| pattern.len() / 64),
-                )?;
-                check_count(rules.length, text.chars().count(), "characters")?;
-                let Some(pattern) = &rules.pattern else {
-                    return Ok(rules.format.is_none());
-                };
-                match self.patterns.matches(pattern, text) {
-                    Some(false) => Err(DataError::needs(
-                        format!("a string that matches {}", excerpt(pattern)),
-                        value,
-                    )),
-                    found => Ok(found.is_some() && rules.format.is_none()),
-                }
-            }
+            Value::Text(text) => self.string(rules, text, value),
             _ => Ok(true),
+        }
+    }
+
+    fn string(&mut self, rules: &'a Rules, text: &str, value: &Value) -> Fallible<bool> {
+        let pattern_bytes = rules.pattern.as_ref().map_or(0, String::len);
+        self.work.spend(text.len() / 64 + pattern_bytes / 64)?;
+        check_count(rules.length, text.chars().count(), "characters")?;
+        // A format is never checked.
+        let is_sure = rules.format.is_none();
+        let Some(pattern) = &rules.pattern else {
+            return Ok(is_sure);
+        };
+        match self.patterns.matches(pattern, text) {
+            Some(true) => Ok(is_sure),
+            Some(false) => {
+                let what = format!("a string that matches {}", excerpt(pattern));
+                Err(DataError::needs(what, value))
+            }
+            None => Ok(false),
         }
     }
 
     fn number(&mut self, rules: &Rules, number: &Number, value: &Value) -> Fallible<bool> {
         let mut is_sure = true;
-        for (bounds, beyond, words) in [
+        for (bounds, beyond, [inclusive, exclusive]) in [
             (&rules.minimum, Ordering::Less, ["of at least", "above"]),
             (&rules.maximum, Ordering::Greater, ["of at most", "below"]),
         ] {
@@ -218,7 +247,7 @@ impl<'a> Validator<'a> {
                 self.work.spend(bound.steps())?;
                 let order = number.compare(bound);
                 if order == Some(beyond) || (*is_exclusive && order == Some(Ordering::Equal)) {
-                    let words = if *is_exclusive { words[1] } else { words[0] };
+                    let words = if *is_exclusive { exclusive } else { inclusive };
                     return Err(DataError::needs(format_args!("a number {words} {bound}"), value));
                 }
                 is_sure &= order.is_some();
@@ -235,7 +264,9 @@ impl<'a> Validator<'a> {
 
     fn array(&mut self, rules: &Rules, items: &[Value], depth: usize) -> Fallible<bool> {
         check_count(rules.item_count, items.len(), "items")?;
-        let (mut is_sure, mut seen, mut sure, mut possible) = (true, HashSet::new(), 0, 0);
+        let (mut is_sure, mut seen) = (true, HashSet::new());
+        // How many items surely fit `contains`, and how many at most.
+        let (mut sure, mut possible) = (0, 0);
         for (index, item) in items.iter().enumerate() {
             let node = rules.prefix_items.get(index).unwrap_or(&rules.other_items);
             is_sure &= self.node(*node, item, depth).map_err(|error| error.at(index))?;
@@ -249,6 +280,7 @@ impl<'a> Validator<'a> {
             }
         }
         if let Some((_, count)) = rules.contains {
+            // The true count is in `sure..=possible`. The count in that range most likely to pass is checked.
             let nearest = (count.min as usize).clamp(sure, possible);
             check_count(count, nearest, "items that fit \"contains\"")?;
         }
@@ -278,20 +310,24 @@ impl<'a> Validator<'a> {
 
     fn member(&mut self, rules: &'a Rules, name: &str, value: &Value, depth: usize) -> Fallible<bool> {
         self.work.spend(name.len() / 64)?;
-        let mut is_sure = (self.attempt(rules.property_names, &Value::Text(name.to_owned()), depth)?)
-            .map_err(|_| DataError::new("has a name that the schema does not allow"))?;
+        let name_fits = self.attempt(rules.property_names, &Value::Text(name.to_owned()), depth)?;
+        let mut is_sure =
+            name_fits.map_err(|_| DataError::new("has a name that the schema does not allow"))?;
         let mut nodes = Vec::from_iter(rules.properties.get(name));
-        let mut is_other = nodes.is_empty();
+        let mut are_patterns_sure = true;
         for (pattern, node) in &rules.pattern_properties {
             self.work.spend(1 + pattern.len() / 64)?;
-            let found = self.patterns.matches(pattern, name);
-            nodes.extend((found == Some(true)).then_some(node));
-            (is_sure, is_other) = (is_sure && found.is_some(), is_other && found == Some(false));
+            match self.patterns.matches(pattern, name) {
+                Some(true) => nodes.push(node),
+                Some(false) => {}
+                None => are_patterns_sure = false,
+            }
         }
-        for node in nodes
-            .into_iter()
-            .chain(is_other.then_some(&rules.other_properties))
-        {
+        is_sure &= are_patterns_sure;
+        if nodes.is_empty() && are_patterns_sure {
+            is_sure &= self.node(rules.other_properties, value, depth)?;
+        }
+        for node in nodes {
             is_sure &= self.node(*node, value, depth)?;
         }
         Ok(is_sure)
@@ -299,11 +335,16 @@ impl<'a> Validator<'a> {
 }
 
 fn check_count(count: Count, found: usize, what: &str) -> Fallible {
-    let (words, bound) = match count.max {
-        _ if (found as u64) < count.min => ("needs at least", count.min),
-        Some(max) if found as u64 > max => ("may have at most", max),
-        _ => return Ok(()),
+    let (words, bound) = if (found as u64) < count.min {
+        ("needs at least", count.min)
+    } else if let Some(max) = count.max
+        && found as u64 > max
+    {
+        ("may have at most", max)
+    } else {
+        return Ok(());
     };
+    // This makes the singular: "items that fit" becomes "item that fits".
     let what = if bound == 1 {
         what.replacen('s', "", 1).replace("fit ", "fits ")
     } else {
@@ -340,12 +381,14 @@ fn type_names(types: u8) -> String {
 
 /// Patterns have a budget of their own. When it is spent, they are no longer checked.
 struct Patterns<'a> {
-    /// Each has the steps that a byte of text costs at worst, which grow with its size.
+    /// Beside each regex is what one byte of text costs at worst. A pattern that cannot be compiled has
+    /// `None`.
     compiled: HashMap<&'a str, Option<(Regex, usize)>>,
     work: Work,
 }
 
 impl<'a> Patterns<'a> {
+    /// Returns `None` if the pattern cannot be checked.
     fn matches(&mut self, pattern: &'a str, text: &str) -> Option<bool> {
         let compile = |size: usize| {
             self.work.spend(size + 256 * pattern.len()).ok()?;
@@ -361,15 +404,17 @@ impl<'a> Patterns<'a> {
         let compiled = self
             .compiled
             .entry(pattern)
-            .or_insert_with(|| [1 << 14, 1 << 20].into_iter().find_map(compile));
+            .or_insert_with(|| REGEX_SIZE_LIMITS.into_iter().find_map(compile));
         let (regex, steps) = compiled.as_ref()?;
         self.work.spend(steps.saturating_mul(text.len())).ok()?;
         Some(regex.is_match(text))
     }
 }
 
-/// Rewrites what JavaScript, whose patterns JSON Schema has, reads otherwise than the crate `regex`.
+/// Rewrites a pattern from JavaScript's dialect, which JSON Schema uses, into that of the crate `regex`.
+/// Returns `None` for what it cannot rewrite.
 fn translate(pattern: &str) -> Option<String> {
+    // In a class of `regex`, `--` subtracts a set, and a leading `]` does not close the class.
     if ["--", "[]", "[^]"].iter().any(|mark| pattern.contains(mark)) {
         return None;
     }
@@ -384,10 +429,13 @@ fn translate(pattern: &str) -> Option<String> {
                 's' => out.push_str(r"[\t-\r\p{Z}\x{feff}]"),
                 'S' => out.push_str(r"[^\t-\r\p{Z}\x{feff}]"),
                 'b' if !is_in_class => out.push_str(r"(?-u:\b)"),
+                // JavaScript reads these as a backspace and as plain letters, and `regex` does not.
                 'b' | 'a' | 'A' | 'z' => return None,
+                // With the backslash, `regex` would read a word boundary.
                 sign @ ('<' | '>') => out.push(sign),
                 other => out.extend(['\\', other]),
             },
+            // `regex` nests and combines classes with these signs.
             '[' | '&' | '~' if is_in_class => out.extend(['\\', letter]),
             _ => {
                 is_in_class = letter == '[' || (is_in_class && letter != ']');

@@ -2,6 +2,10 @@
 //!
 //! Serializers write each field once and in the order of the numbers, which is read without allocating. Any
 //! other message is first rewritten into that order.
+//!
+//! A `Layout` describes a message or an enum of the schema, and a `Payload` is a value as the wire has it.
+//! `level` counts the nesting of the JSON, and `check_room(0)` fails once the JSON has become too long.
+//! `Work` is the record's budget of steps, where a step costs about as much as one look-up in a map.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -23,15 +27,17 @@ impl Protobuf {
     /// Returns the full name of the message.
     pub(in super::super) fn decode(&self, mut bytes: &[u8], out: &mut Output<'_>) -> Fallible<&str> {
         let (layouts, work) = (self.layouts(), Work::for_record(bytes.len()));
+        // Each index chooses among the messages that are nested in the one that was chosen before.
         let (mut among, mut found) = (layouts.tree.as_slice(), None);
         read_indexes(&mut bytes, |index| {
             found = among.get(index);
-            among = found.map_or(&[], |nest| &nest.nested);
+            among = found.map_or(&[], |node| &node.nested);
         })?;
-        let layout = found.map(|nest| layouts.get(nest.layout)).transpose()?;
-        let layout = layout.filter(|layout| layout.special != Special::MapEntry);
-        let layout =
-            layout.ok_or_else(|| DataError::fatal("The message indexes name no message of the schema"))?;
+        let no_message = || DataError::fatal("The message indexes name no message of the schema");
+        let layout = layouts.get(found.ok_or_else(no_message)?.layout)?;
+        if layout.special == Special::MapEntry {
+            return Err(no_message());
+        }
         Decoder { layouts, out, work }.message(layout, bytes, 0)?;
         Ok(&layout.name)
     }
@@ -52,30 +58,42 @@ fn take<'a>(field: &Field, bytes: &mut &'a [u8]) -> Option<Payload<'a>> {
 }
 
 fn take_or_zero<'a>(field: &Field, bytes: &mut &'a [u8]) -> Payload<'a> {
-    take(field, bytes).unwrap_or(field.of.zero())
+    take(field, bytes).unwrap_or(field.ty.zero())
 }
 
 /// True if the fields are in order, none replaces another, and the unknown ones come last.
 fn is_in_order(layout: &Layout, mut bytes: &[u8]) -> Fallible<bool> {
-    let (mut last, mut oneofs) = (0, 0u64);
+    // Each oneof has one bit. If two share a bit, a message is at worst rewritten without need.
+    let (mut last, mut seen_oneofs) = (0, 0u64);
     while !bytes.is_empty() {
         let (number, payload) = next_field(&mut bytes).ok_or_else(cut_off)?;
         let Some(field) = layout.field(number).filter(|field| field.takes(number, payload)) else {
+            // Any known field that follows is out of order.
             last = i32::MAX;
             continue;
         };
         let oneof = field.oneof.map_or(0, |oneof| 1 << (oneof % 64));
-        if number < last || (number == last && field.presence != Presence::Repeated) || oneofs & oneof != 0 {
+        let replaces_itself = number == last && field.presence != Presence::Repeated;
+        if number < last || replaces_itself || seen_oneofs & oneof != 0 {
             return Ok(false);
         }
-        (last, oneofs) = (number, oneofs | oneof);
+        (last, seen_oneofs) = (number, seen_oneofs | oneof);
     }
     Ok(true)
 }
 
-/// The last scalar counts, and so does the last field of a oneof. The parts of a message are merged.
+/// One value of a known field, with its place among all such values of the message.
+struct Occurrence<'a> {
+    place: usize,
+    field: &'a Field,
+    payload: Payload<'a>,
+}
+
+/// Rewrites a message so that `is_in_order` holds. Of a oneof, only the field that was set last is kept.
 fn put_in_order(layout: &Layout, mut bytes: &[u8]) -> Fallible<Vec<u8>> {
-    let (mut known, mut unknown, mut oneofs) = (Vec::new(), Vec::new(), HashMap::new());
+    let (mut known, mut unknown) = (Vec::new(), Vec::new());
+    // For each oneof, the number of the field that is set, and the place at which it replaced another.
+    let mut oneofs = HashMap::<_, (i32, usize)>::new();
     let mut out = Vec::with_capacity(bytes.len());
     while !bytes.is_empty() {
         let (number, payload) = next_field(&mut bytes).ok_or_else(cut_off)?;
@@ -83,36 +101,44 @@ fn put_in_order(layout: &Layout, mut bytes: &[u8]) -> Fallible<Vec<u8>> {
             wire::put(&mut unknown, number, payload);
             continue;
         };
+        let place = known.len();
         if field.oneof.is_some() && oneofs.get(&field.oneof).is_none_or(|(set, _)| *set != number) {
-            oneofs.insert(field.oneof, (number, known.len()));
+            oneofs.insert(field.oneof, (number, place));
         }
-        known.push((known.len(), field, payload));
+        known.push(Occurrence {
+            place,
+            field,
+            payload,
+        });
     }
-    known.retain(|(place, field, _)| oneofs.get(&field.oneof).is_none_or(|(_, since)| place >= since));
-    known.sort_unstable_by_key(|(place, field, _)| (field.number, *place));
-    for parts in
-        known.chunk_by(|one, next| one.1.number == next.1.number && one.1.presence != Presence::Repeated)
-    {
-        let merged = || {
-            parts
-                .iter()
-                .map(|(.., part)| part.bytes())
-                .collect::<Vec<_>>()
-                .concat()
-        };
-        match parts {
-            [_, .., (_, field, _)] if matches!(field.of, FieldType::Message(_)) => {
-                wire::put(&mut out, field.number, Payload::Bytes(&merged()));
-            }
-            [_, .., (_, field, Payload::Group(_))] => {
-                wire::put(&mut out, field.number, Payload::Group(&merged()))
-            }
-            [.., (_, field, last)] => wire::put(&mut out, field.number, *last),
-            [] => {}
-        }
+    known.retain(|each| {
+        oneofs
+            .get(&each.field.oneof)
+            .is_none_or(|(_, since)| each.place >= *since)
+    });
+    known.sort_unstable_by_key(|each| (each.field.number, each.place));
+    let is_same_value = |one: &Occurrence<'_>, next: &Occurrence<'_>| {
+        one.field.number == next.field.number && one.field.presence != Presence::Repeated
+    };
+    for parts in known.chunk_by(is_same_value) {
+        put_as_one(&mut out, parts);
     }
     out.extend(unknown);
     Ok(out)
+}
+
+/// The parts of a message or a group are merged. Of a scalar, the last one counts.
+fn put_as_one(out: &mut Vec<u8>, parts: &[Occurrence<'_>]) {
+    let [earlier @ .., last] = parts else { return };
+    let (number, has_several) = (last.field.number, !earlier.is_empty());
+    let merged = || Vec::from_iter(parts.iter().map(|part| part.payload.bytes())).concat();
+    if has_several && matches!(last.field.ty, FieldType::Message(_)) {
+        wire::put(out, number, Payload::Bytes(&merged()));
+    } else if has_several && matches!(last.payload, Payload::Group(_)) {
+        wire::put(out, number, Payload::Group(&merged()));
+    } else {
+        wire::put(out, number, last.payload);
+    }
 }
 
 impl Decoder<'_, '_> {
@@ -120,16 +146,21 @@ impl Decoder<'_, '_> {
         if is_in_order(layout, bytes)? {
             return Ok(Cow::Borrowed(bytes));
         }
-        // Each level has a copy of its own, so this bounds the memory.
+        // Each level of nesting may make a copy of its own. Charging a step for every two bytes of a copy
+        // bounds the memory of all copies together.
         self.work.spend(bytes.len() / 2)?;
         put_in_order(layout, bytes).map(Cow::Owned)
     }
 
     fn message(&mut self, layout: &Layout, bytes: &[u8], level: usize) -> Fallible {
+        // Even an empty message causes a walk over all fields of its layout. Eight fields count as a step.
         self.work.spend(layout.fields.len() / 8)?;
         let ordered = self.in_order(layout, bytes)?;
         let mut rest = &*ordered;
-        if layout.special != Special::Plain && self.special(layout, rest, level)? {
+        if let (Special::Container | Special::Value, Some(first)) = (layout.special, layout.fields.first()) {
+            return self.free_form(layout, first, rest, level);
+        }
+        if layout.special != Special::Plain && self.try_write_short_form(layout, rest, level)? {
             return Ok(());
         }
         let level = deeper(level)?;
@@ -140,12 +171,19 @@ impl Decoder<'_, '_> {
             let is_there = next.is_some_and(|(number, payload)| field.takes(number, payload));
             if !is_there && field.presence == Presence::Required {
                 return Err(DataError::new("is required but missing").within(&field.name));
-            } else if is_there || (field.presence != Presence::Optional && !field.name.starts_with('[')) {
+            }
+            // An absent field is written with its zero value or as an empty list, unless the field is
+            // optional or an extension. The name of an extension is in brackets.
+            let is_extension = field.name.starts_with('[');
+            let shows_zero = field.presence != Presence::Optional && !is_extension;
+            if is_there || shows_zero {
                 self.out.separate();
                 self.out.text.push_str(&field.key);
                 self.field(field, &mut rest, level)
                     .map_err(|error| error.within(&field.name))?;
-                next = if is_there { peek(rest) } else { next };
+            }
+            if is_there {
+                next = peek(rest);
             }
         }
         if !rest.is_empty() {
@@ -159,39 +197,37 @@ impl Decoder<'_, '_> {
 
     fn field(&mut self, field: &Field, rest: &mut &[u8], level: usize) -> Fallible {
         if field.presence != Presence::Repeated {
-            return self.value(field.of, take_or_zero(field, rest), level);
+            return self.value(field.ty, take_or_zero(field, rest), level);
         }
-        let (level, entry, mut index) = (deeper(level)?, self.layouts.entry(field), 0);
+        let (level, map_entry, mut count) = (deeper(level)?, self.layouts.map_entry(field), 0);
         self.out.check_room(0)?;
-        self.out.text.push(if entry.is_some() { '{' } else { '[' });
-        let mut item = |this: &mut Self, payload: Payload<'_>| {
+        self.out.text.push(if map_entry.is_some() { '{' } else { '[' });
+        let mut write_item = |this: &mut Self, payload: Payload<'_>| {
             this.out.separate();
-            index += 1;
-            match entry {
-                Some(entry) => this.entry(entry, payload.bytes(), level),
+            count += 1;
+            match map_entry {
+                Some(entry) => this.map_entry(entry, payload.bytes(), level),
                 None => this
-                    .value(field.of, payload, level)
-                    .map_err(|error| error.at(index - 1)),
+                    .value(field.ty, payload, level)
+                    .map_err(|error| error.at(count - 1)),
             }
         };
         while let Some(payload) = take(field, rest) {
             match payload {
-                Payload::Bytes(mut packed) if field.of.can_be_packed() => {
+                Payload::Bytes(mut packed) if field.ty.can_be_packed() => {
                     while !packed.is_empty() {
-                        item(
-                            self,
-                            wire::payload(&mut packed, field.of.zero().wire_type()).ok_or_else(cut_off)?,
-                        )?;
+                        let item = wire::payload(&mut packed, field.ty.zero().wire_type());
+                        write_item(self, item.ok_or_else(cut_off)?)?;
                     }
                 }
-                _ => item(self, payload)?,
+                _ => write_item(self, payload)?,
             }
         }
-        self.out.text.push(if entry.is_some() { '}' } else { ']' });
+        self.out.text.push(if map_entry.is_some() { '}' } else { ']' });
         Ok(())
     }
 
-    fn entry(
+    fn map_entry(
         &mut self,
         (layout, key, value): (&Layout, &Field, &Field),
         bytes: &[u8],
@@ -199,21 +235,22 @@ impl Decoder<'_, '_> {
     ) -> Fallible {
         let ordered = self.in_order(layout, bytes)?;
         let mut rest = &*ordered;
-        let is_bare = matches!(key.of, FieldType::Bool | FieldType::Integer { bits: 32, .. });
-        let (quote, start) = (if is_bare { "\"" } else { "" }, self.out.text.len());
-        self.out.text.push_str(quote);
-        self.value(key.of, take_or_zero(key, &mut rest), level)?;
-        self.out.text.push_str(quote);
-        let name = start + 1..self.out.text.len() - 1;
+        // A key of JSON is a string, but `value` writes these types without quotes.
+        let lacks_quotes = matches!(key.ty, FieldType::Bool | FieldType::Integer { bits: 32, .. });
+        let (added_quote, start) = (if lacks_quotes { "\"" } else { "" }, self.out.text.len());
+        self.out.text.push_str(added_quote);
+        self.value(key.ty, take_or_zero(key, &mut rest), level)?;
+        self.out.text.push_str(added_quote);
+        let within_quotes = start + 1..self.out.text.len() - 1;
         self.out.text.push(':');
-        let outcome = self.value(value.of, take_or_zero(value, &mut rest), level);
-        outcome.map_err(|error| error.within(self.out.text.get(name).unwrap_or("")))
+        let outcome = self.value(value.ty, take_or_zero(value, &mut rest), level);
+        outcome.map_err(|error| error.within(self.out.text.get(within_quotes).unwrap_or("")))
     }
 
-    fn value(&mut self, of: FieldType, payload: Payload<'_>, level: usize) -> Fallible {
+    fn value(&mut self, ty: FieldType, payload: Payload<'_>, level: usize) -> Fallible {
         self.out.check_room(0)?;
         let raw = payload.number();
-        match of {
+        match ty {
             FieldType::Message(index) | FieldType::Group(index) => {
                 return self.message(self.layouts.get(index)?, payload.bytes(), level);
             }
@@ -224,23 +261,25 @@ impl Decoder<'_, '_> {
             FieldType::Double => self.out.float(f64::from_bits(raw)),
             FieldType::Enum(index) => {
                 let layout = self.layouts.get(index)?;
-                match layout.symbols.get(&(raw as i32)) {
-                    _ if raw as i32 == 0 && layout.special == Special::NullValue => {
-                        self.out.text.push_str("null")
-                    }
-                    Some(symbol) => quote(self.out.text, symbol),
-                    None => self.out.integer((raw as i32).into()),
+                let number = raw as i32;
+                if number == 0 && layout.special == Special::NullValue {
+                    self.out.text.push_str("null");
+                } else if let Some(symbol) = layout.symbols.get(&number) {
+                    quote(self.out.text, symbol);
+                } else {
+                    self.out.integer(number.into());
                 }
             }
             FieldType::Integer {
                 bits: 32,
                 is_signed,
                 coding,
-            } => self.out.integer(match coding {
-                Coding::Zigzag => unzigzag((raw as u32).into()),
-                _ if is_signed => (raw as i32).into(),
-                _ => (raw as u32).into(),
-            }),
+            } => match coding {
+                Coding::Zigzag => self.out.integer(unzigzag((raw as u32).into())),
+                _ if is_signed => self.out.integer((raw as i32).into()),
+                _ => self.out.integer((raw as u32).into()),
+            },
+            // Protobuf's JSON has integers of 64 bits in quotes.
             FieldType::Integer {
                 is_signed, coding, ..
             } => {
@@ -256,58 +295,51 @@ impl Decoder<'_, '_> {
         Ok(())
     }
 
-    /// Returns false if the short form would lose something, so that the message is written as an object.
-    fn special(&mut self, layout: &Layout, mut bytes: &[u8], level: usize) -> Fallible<bool> {
-        if let (Special::Container | Special::Value, Some(first)) = (layout.special, layout.fields.first()) {
-            let is_there = |field: &&Field| take(field, &mut { bytes }).is_some();
-            let field = layout.fields.iter().find(is_there).unwrap_or(first);
-            let raw = take_or_zero(field, &mut { bytes }).number();
-            self.field(field, &mut bytes, level)?;
-            let fits = if field.of == FieldType::Double {
-                f64::from_bits(raw).is_finite()
-            } else {
-                field.number != 1 || raw == 0
-            };
-            // An object would be taken for a Struct, so there is no other form.
-            return match fits && bytes.is_empty() {
-                true => Ok(true),
-                false => Err(DataError::new(format!(
-                    "is a {} that JSON cannot express",
-                    layout.name
-                ))),
-            };
+    /// Writes Google's Struct, ListValue or Value as the one field that it has set, or else as `first`. They
+    /// have no other form, because an object with their fields would be taken for a Struct.
+    fn free_form(&mut self, layout: &Layout, first: &Field, mut bytes: &[u8], level: usize) -> Fallible {
+        // `&mut { bytes }` reads from a copy of the slice, and so only peeks.
+        let is_there = |field: &&Field| take(field, &mut { bytes }).is_some();
+        let field = layout.fields.iter().find(is_there).unwrap_or(first);
+        let raw = take_or_zero(field, &mut { bytes }).number();
+        self.field(field, &mut bytes, level)?;
+        let is_infinite_or_nan = field.ty == FieldType::Double && !f64::from_bits(raw).is_finite();
+        // Field 1 of a Value is the enum for null, whose only value is 0.
+        let is_unknown_null = field.number == 1 && raw != 0;
+        if is_infinite_or_nan || is_unknown_null || !bytes.is_empty() {
+            let name = &layout.name;
+            return Err(DataError::new(format!("is a {name} that JSON cannot express")));
         }
+        Ok(())
+    }
+
+    /// Writes a wrapper, a decimal or a time in its own form. If that would lose something, it writes nothing
+    /// and returns false, so that the message is written as a plain object.
+    fn try_write_short_form(&mut self, layout: &Layout, mut bytes: &[u8], level: usize) -> Fallible<bool> {
+        // None of these types has more than three fields.
         let mut parts = [Payload::Number(0); 3];
         for (part, field) in parts.iter_mut().zip(&layout.fields) {
             *part = take_or_zero(field, &mut bytes);
         }
+        if !bytes.is_empty() {
+            return Ok(false);
+        }
         match (layout.special, layout.fields.first()) {
-            _ if !bytes.is_empty() => Ok(false),
-            (Special::Wrapper, Some(field)) => self.value(field.of, parts[0], level).map(|()| true),
+            (Special::Wrapper, Some(field)) => self.value(field.ty, parts[0], level).map(|()| true),
             (Special::Decimal, _) => self.decimal(parts, level),
-            (special, _) => {
-                let [first, second, third] = parts.map(Payload::number);
-                let first = if special == Special::Date {
-                    (first as i32).into()
-                } else {
-                    first as i64
-                };
-                Ok(write_time(
-                    self.out.text,
-                    special,
-                    [first, (second as i32).into(), (third as i32).into()],
-                ))
-            }
+            (special, _) => Ok(write_time(self.out.text, special, parts.map(Payload::number))),
         }
     }
 
     fn decimal(&mut self, [value, precision, scale]: [Payload<'_>; 3], level: usize) -> Fallible<bool> {
         let (precision, scale) = (precision.number() as u32, scale.number() as i32);
-        let Some(decimal) =
-            Decimal::new(precision.into(), scale.into()).filter(|_| !value.bytes().is_empty())
-        else {
+        if value.bytes().is_empty() {
+            return Ok(false);
+        }
+        let Some(decimal) = Decimal::new(precision.into(), scale.into()) else {
             return Ok(false);
         };
+        // A decimal is written as an object, so it must keep within the limit on nesting too.
         deeper(level)?;
         self.out.text.push_str("{\"value\":");
         decimal.write(self.out.text, value.bytes())?;
@@ -316,11 +348,16 @@ impl Decoder<'_, '_> {
     }
 }
 
-fn write_time(out: &mut String, special: Special, parts @ [seconds, nanos, _]: [i64; 3]) -> bool {
+/// `fields` are the year, month and day of a date, or else seconds and nanoseconds. Returns false, and writes
+/// nothing, if they are out of range.
+fn write_time(out: &mut String, special: Special, fields: [u64; 3]) -> bool {
+    let (seconds, nanos) = (fields[0] as i64, i64::from(fields[1] as i32));
     match special {
         Special::Timestamp => Clock::Utc.write(out, seconds, nanos),
-        Special::Date if parts.iter().all(|part| (1..10_000).contains(part)) => {
-            seconds_of(parts).is_some_and(|seconds| Clock::Date.write(out, seconds, 0))
+        Special::Date => {
+            let date = fields.map(|field| i64::from(field as i32));
+            date.iter().all(|part| (1..10_000).contains(part))
+                && seconds_of(date).is_some_and(|midnight| Clock::Date.write(out, midnight, 0))
         }
         Special::Duration
             if seconds.unsigned_abs() <= DURATION_SECONDS_MAX

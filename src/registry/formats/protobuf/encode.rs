@@ -1,4 +1,7 @@
 //! Turns JSON into a Protobuf message, with its fields in the order of their numbers. Pure.
+//!
+//! A `Layout` describes a message or an enum of the schema. It is `Special` if its JSON is not a plain
+//! object, as for a Timestamp. `level` counts the nesting of the JSON.
 
 use std::collections::HashMap;
 
@@ -28,8 +31,9 @@ impl Protobuf {
         let mut message_indexes = Vec::new();
         // The first message has a short form: a list of no indexes.
         let path = if path == [0] { &[] } else { path.as_slice() };
-        for number in [path.len()].iter().chain(path) {
-            put_varint(&mut message_indexes, zigzag(*number as i64));
+        put_varint(&mut message_indexes, zigzag(path.len() as i64));
+        for index in path {
+            put_varint(&mut message_indexes, zigzag(*index as i64));
         }
         let body = Encoder { layouts, work }.message(layout, value, 0)?;
         Ok(Encoded {
@@ -39,6 +43,8 @@ impl Protobuf {
     }
 }
 
+/// Finds the message called `name`, or without a name the first one. Returns the message indexes that lead to
+/// the message, and its layout. A full name wins over one that only ends with `name`.
 fn find_message<'a>(layouts: &'a Layouts, name: Option<&str>) -> Fallible<(Vec<usize>, &'a Layout)> {
     let Some(name) = name.map(|name| name.trim_start_matches('.')) else {
         let first = layouts
@@ -55,7 +61,7 @@ fn find_message<'a>(layouts: &'a Layouts, name: Option<&str>) -> Fallible<(Vec<u
         found.extend(all.iter().filter(|(_, layout)| is_meant(&layout.name)));
     }
     let name = excerpt(name);
-    Err(DataError::fatal(match found.as_slice() {
+    let why = match found.as_slice() {
         [only] => return Ok((*only).clone()),
         [] => {
             let names = choices(all.iter().map(|(_, layout)| simple_name(&layout.name)));
@@ -65,7 +71,8 @@ fn find_message<'a>(layouts: &'a Layouts, name: Option<&str>) -> Fallible<(Vec<u
             let names = choices(found.iter().map(|(_, layout)| layout.name.as_str()));
             format!("The name \"{name}\" fits several messages ({names})")
         }
-    }))
+    };
+    Err(DataError::fatal(why))
 }
 
 fn list_messages<'a>(
@@ -76,10 +83,20 @@ fn list_messages<'a>(
 ) -> Fallible {
     for (index, nest) in nests.iter().enumerate() {
         let (path, layout) = ([outer, &[index]].concat(), layouts.get(nest.layout)?);
-        all.extend((layout.special != Special::MapEntry).then(|| (path.clone(), layout)));
+        if layout.special != Special::MapEntry {
+            all.push((path.clone(), layout));
+        }
         list_messages(layouts, &nest.nested, &path, all)?;
     }
     Ok(())
+}
+
+/// What one key of a JSON object sets. Two keys may claim one slot, because a field has both a name and a
+/// JSON name, and because a oneof holds only one of its fields.
+#[derive(PartialEq, Eq, Hash)]
+enum FieldSlot {
+    Oneof(usize),
+    Number(i32),
 }
 
 struct Encoder<'a> {
@@ -89,7 +106,8 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn message(&mut self, layout: &Layout, value: &Value, level: usize) -> Fallible<Vec<u8>> {
-        let mut out = Vec::new();
+        // Some special types put the whole JSON value into one field, which is at this place in `fields`.
+        // Google's Value has one field for each type of JSON, with null first. The others have only one.
         let place = match (layout.special, value) {
             (Special::Value, Value::Number(_)) => 1,
             (Special::Value, Value::Text(_)) => 2,
@@ -99,16 +117,9 @@ impl Encoder<'_> {
             (Special::Value | Special::Container, _) => 0,
             (_, Value::Object(members)) => return self.object(layout, members, deeper(level)?),
             (Special::Wrapper, _) => 0,
-            (special, _) => {
-                for (number, part) in (1..)
-                    .zip(read_time(special, value)?)
-                    .filter(|(_, part)| *part != 0)
-                {
-                    wire::put(&mut out, number, Payload::Number(part as u64));
-                }
-                return Ok(out);
-            }
+            (special, _) => return time_message(special, value),
         };
+        let mut out = Vec::new();
         if let Some(field) = layout.fields.get(place) {
             self.field(&mut out, field, value, level)?;
         }
@@ -121,27 +132,21 @@ impl Encoder<'_> {
         layout: &'b Layout,
         members: &'b Members,
     ) -> Fallible<Vec<(&'b Field, &'b Value)>> {
+        // The search for required fields below walks the whole layout. Eight fields count as a step of work.
         self.work.spend(layout.fields.len() / 8)?;
         let (mut given, mut taken) = (Vec::new(), HashMap::new());
         for (name, value) in members.iter().filter(|(name, _)| *name != UNKNOWN) {
             let field = layout.numbers.get(name).and_then(|number| layout.field(*number));
             let field = field.ok_or_else(|| DataError::new("is not in the schema").within(name))?;
-            let takes_null = match field.of {
-                FieldType::Message(index) | FieldType::Enum(index)
-                    if field.presence != Presence::Repeated =>
-                {
-                    matches!(
-                        self.layouts.get(index)?.special,
-                        Special::Value | Special::NullValue
-                    )
-                }
-                _ => false,
-            };
+            let takes_null = self.takes_null(field)?;
             if *value == Value::Null && !takes_null {
                 continue;
             }
-            // A field has two names, and a oneof has room for one field.
-            if let Some(other) = taken.insert(field.oneof.ok_or(field.number), name) {
+            let slot = match field.oneof {
+                Some(oneof) => FieldSlot::Oneof(oneof),
+                None => FieldSlot::Number(field.number),
+            };
+            if let Some(other) = taken.insert(slot, name) {
                 return Err(
                     DataError::new(format!("cannot be set together with {}", excerpt(other))).within(name),
                 );
@@ -149,44 +154,41 @@ impl Encoder<'_> {
             given.push((field, value));
         }
         given.sort_unstable_by_key(|(field, _)| field.number);
-        for field in layout
-            .fields
-            .iter()
-            .filter(|field| field.presence == Presence::Required)
-        {
-            if given
-                .binary_search_by_key(&field.number, |(field, _)| field.number)
-                .is_err()
-            {
+        let is_given = |number: i32| {
+            given
+                .binary_search_by_key(&number, |(field, _)| field.number)
+                .is_ok()
+        };
+        for field in &layout.fields {
+            if field.presence == Presence::Required && !is_given(field.number) {
                 return Err(DataError::new("is required but missing").within(&field.name));
             }
         }
         Ok(given)
     }
 
+    /// True if null is a value of the field's type. For any other field, null means that it is not set.
+    fn takes_null(&self, field: &Field) -> Fallible<bool> {
+        match field.ty {
+            FieldType::Message(index) | FieldType::Enum(index) if field.presence != Presence::Repeated => {
+                let special = self.layouts.get(index)?.special;
+                Ok(matches!(special, Special::Value | Special::NullValue))
+            }
+            _ => Ok(false),
+        }
+    }
+
     fn object(&mut self, layout: &Layout, members: &Members, level: usize) -> Fallible<Vec<u8>> {
         let (mut out, unknown) = (Vec::new(), members.get(UNKNOWN));
-        let number = |key| {
-            members
-                .get(key)
-                .and_then(|value| read_integer(digits(value), value, 64, true).ok())
-        };
-        let decimal = (layout.special == Special::Decimal && unknown.is_none()).then(|| {
-            Decimal::new(
-                number("precision").unwrap_or(0) as i64,
-                number("scale").unwrap_or(0) as i64,
-            )
-        });
+        let decimal = decimal_format(layout, members);
         for (field, value) in self.given(layout, members)? {
-            let outcome = match decimal
-                .flatten()
-                .filter(|_| field.number == 1 && value.text() != Some(""))
-            {
-                Some(decimal) => {
+            let outcome = match decimal {
+                // Field 1 of a decimal has its bytes, which JSON gives as digits and not in Base64.
+                Some(decimal) if field.number == 1 && value.text() != Some("") => {
                     let bytes = decimal.read(value, None, &mut self.work);
                     bytes.map(|bytes| wire::put(&mut out, 1, Payload::Bytes(&bytes)))
                 }
-                None => self.field(&mut out, field, value, level),
+                _ => self.field(&mut out, field, value, level),
             };
             outcome.map_err(|error| error.within(&field.name))?;
         }
@@ -198,77 +200,89 @@ impl Encoder<'_> {
 
     fn field(&mut self, out: &mut Vec<u8>, field: &Field, value: &Value, level: usize) -> Fallible {
         if field.presence != Presence::Repeated {
-            return self.value(field.of, value, level, &mut |payload| {
-                if field.presence != Presence::Implicit || payload != field.of.zero() {
+            return self.value(field.ty, value, level, &mut |payload| {
+                if field.presence != Presence::Implicit || payload != field.ty.zero() {
                     wire::put(out, field.number, payload);
                 }
             });
         }
-        let (level, mut inner) = (deeper(level)?, Vec::new());
-        if let Some((_, key, of)) = self.layouts.entry(field) {
-            for (name, member) in value
-                .members()
-                .ok_or_else(|| DataError::needs("an object", value))?
-            {
-                let name_value = match name.parse() {
-                    Ok(flag) if key.of == FieldType::Bool => Value::Bool(flag),
-                    _ => Value::Text(name.clone()),
-                };
-                inner.clear();
-                for (part, value) in [(key, &name_value), (of, member)] {
-                    let put = &mut |payload: Payload<'_>| wire::put(&mut inner, part.number, payload);
-                    self.value(part.of, value, level, put)
-                        .map_err(|error| error.within(name))?;
-                }
-                wire::put(out, field.number, Payload::Bytes(&inner));
-            }
-            return Ok(());
+        let level = deeper(level)?;
+        match self.layouts.map_entry(field) {
+            Some((_, key, item)) => self.map(out, field, [key, item], value, level),
+            None => self.list(out, field, value, level),
         }
-        for (index, item) in value
-            .items()
-            .ok_or_else(|| DataError::needs("an array", value))?
-            .iter()
-            .enumerate()
-        {
+    }
+
+    /// Each member becomes a message with two fields, which are given as the key's and the value's.
+    fn map(
+        &mut self,
+        out: &mut Vec<u8>,
+        field: &Field,
+        [key_field, value_field]: [&Field; 2],
+        value: &Value,
+        level: usize,
+    ) -> Fallible {
+        let members = value
+            .members()
+            .ok_or_else(|| DataError::needs("an object", value))?;
+        let mut entry = Vec::new();
+        for (name, member) in members {
+            let key = match name.parse() {
+                Ok(flag) if key_field.ty == FieldType::Bool => Value::Bool(flag),
+                _ => Value::Text(name.clone()),
+            };
+            entry.clear();
+            for (part, value) in [(key_field, &key), (value_field, member)] {
+                let put = &mut |payload: Payload<'_>| wire::put(&mut entry, part.number, payload);
+                self.value(part.ty, value, level, put)
+                    .map_err(|error| error.within(name))?;
+            }
+            wire::put(out, field.number, Payload::Bytes(&entry));
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, out: &mut Vec<u8>, field: &Field, value: &Value, level: usize) -> Fallible {
+        let items = value.items().ok_or_else(|| DataError::needs("an array", value))?;
+        let mut packed = Vec::new();
+        for (index, item) in items.iter().enumerate() {
             let put = &mut |payload: Payload<'_>| match field.is_packed {
-                true => wire::put_payload(&mut inner, payload),
+                true => wire::put_payload(&mut packed, payload),
                 false => wire::put(out, field.number, payload),
             };
-            self.value(field.of, item, level, put)
+            self.value(field.ty, item, level, put)
                 .map_err(|error| error.at(index))?;
         }
-        if !inner.is_empty() {
-            wire::put(out, field.number, Payload::Bytes(&inner));
+        if !packed.is_empty() {
+            wire::put(out, field.number, Payload::Bytes(&packed));
         }
         Ok(())
     }
 
     fn value(
         &mut self,
-        of: FieldType,
+        ty: FieldType,
         value: &Value,
         level: usize,
         put: &mut dyn FnMut(Payload<'_>),
     ) -> Fallible {
-        match of {
-            FieldType::Message(index) => put(Payload::Bytes(&self.message(
-                self.layouts.get(index)?,
-                value,
-                level,
-            )?)),
-            FieldType::Group(index) => put(Payload::Group(&self.message(
-                self.layouts.get(index)?,
-                value,
-                level,
-            )?)),
+        match ty {
+            FieldType::Message(index) => {
+                let bytes = self.message(self.layouts.get(index)?, value, level)?;
+                put(Payload::Bytes(&bytes));
+            }
+            FieldType::Group(index) => {
+                let bytes = self.message(self.layouts.get(index)?, value, level)?;
+                put(Payload::Group(&bytes));
+            }
             FieldType::Bytes => put(Payload::Bytes(&read_base64(value)?)),
-            _ => put(self.scalar(of, value)?),
+            _ => put(self.scalar(ty, value)?),
         }
         Ok(())
     }
 
-    fn scalar<'b>(&self, of: FieldType, value: &'b Value) -> Fallible<Payload<'b>> {
-        Ok(match (of, value) {
+    fn scalar<'b>(&self, ty: FieldType, value: &'b Value) -> Fallible<Payload<'b>> {
+        Ok(match (ty, value) {
             (FieldType::Bool, Value::Bool(flag)) => Payload::Number((*flag).into()),
             (FieldType::Bool, _) => return Err(DataError::needs("true or false", value)),
             (FieldType::Float, _) => Payload::Fixed32(read_float::<f32>(digits(value), value)?.to_bits()),
@@ -294,8 +308,10 @@ impl Encoder<'_> {
             }
             (FieldType::Enum(index), _) => {
                 let layout = self.layouts.get(index)?;
-                let null = (*value == Value::Null && layout.special == Special::NullValue).then_some(&0);
-                let number = value.text().and_then(|name| layout.numbers.get(name)).or(null);
+                if *value == Value::Null && layout.special == Special::NullValue {
+                    return Ok(Payload::Number(0));
+                }
+                let number = value.text().and_then(|name| layout.numbers.get(name));
                 let names = || format!("one of {}", choices(layout.symbols.values().map(String::as_str)));
                 Payload::Number(*number.ok_or_else(|| DataError::needs(names(), value))? as u64)
             }
@@ -303,6 +319,18 @@ impl Encoder<'_> {
             _ => return Err(DataError::needs("a string", value)),
         })
     }
+}
+
+/// The precision and the scale, if the object is Confluent's Decimal in its short form.
+fn decimal_format(layout: &Layout, members: &Members) -> Option<Decimal> {
+    if layout.special != Special::Decimal || members.contains_key(UNKNOWN) {
+        return None;
+    }
+    let number = |key: &str| match members.get(key) {
+        Some(value) => read_integer(digits(value), value, 64, true).unwrap_or(0) as i64,
+        None => 0,
+    };
+    Decimal::new(number("precision"), number("scale"))
 }
 
 /// Protobuf's JSON allows any number in quotes.
@@ -319,7 +347,19 @@ fn read_unknown(value: &Value) -> Fallible<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the first three fields of the message for which a string stands.
+/// Encodes a Timestamp, a Date or a Duration from its string. For any other type, it fails because the value
+/// should have been an object.
+fn time_message(special: Special, value: &Value) -> Fallible<Vec<u8>> {
+    let mut out = Vec::new();
+    for (number, part) in (1..).zip(read_time(special, value)?) {
+        if part != 0 {
+            wire::put(&mut out, number, Payload::Number(part as u64));
+        }
+    }
+    Ok(out)
+}
+
+/// Reads a time from a string. Returns its message's fields: year, month and day, or seconds, nanos and 0.
 fn read_time(special: Special, value: &Value) -> Fallible<[i64; 3]> {
     let text = value.text().unwrap_or("");
     let (parts, what) = match special {

@@ -16,7 +16,9 @@ pub(super) struct Layouts {
     pub tree: Vec<Nest>,
 }
 
+/// A message with the messages that are declared inside it.
 pub(super) struct Nest {
+    /// The index in `Layouts::all`. `FieldType` names an enum or a message in the same way.
     pub layout: usize,
     pub nested: Vec<Nest>,
 }
@@ -53,8 +55,9 @@ pub(super) enum Special {
 pub(super) struct Field {
     pub number: i32,
     pub name: String,
+    /// The name as a key of JSON, with its quotes and its colon.
     pub key: String,
-    pub of: FieldType,
+    pub ty: FieldType,
     pub presence: Presence,
     pub is_packed: bool,
     pub oneof: Option<usize>,
@@ -62,7 +65,7 @@ pub(super) struct Field {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Presence {
-    /// Its zero is not written.
+    /// A plain field of proto3, whose zero is not written to the wire.
     Implicit,
     Optional,
     Required,
@@ -119,21 +122,19 @@ impl FieldType {
 }
 
 impl Field {
-    /// With another wire type, a field counts as unknown.
+    /// True if a payload with this number belongs to the field. With a wrong wire type, it counts as unknown.
     pub(super) fn takes(&self, number: i32, payload: Payload<'_>) -> bool {
-        let is_packed =
-            || self.presence == Presence::Repeated && self.of.can_be_packed() && payload.wire_type() == 2;
-        number == self.number && (payload.wire_type() == self.of.zero().wire_type() || is_packed())
+        let wire_type = payload.wire_type();
+        let may_be_packed = || self.presence == Presence::Repeated && self.ty.can_be_packed();
+        let is_packed = || wire_type == wire::LENGTH_DELIMITED && may_be_packed();
+        number == self.number && (wire_type == self.ty.zero().wire_type() || is_packed())
     }
 }
 
 impl Layout {
     pub(super) fn field(&self, number: i32) -> Option<&Field> {
-        self.fields.get(
-            self.fields
-                .binary_search_by_key(&number, |field| field.number)
-                .ok()?,
-        )
+        let place = self.fields.binary_search_by_key(&number, |field| field.number);
+        self.fields.get(place.ok()?)
     }
 }
 
@@ -142,9 +143,10 @@ impl Layouts {
         self.all.get(index).ok_or_else(undefined)
     }
 
-    /// The key and the value, if the field is a map.
-    pub(super) fn entry(&self, field: &Field) -> Option<(&Layout, &Field, &Field)> {
-        let FieldType::Message(index) = field.of else {
+    /// If the field is a map: the message of its entries, and that message's fields for the key and the
+    /// value.
+    pub(super) fn map_entry(&self, field: &Field) -> Option<(&Layout, &Field, &Field)> {
+        let FieldType::Message(index) = field.ty else {
             return None;
         };
         let layout = self
@@ -193,63 +195,68 @@ fn layout(name: &str, definition: &Definition, indexes: &HashMap<&str, usize>) -
         if definition.is_enum {
             layout.symbols.insert(*number, member.name.clone());
             continue;
-        } else if !(1..=FIELD_NUMBER_MAX).contains(number) {
+        }
+        // No record can hold a field with such a number: `next_field` refuses it.
+        if !(1..=FIELD_NUMBER_MAX).contains(number) {
             continue;
         }
-        for alias in member
-            .json_name
-            .clone()
-            .into_iter()
-            .chain([camel_case(&member.name, false)])
-        {
-            layout.numbers.entry(alias).or_insert(*number);
+        if let Some(json_name) = &member.json_name {
+            layout.numbers.entry(json_name.clone()).or_insert(*number);
         }
-        let (of, count) = (field_type(member, indexes), oneofs.len());
-        let has_presence = member.oneof.is_some() || member.name.starts_with('[');
-        let presence = match (member.label, of) {
-            ("repeated", _) => Presence::Repeated,
-            ("required", _) => Presence::Required,
-            ("optional", _) | (_, FieldType::Message(_) | FieldType::Group(_)) => Presence::Optional,
-            _ if has_presence => Presence::Optional,
-            _ => Presence::Implicit,
-        };
+        let camel_name = camel_case(&member.name, false);
+        layout.numbers.entry(camel_name).or_insert(*number);
+        let ty = field_type(member, indexes);
+        // The oneofs are numbered in the order in which they are met.
+        let (mut oneof, next_index) = (None, oneofs.len());
+        if let Some(name) = &member.oneof {
+            oneof = Some(*oneofs.entry(name).or_insert(next_index));
+        }
         layout.fields.push(Field {
             number: *number,
             name: member.name.clone(),
             key: key_of(&member.name),
-            of,
-            presence,
-            is_packed: member.is_packed && of.can_be_packed(),
-            oneof: member
-                .oneof
-                .as_ref()
-                .map(|oneof| *oneofs.entry(oneof).or_insert(count)),
+            ty,
+            presence: presence(member, ty),
+            is_packed: member.is_packed && ty.can_be_packed(),
+            oneof,
         });
     }
+    // A map's entry has just a key (field 1) and a value (field 2). The numbers are sorted and at least 1, so
+    // the value's number implies the key's.
     let is_single = |field: &Field| field.presence != Presence::Repeated;
+    let is_pair = |key: &Field, value: &Field| value.number == 2 && is_single(key) && is_single(value);
     layout.special = match layout.fields.as_slice() {
-        [key, value]
-            if definition.is_map_entry && value.number == 2 && is_single(key) && is_single(value) =>
-        {
-            let is_key = matches!(
-                key.of,
-                FieldType::Integer { .. } | FieldType::Bool | FieldType::Text
-            );
-            if is_key { Special::MapEntry } else { Special::Plain }
-        }
+        [key, value] if definition.is_map_entry && is_pair(key, value) => match key.ty {
+            FieldType::Integer { .. } | FieldType::Bool | FieldType::Text => Special::MapEntry,
+            _ => Special::Plain,
+        },
         _ => special(name, definition),
     };
     layout
 }
 
+fn presence(member: &Member, ty: FieldType) -> Presence {
+    let is_message = matches!(ty, FieldType::Message(_) | FieldType::Group(_));
+    // An extension is named `[full.name]`.
+    let is_extension = member.name.starts_with('[');
+    match member.label {
+        "repeated" => Presence::Repeated,
+        "required" => Presence::Required,
+        "optional" => Presence::Optional,
+        _ if is_message || is_extension || member.oneof.is_some() => Presence::Optional,
+        _ => Presence::Implicit,
+    }
+}
+
 fn field_type(member: &Member, indexes: &HashMap<&str, usize>) -> FieldType {
+    // A type that is not defined gets an index for which `Layouts::get` fails.
     let index = || {
         indexes
             .get(member.type_name.as_str())
             .copied()
             .unwrap_or(usize::MAX)
     };
-    match member.of {
+    match member.ty {
         "bool" => FieldType::Bool,
         "float" => FieldType::Float,
         "double" => FieldType::Double,
@@ -258,19 +265,23 @@ fn field_type(member: &Member, indexes: &HashMap<&str, usize>) -> FieldType {
         "enum" => FieldType::Enum(index()),
         "message" => FieldType::Message(index()),
         "group" => FieldType::Group(index()),
-        of => FieldType::Integer {
-            bits: if of.ends_with("64") { 64 } else { 32 },
-            is_signed: !of.starts_with(['u', 'f']),
-            coding: match of {
+        ty => FieldType::Integer {
+            bits: if ty.ends_with("64") { 64 } else { 32 },
+            is_signed: !ty.starts_with("uint") && !ty.starts_with("fixed"),
+            coding: match ty {
                 "sint32" | "sint64" => Coding::Zigzag,
-                _ if of.contains("fixed") => Coding::Fixed,
+                _ if ty.contains("fixed") => Coding::Fixed,
                 _ => Coding::Varint,
             },
         },
     }
 }
 
-/// A schema may define a type of the same name itself, so the fields must match too.
+/// Recognizes a well-known type by its name and its fields. The name alone is not enough, because a schema
+/// may define a type of the same name itself.
+///
+/// `expected` has one word for each field, from number 1 on. A word joins a `|` if the field lies in a oneof,
+/// the field's label if it has one, and its type.
 fn special(name: &str, definition: &Definition) -> Special {
     const GOOGLE: &str = "google.protobuf.";
     let (special, expected) = match (name, name.strip_prefix(GOOGLE).unwrap_or("")) {
@@ -297,12 +308,9 @@ fn special(name: &str, definition: &Definition) -> Special {
         _ => return Special::Plain,
     };
     let words = definition.members.values().map(|member| {
-        let of = member.type_name.strip_prefix(GOOGLE).unwrap_or(member.of);
-        format!(
-            "{}{}{of}",
-            member.oneof.as_ref().map_or("", |_| "|"),
-            member.label
-        )
+        let ty = member.type_name.strip_prefix(GOOGLE).unwrap_or(member.ty);
+        let oneof = if member.oneof.is_some() { "|" } else { "" };
+        format!("{oneof}{}{ty}", member.label)
     });
     let is_numbered = definition
         .members
@@ -316,16 +324,22 @@ fn special(name: &str, definition: &Definition) -> Special {
     }
 }
 
+/// Takes the number and the payload of a field. Returns `None` if the bytes are cut off or malformed.
 pub(super) fn next_field<'a>(bytes: &mut &'a [u8]) -> Option<(i32, Payload<'a>)> {
     let tag = varint(bytes)?;
     let number = i32::try_from(tag >> 3)
         .ok()
         .filter(|number| (1..=FIELD_NUMBER_MAX).contains(number))?;
     let start = *bytes;
-    match wire::payload(bytes, tag & 7)? {
-        Payload::Group(inner) if varint(&mut start.get(inner.len()..)?)? != tag + 1 => None,
-        payload => Some((number, payload)),
+    let payload = wire::payload(bytes, tag & 7)?;
+    if let Payload::Group(inner) = payload {
+        // The tag that ends a group has the same number, and the next higher wire type.
+        let end_tag = varint(&mut start.get(inner.len()..)?)?;
+        if end_tag != tag + 1 {
+            return None;
+        }
     }
+    Some((number, payload))
 }
 
 /// Takes the message indexes from the beginning of a record. An empty list stands for the first message.
@@ -338,5 +352,8 @@ pub(super) fn read_indexes(bytes: &mut &[u8], mut visit: impl FnMut(usize)) -> F
     if count == 0 {
         visit(0);
     }
-    (0..count).try_for_each(|_| next().map(&mut visit))
+    for _ in 0..count {
+        visit(next()?);
+    }
+    Ok(())
 }

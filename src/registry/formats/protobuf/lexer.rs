@@ -14,6 +14,9 @@ pub(super) enum Token<'a> {
     End,
 }
 
+/// Stands for a comment or a string that does not end. No statement has this sign, so the parser fails at it.
+const UNTERMINATED: Token<'static> = Token::Sign(0);
+
 #[derive(Clone)]
 pub(super) struct Lexer<'a> {
     text: &'a str,
@@ -37,22 +40,22 @@ impl<'a> Lexer<'a> {
             .count()
     }
 
-    /// After a comment or a string that does not end, there is one sign that no statement has, and no more.
     pub(super) fn next(&mut self) -> Token<'a> {
         loop {
             let rest = self.text.get(self.at..).unwrap_or("");
             let Some(first) = rest.bytes().next() else {
                 return Token::End;
             };
+            // White space and comments have a length, but yield no token.
             let (length, token) = match first {
                 b' ' | b'\t'..=b'\r' => (1, None),
                 b'/' if rest.starts_with("//") || rest.starts_with("/*") => match comment_length(rest) {
                     Some(length) => (length, None),
-                    None => (rest.len(), Some(Token::Sign(0))),
+                    None => (rest.len(), Some(UNTERMINATED)),
                 },
                 b'"' | b'\'' => match quoted(rest, first) {
                     Some(text) => (text.len() + 2, Some(Token::Text(text))),
-                    None => (rest.len(), Some(Token::Sign(0))),
+                    None => (rest.len(), Some(UNTERMINATED)),
                 },
                 _ if is_in_word(first) => {
                     let word = word(rest);
@@ -77,13 +80,15 @@ fn word(text: &str) -> &str {
         .strip_prefix('.')
         .unwrap_or(text)
         .starts_with(|first: char| first.is_ascii_digit());
-    let mut last = 0;
-    let belongs = |byte: &u8| {
-        let follows_e = matches!(std::mem::replace(&mut last, *byte), b'e' | b'E');
-        is_in_word(*byte) || (is_number && follows_e && b"+-".contains(byte))
-    };
-    text.get(..text.bytes().take_while(belongs).count())
-        .unwrap_or(text)
+    let (mut length, mut last) = (0, 0);
+    for byte in text.bytes() {
+        let is_sign_of_exponent = is_number && matches!((last, byte), (b'e' | b'E', b'+' | b'-'));
+        if !is_in_word(byte) && !is_sign_of_exponent {
+            break;
+        }
+        (length, last) = (length + 1, byte);
+    }
+    text.get(..length).unwrap_or(text)
 }
 
 fn quoted(text: &str, quote: u8) -> Option<&str> {
@@ -112,33 +117,22 @@ pub(super) fn integer(word: &str) -> Option<i128> {
     Some(sign * i128::from(u64::from_str_radix(digits, radix).ok()?))
 }
 
+/// Returns the bytes for which the text of a string stands, or `None` if one of its escapes is invalid.
 pub(super) fn unescape(text: &str) -> Option<Vec<u8>> {
     let (mut out, mut rest) = (Vec::new(), text);
     while let Some((plain, escaped)) = rest.split_once('\\') {
         out.extend(plain.bytes());
         let letter = escaped.bytes().next()?;
-        let (skip, digits_max, radix) = match letter {
-            b'0'..=b'7' => (0, 3, 8),
-            b'x' | b'X' => (1, 2, 16),
-            b'u' => (1, 4, 16),
-            b'U' => (1, 8, 16),
-            _ => {
-                let place = b"abfnrtv\\'\"?".iter().position(|known| *known == letter)?;
-                out.extend(b"\x07\x08\x0c\n\r\t\x0b\\'\"?".get(place));
-                rest = escaped.get(1..)?;
-                continue;
-            }
+        let after_letter = escaped.get(1..)?;
+        let (code, after) = match letter {
+            b'0'..=b'7' => split_number(escaped, 3, 8)?,
+            b'x' | b'X' => split_number(after_letter, 2, 16)?,
+            b'u' => split_number(after_letter, 4, 16)?,
+            b'U' => split_number(after_letter, 8, 16)?,
+            _ => (u32::from(escaped_byte(letter)?), after_letter),
         };
-        let digits = escaped.get(skip..)?;
-        let count = digits
-            .chars()
-            .take(digits_max)
-            .take_while(|digit| digit.is_digit(radix))
-            .count();
-        let (digits, after) = digits.split_at_checked(count)?;
-        let code = u32::from_str_radix(digits, radix).ok()?;
-        match digits_max {
-            4.. => out.extend(char::from_u32(code)?.to_string().bytes()),
+        match letter {
+            b'u' | b'U' => out.extend(char::from_u32(code)?.to_string().bytes()),
             _ => out.push(code as u8),
         }
         rest = after;
@@ -147,7 +141,31 @@ pub(super) fn unescape(text: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// `keeps_unicode` leaves the letters outside of ASCII as they are.
+/// Reads a number of at least one and at most `digits_max` digits. Returns it with the text behind it.
+fn split_number(text: &str, digits_max: usize, radix: u32) -> Option<(u32, &str)> {
+    let candidates = text.chars().take(digits_max);
+    let count = candidates.take_while(|digit| digit.is_digit(radix)).count();
+    let (digits, after) = text.split_at_checked(count)?;
+    Some((u32::from_str_radix(digits, radix).ok()?, after))
+}
+
+/// The byte for which a backslash and this letter stand.
+fn escaped_byte(letter: u8) -> Option<u8> {
+    match letter {
+        b'a' => Some(0x07),
+        b'b' => Some(0x08),
+        b'f' => Some(0x0c),
+        b'n' => Some(b'\n'),
+        b'r' => Some(b'\r'),
+        b't' => Some(b'\t'),
+        b'v' => Some(0x0b),
+        b'\\' | b'\'' | b'"' | b'?' => Some(letter),
+        _ => None,
+    }
+}
+
+/// The inverse of `unescape`. `keeps_unicode` is for a string that is printed between double quotes in a
+/// .proto text. It leaves the letters outside of ASCII as they are, and the single quote too.
 pub(super) fn escape(bytes: &[u8], keeps_unicode: bool) -> String {
     let mut out = String::new();
     let octal =

@@ -1,14 +1,26 @@
 //! Finds what the names in a Protobuf file mean, and checks what `protoc` would check. Pure.
 //!
-//! An import is either a dependency or one of the files in `built_in.txt`.
+//! An import is either a dependency or one of the files in `built_in.txt`. A file is a tree of `Item`s. A
+//! *scope* is the full name of a package or of a declaration, and files are numbered as they are loaded.
+//!
+//! A `Budget` bounds the work on a hostile file. Its steps are about one look-up in a map each. The charges
+//! here are estimates, which grow with the length of the names and lists that are handled.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
 use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
 use super::lexer::is_identifier;
-use super::{Definition, FIELD_NUMBER_MAX, Item, Kind, Member, Protobuf, camel_case, entry_name, read};
+use super::{
+    Definition, EXTENDEE, FIELD_NUMBER_MAX, FIELD_TYPE, Item, Kind, Member, Protobuf, TypeName, camel_case,
+    entry_name, read,
+};
 
 const BUILT_IN: &str = include_str!("built_in.txt");
+/// The number of descriptor.proto, which is loaded first.
+const DESCRIPTOR_FILE: usize = 0;
+/// The field numbers that Protobuf keeps for itself.
+const RESERVED_NUMBERS: Range<i32> = 19_000..20_000;
 
 pub(super) fn link(text: &str, dependencies: &[Dependency<'_>], is_new: bool) -> Outcome<Protobuf> {
     let mut linker = Linker::default();
@@ -47,6 +59,7 @@ pub(super) struct Linker {
     /// The kind and the file of each full name. A package has the kind of a file.
     symbols: HashMap<String, (Kind, usize)>,
     files: HashMap<String, usize>,
+    /// For each file, by its number, the files that it imports publicly.
     public_imports: Vec<Vec<usize>>,
     extension_ranges: HashMap<String, Vec<(i32, i32)>>,
     // The rest describes the file that was loaded last.
@@ -65,6 +78,12 @@ pub(super) fn qualify(scope: &str, name: &str) -> String {
 }
 
 impl Linker {
+    /// The number of the file that was loaded last, or is being linked.
+    fn current_file(&self) -> usize {
+        self.public_imports.len() - 1
+    }
+
+    /// Returns the number of the file. A built-in file is loaded when it is first imported.
     fn import(&mut self, name: &str) -> Outcome<usize> {
         if let Some(index) = self.files.get(name) {
             return Ok(*index);
@@ -81,37 +100,51 @@ impl Linker {
             &format!("syntax = 'proto3'; package {package}; {text}"),
             Role::BuiltIn,
         )?;
-        Ok(self.public_imports.len() - 1)
+        Ok(self.current_file())
     }
 
+    /// Parses a file, loads its imports, and then links it as the current file.
     fn load(&mut self, name: &str, text: &str, role: Role) -> Outcome<Item> {
         let mut file = read(text, &mut self.budget)?;
-        let (mut waiting, mut public) = (Vec::new(), Vec::new());
+        let (mut imported, mut public) = (Vec::new(), Vec::new());
         for import in file.each(Kind::Import) {
             let index = self.import(&import.name)?;
-            waiting.push(index);
-            public.extend((import.label == "public").then_some(index));
+            imported.push(index);
+            if import.label == "public" {
+                public.push(index);
+            }
         }
         let index = self.public_imports.len();
         self.public_imports.push(public);
         self.files.insert(name.to_owned(), index);
         (self.role, self.is_proto3) = (role, file.label == "proto3");
         (self.visible, self.messages) = (HashSet::from([index]), Vec::new());
-        while let Some(next) = waiting.pop().filter(|_| role == Role::New) {
+        // Only a new file is checked for types that it uses without an import.
+        if role == Role::New {
+            self.make_visible(imported);
+        }
+        let mut package = String::new();
+        if !file.name.is_empty() {
+            for part in file.name.split('.') {
+                package = self.declare_name(&package, part, Kind::File)?;
+            }
+        }
+        self.declare(&file, &package)?;
+        self.resolve(&mut file, &package)?;
+        self.add_extensions(&file, &package)?;
+        Ok(file)
+    }
+
+    /// A file may use the types of its imports, and of all that those import publicly.
+    fn make_visible(&mut self, mut waiting: Vec<usize>) {
+        while let Some(next) = waiting.pop() {
             if self.visible.insert(next) {
                 waiting.extend(self.public_imports.get(next).into_iter().flatten());
             }
         }
-        let mut package = String::new();
-        for part in file.name.split('.').filter(|_| !file.name.is_empty()) {
-            package = self.declare_name(&package, part, Kind::File)?;
-        }
-        self.declare(&file, &package)?;
-        self.resolve(&mut file, &package)?;
-        self.extend(&file, &package)?;
-        Ok(file)
     }
 
+    /// Refuses a new file unless the rule holds. Other files are not validated.
     fn demand(&self, holds: bool, owner: &str, rule: &str) -> Outcome<()> {
         if holds || self.role != Role::New {
             Ok(())
@@ -121,17 +154,21 @@ impl Linker {
     }
 
     fn declare_name(&mut self, scope: &str, name: &str, kind: Kind) -> Outcome<String> {
-        let (full, file) = (qualify(scope, name), self.public_imports.len() - 1);
+        let (full, file) = (qualify(scope, name), self.current_file());
         check_size("A name", full.len(), NAME_BYTES_MAX)?;
         self.budget.spend(2 + full.len() / 8)?;
         if !is_identifier(name) {
             return Err(invalid(format!("\"{name}\" is not a valid name")));
         }
-        // Dependencies may be two versions of one file, and a client may register descriptor.proto itself.
-        if let Some((former, origin)) = self.symbols.insert(full.clone(), (kind, file))
-            && (former, kind) != (Kind::File, Kind::File)
-            && ((origin == file && kind != Kind::EnumValue) || (self.role == Role::New && origin > 0))
-        {
+        let Some((former_kind, former_file)) = self.symbols.insert(full.clone(), (kind, file)) else {
+            return Ok(full);
+        };
+        let is_same_package = (former_kind, kind) == (Kind::File, Kind::File);
+        let clashes_within_file = former_file == file && kind != Kind::EnumValue;
+        // Only a new file is checked against the others, because two dependencies may be versions of one
+        // file. It may repeat the names of descriptor.proto, which a client may register itself.
+        let clashes_as_new = self.role == Role::New && former_file != DESCRIPTOR_FILE;
+        if !is_same_package && (clashes_within_file || clashes_as_new) {
             return Err(invalid(format!("{full} is already defined")));
         }
         Ok(full)
@@ -154,19 +191,14 @@ impl Linker {
             }
             let full = self.declare_name(scope, &item.name, item.kind)?;
             // The values of an enum and the fields of a oneof lie beside it.
-            self.declare(
-                item,
-                if matches!(item.kind, Kind::Enum | Kind::Oneof) {
-                    scope
-                } else {
-                    &full
-                },
-            )?;
+            let is_transparent = matches!(item.kind, Kind::Enum | Kind::Oneof);
+            self.declare(item, if is_transparent { scope } else { &full })?;
         }
         Ok(())
     }
 
-    /// The innermost scope that has the first part of the name decides.
+    /// The full name of `name`, if it is one of `kinds`. The innermost scope that has its first part decides.
+    /// So within `a.b`, `c.D` means `a.b.c.D` if there is an `a.b.c`, even if only `a.c.D` exists.
     pub(super) fn find(&mut self, mut scope: &str, name: &str, kinds: &[Kind]) -> Outcome<Option<String>> {
         let first = name.split('.').next().unwrap_or(name);
         let full = loop {
@@ -174,6 +206,7 @@ impl Linker {
             if let Some(full) = name.strip_prefix('.') {
                 break full.to_owned();
             }
+            // A simple name needs a symbol of the wanted kind. The first part of a dotted name needs a scope.
             let decides = |(kind, _): &(Kind, usize)| match first == name {
                 true => kinds.contains(kind),
                 false => matches!(kind, Kind::File | Kind::Message | Kind::Enum | Kind::Service),
@@ -190,34 +223,44 @@ impl Linker {
             .then_some(full))
     }
 
-    fn resolve(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
-        let is_field = matches!(item.kind, Kind::Field | Kind::Extension);
-        let has_type = is_field && matches!(item.of, "" | "message" | "enum" | "group");
-        let needed = [
-            has_type || item.kind == Kind::Method,
-            matches!(item.kind, Kind::Extension | Kind::Method),
-        ];
-        for (place, name) in item
-            .types
-            .iter_mut()
-            .enumerate()
-            .filter(|(place, _)| needed[*place])
-        {
-            let may_be_enum = is_field && place == 0 && item.of != "group";
-            let kinds: &[_] = if may_be_enum {
-                &[Kind::Message, Kind::Enum]
-            } else {
-                &[Kind::Message]
-            };
-            let undefined = || invalid(format!("The type \"{}\" in {scope} is not defined", name.written));
-            let full = self.find(scope, &name.written, kinds)?.ok_or_else(undefined)?;
-            let (kind, file) = self.symbols.get(&full).copied().unwrap_or_default();
-            self.demand(self.visible.contains(&file), &full, "its file is not imported")?;
-            if may_be_enum {
-                item.of = if kind == Kind::Enum { "enum" } else { "message" };
+    /// Fills in the full name, and returns which of `kinds` it names.
+    fn resolve_name(&mut self, name: &mut TypeName, scope: &str, kinds: &[Kind]) -> Outcome<Kind> {
+        let undefined = || invalid(format!("The type \"{}\" in {scope} is not defined", name.written));
+        let full = self.find(scope, &name.written, kinds)?.ok_or_else(undefined)?;
+        let (kind, file) = self.symbols.get(&full).copied().unwrap_or_default();
+        self.demand(self.visible.contains(&file), &full, "its file is not imported")?;
+        name.full = full;
+        Ok(kind)
+    }
+
+    fn resolve_types(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
+        match (item.kind, item.ty) {
+            (Kind::Method, _) => {
+                for name in &mut item.types {
+                    self.resolve_name(name, scope, &[Kind::Message])?;
+                }
             }
-            name.full = full;
+            (Kind::Field | Kind::Extension, "group") => {
+                self.resolve_name(&mut item.types[FIELD_TYPE], scope, &[Kind::Message])?;
+            }
+            // A text does not say whether a named type is a message or an enum, so the parser leaves "".
+            (Kind::Field | Kind::Extension, "" | "message" | "enum") => {
+                let kinds = [Kind::Message, Kind::Enum];
+                let kind = self.resolve_name(&mut item.types[FIELD_TYPE], scope, &kinds)?;
+                item.ty = if kind == Kind::Enum { "enum" } else { "message" };
+            }
+            _ => {}
         }
+        if item.kind == Kind::Extension {
+            self.resolve_name(&mut item.types[EXTENDEE], scope, &[Kind::Message])?;
+        }
+        Ok(())
+    }
+
+    /// Resolves the types in the item and in all below it, and defines each message and enum.
+    fn resolve(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
+        self.resolve_types(item, scope)?;
+        // A JSON name that is the default one is dropped.
         item.json_name
             .take_if(|name| *name == camel_case(&item.name, false));
         let is_scope = matches!(item.kind, Kind::Message | Kind::Enum | Kind::Service);
@@ -243,6 +286,7 @@ impl Linker {
             is_built_in: self.role == Role::BuiltIn,
             ..Definition::default()
         };
+        // An option is looked for by its name and value in a text, and by their numbers in a descriptor.
         let allows_alias = item.kind == Kind::Enum && item.has_option(("allow_alias", "true"), (2, 1));
         for (field, oneof) in item.members() {
             self.budget.spend(oneof.map_or(0, |oneof| oneof.name.len() / 8))?;
@@ -258,18 +302,19 @@ impl Linker {
             self.check_members(item, full, is_map_entry)?;
         }
         self.definitions.insert(full.to_owned(), definition);
-        self.messages
-            .extend((item.kind == Kind::Message && !is_map_entry).then(|| full.to_owned()));
+        if item.kind == Kind::Message && !is_map_entry {
+            self.messages.push(full.to_owned());
+        }
         Ok(())
     }
 
     /// Runs when all messages of the file are defined, because an extension may come before its message.
-    fn extend(&mut self, parent: &Item, scope: &str) -> Outcome<()> {
+    fn add_extensions(&mut self, parent: &Item, scope: &str) -> Outcome<()> {
         for message in parent.each(Kind::Message) {
-            self.extend(message, &qualify(scope, &message.name))?;
+            self.add_extensions(message, &qualify(scope, &message.name))?;
         }
         for field in parent.each(Kind::Extension) {
-            let (full, extended) = (qualify(scope, &field.name), &field.types[1].full);
+            let (full, extended) = (qualify(scope, &field.name), &field.types[EXTENDEE].full);
             let ranges = self.extension_ranges.get(extended).map_or(&[][..], Vec::as_slice);
             self.budget.spend(ranges.len() / 16)?;
             let is_in_range = ranges
@@ -280,7 +325,8 @@ impl Linker {
                 &full,
                 "its number is in no extension range of the message",
             )?;
-            self.check_field(field, false)?;
+            let needs_no_label = false;
+            self.check_field(field, needs_no_label)?;
             let definition = self.definitions.entry(extended.clone()).or_default();
             let is_first = definition.add(field, format!("[{full}]"), None, self.is_proto3);
             self.demand(is_first, &full, "its number is already used")?;
@@ -295,14 +341,14 @@ impl Linker {
         let mut ranges = Vec::from_iter(ranges.map(|range| (range.number, range.last)));
         ranges.extend(definition.members.keys().map(|number| (*number, *number)));
         ranges.sort_unstable();
-        let mut free = if item.kind == Kind::Enum { i64::MIN } else { 1 };
+        let mut first_free = if item.kind == Kind::Enum { i64::MIN } else { 1 };
         for (first, last) in ranges {
-            if i64::from(first) < free || last < first {
+            if i64::from(first) < first_free || last < first {
                 return Err(invalid(format!(
                     "{full}: the number {first} is invalid, reserved or used twice"
                 )));
             }
-            free = i64::from(last) + 1;
+            first_free = i64::from(last) + 1;
         }
         let is_used = |reserved: &Item| definition.numbers.contains_key(&reserved.name);
         self.demand(
@@ -350,34 +396,30 @@ impl Linker {
                 &field.name,
                 "a oneof allows no label or map",
             )?;
-            let is_bad_key =
-                field.number == 1 && matches!(field.of, "float" | "double" | "bytes" | "message" | "enum");
-            self.demand(
-                !(is_map_entry && is_bad_key),
-                full,
-                "a map cannot have keys of this type",
-            )?;
-            let is_map = self
-                .definitions
-                .get(&field.types[0].full)
-                .is_some_and(|of| of.is_map_entry);
-            let is_own = || {
-                field.label == "repeated" && field.types[0].full == qualify(full, &entry_name(&field.name))
-            };
-            self.demand(
-                !is_map || is_own(),
-                &field.name,
-                "its type is the entry of another map",
-            )?;
+            self.check_map_rules(field, full, is_map_entry)?;
         }
         Ok(())
     }
 
+    /// A map is a repeated field of an *entry*: a message that is named after it, with the key as field 1.
+    fn check_map_rules(&self, field: &Item, message: &str, is_in_entry: bool) -> Outcome<()> {
+        let is_key = is_in_entry && field.number == 1;
+        let is_bad_key = is_key && matches!(field.ty, "float" | "double" | "bytes" | "message" | "enum");
+        self.demand(!is_bad_key, message, "a map cannot have keys of this type")?;
+        let type_name = &field.types[FIELD_TYPE].full;
+        let definition = self.definitions.get(type_name);
+        if !definition.is_some_and(|definition| definition.is_map_entry) {
+            return Ok(());
+        }
+        let is_own = field.label == "repeated" && *type_name == qualify(message, &entry_name(&field.name));
+        self.demand(is_own, &field.name, "its type is the entry of another map")
+    }
+
     fn check_field(&self, field: &Item, needs_no_label: bool) -> Outcome<()> {
         let is_valid =
-            (1..=FIELD_NUMBER_MAX).contains(&field.number) && !(19_000..20_000).contains(&field.number);
+            (1..=FIELD_NUMBER_MAX).contains(&field.number) && !RESERVED_NUMBERS.contains(&field.number);
         self.demand(is_valid, &field.name, "a field cannot have this number")?;
-        let is_proto2 = field.label == "required" || field.of == "group" || field.default.is_some();
+        let is_proto2 = field.label == "required" || field.ty == "group" || field.default.is_some();
         self.demand(
             !(self.is_proto3 && is_proto2),
             &field.name,
@@ -400,10 +442,11 @@ impl Definition {
         self.members.entry(field.number).or_insert_with(|| Member {
             name,
             label: field.label,
-            of: field.of,
-            type_name: field.types[0].full.clone(),
+            ty: field.ty,
+            type_name: field.types[FIELD_TYPE].full.clone(),
             oneof: oneof.map(|oneof| oneof.name.clone()),
             json_name: field.json_name.clone(),
+            // `has_option` takes an option's name and value in a text, and their numbers in a descriptor.
             is_packed: match is_proto3 {
                 true => !field.has_option(("packed", "false"), (2, 0)),
                 false => field.has_option(("packed", "true"), (2, 1)),

@@ -38,13 +38,16 @@ const TYPES: [&str; 19] = [
     "message", "bytes", "uint32", "enum", "sfixed32", "sfixed64", "sint32", "sint64",
 ];
 const LABELS: [&str; 4] = ["", "optional", "required", "repeated"];
+/// The places in `Item::types` of a field's own type, and of the message that an extension extends.
+const FIELD_TYPE: usize = 0;
+const EXTENDEE: usize = 1;
 
 pub(super) struct Protobuf {
     file: Item,
     /// The messages and enums of the file and of all that it imports, by full name.
     definitions: HashMap<String, Definition>,
     own_messages: Vec<String>,
-    /// They are made for the first record.
+    /// These are made when the first record is converted.
     layouts: OnceLock<layout::Layouts>,
 }
 
@@ -77,8 +80,8 @@ struct Item {
     last: i32,
     /// The label as the text has it, the syntax of a file, or the word before the name of an import.
     label: &'static str,
-    /// One of `TYPES`.
-    of: &'static str,
+    /// The type of a field, as one of `TYPES`. For a named type, it may be empty until the file is linked.
+    ty: &'static str,
     /// The type of a field and the message that it extends, or the input and the output of a method.
     types: [TypeName; 2],
     default: Option<Literal>,
@@ -93,7 +96,7 @@ struct Item {
 #[derive(Default)]
 struct TypeName {
     written: String,
-    /// It has no dot at its beginning.
+    /// The name with its package, and without a dot at its beginning. Linking fills it in.
     full: String,
     is_stream: bool,
 }
@@ -102,7 +105,7 @@ struct Setting {
     /// The parts of the name. That of an extension stands in parentheses.
     path: Vec<String>,
     value: Literal,
-    /// Generated code lacks such an option.
+    /// True for an option with `RETENTION_SOURCE`, which the descriptors in generated code lack.
     is_source_only: bool,
 }
 
@@ -129,7 +132,7 @@ struct Definition {
 struct Member {
     name: String,
     label: &'static str,
-    of: &'static str,
+    ty: &'static str,
     type_name: String,
     oneof: Option<String>,
     json_name: Option<String>,
@@ -138,33 +141,37 @@ struct Member {
 }
 
 impl Protobuf {
+    /// `text` is a .proto text or a descriptor in Base64. `is_new` is false for a stored schema.
     pub(super) fn parse(text: &str, dependencies: &[Dependency<'_>], is_new: bool) -> Outcome<Self> {
         if text.trim().is_empty() {
             return Err(invalid("The schema is empty"));
         }
         let schema = link::link(text, dependencies, is_new)?;
-        if is_descriptor(text) {
-            // A descriptor can say things that no text can, but it is the text that is stored.
-            let text = schema.print(false);
-            check_size("The canonical text", text.len(), SCHEMA_BYTES_MAX)?;
-            let printed = Self::parse(&text, dependencies, is_new)?;
-            let is_same = sum_of(&printed.file) == sum_of(&schema.file);
-            return is_same.then_some(printed).ok_or_else(wire::malformed);
-        } else if is_new {
-            check_size("The normalized text", schema.print(true).len(), SCHEMA_BYTES_MAX)?;
+        if !is_descriptor(text) {
+            if is_new {
+                // The normalized text may be stored too, and must be short enough to be parsed again.
+                check_size("The normalized text", schema.print(true).len(), SCHEMA_BYTES_MAX)?;
+            }
+            return Ok(schema);
         }
-        Ok(schema)
+        // A descriptor can say things that no text can, but it is the text that is stored. So the descriptor
+        // is printed and parsed again, and is refused unless that gives the same fingerprint.
+        let canonical = schema.print(false);
+        check_size("The canonical text", canonical.len(), SCHEMA_BYTES_MAX)?;
+        let printed = Self::parse(&canonical, dependencies, is_new)?;
+        if sum_of(&printed.file) != sum_of(&schema.file) {
+            return Err(wire::malformed());
+        }
+        Ok(printed)
     }
 
     pub(super) fn print(&self, normalize: bool) -> String {
-        print::print(
-            &self.file,
-            if normalize {
-                Style::Normalized
-            } else {
-                Style::Canonical
-            },
-        )
+        let style = if normalize {
+            Style::Normalized
+        } else {
+            Style::Canonical
+        };
+        print::print(&self.file, style)
     }
 
     pub(super) fn identity(&self) -> String {
@@ -192,13 +199,17 @@ impl Item {
     /// The fields of a message or the values of an enum, each with the oneof that holds it.
     fn members(&self) -> impl Iterator<Item = (&Self, Option<&Self>)> {
         self.items.iter().flat_map(|item| {
-            let own = matches!(item.kind, Kind::Field | Kind::EnumValue).then_some((item, None));
-            let inner = item.items.iter().take_while(|_| item.kind == Kind::Oneof);
-            own.into_iter().chain(inner.map(move |field| (field, Some(item))))
+            let (members, oneof) = match item.kind {
+                Kind::Field | Kind::EnumValue => (std::slice::from_ref(item), None),
+                Kind::Oneof => (item.items.as_slice(), Some(item)),
+                _ => (&[][..], None),
+            };
+            members.iter().map(move |member| (member, oneof))
         })
     }
 
-    /// Looks for a standard option in both of its forms, so that it works before the options are linked.
+    /// Looks for a standard option both as a text has it, `name = word`, and as a descriptor has it, by the
+    /// number and the value of its field. So this also works before the options are linked.
     fn has_option(&self, (name, word): (&str, &str), (number, value): (i32, u64)) -> bool {
         let is_word = |literal: &Literal| matches!(literal, Literal::Word(own) if own == word);
         let mut encoded = wire::fields(&self.encoded_options).map_while(Result::ok);
@@ -209,11 +220,12 @@ impl Item {
     }
 
     fn is_map_entry(&self) -> bool {
-        self.kind == Kind::Message && self.has_option(("map_entry", "true"), (7, 1))
+        let (in_text, in_descriptor) = (("map_entry", "true"), (7, 1));
+        self.kind == Kind::Message && self.has_option(in_text, in_descriptor)
     }
 }
 
-/// Each statement of a text has a sign that Base64 lacks.
+/// True for a descriptor in Base64. A .proto text is never taken for one, because it has a `;` or a `{`.
 fn is_descriptor(text: &str) -> bool {
     text.trim()
         .bytes()
@@ -250,22 +262,27 @@ fn entry_name(field: &str) -> String {
     camel_case(field, true) + "Entry"
 }
 
-/// Sums up the package, the names of messages, and the names and numbers of fields and of enums' values.
+/// Sums up the hashes of the package, of the names of messages, and of the names and numbers of fields and
+/// enum values. A text is only scanned, but gives the same sum that `sum_of` gives for its tree.
 pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
     if is_descriptor(text) {
         return Ok(sum_of(&read(text, &mut Budget::default())?));
     }
     let mut lexer = Lexer::new(text);
-    let (mut sum, mut brackets, mut braces, mut statement) = (0u64, 0usize, 0usize, None);
+    let (mut sum, mut brackets, mut braces) = (0u64, 0usize, 0usize);
+    // The first word of the current statement, and the three tokens before the current one.
+    let mut statement = None;
     let mut before = [Token::End; 3];
     loop {
         let token = lexer.next();
-        let mut add = |kind, name, number| sum = sum.wrapping_add(mark(kind, name, number));
+        let mut add = |kind, name, number| sum = sum.wrapping_add(hash_of_item(kind, name, number));
         match (before, token) {
             (_, Token::End) => return Ok(sum),
             (_, Token::Sign(b'[')) => brackets += 1,
             (_, Token::Sign(b']')) => brackets = brackets.saturating_sub(1),
+            // Options do not count, neither those in brackets nor the `option` statements below.
             _ if brackets > 0 => {}
+            // The sign of a number is kept out of `before`, so that `A = -1` is seen as `A = 1`.
             (_, Token::Sign(b'-' | b'+')) => continue,
             ([_, Token::Word("message"), Token::Word(name)], Token::Sign(b'{')) => {
                 add(Kind::Message, name, 0);
@@ -274,6 +291,7 @@ pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
             (_, Token::Sign(b';' | b'{' | b'}')) => statement = None,
             (_, Token::Word(word)) if statement.is_none() => statement = Some(word),
             _ if statement == Some("option") => {}
+            // `name = number` is a field or an enum value. After `group`, it also declares a message.
             ([first, Token::Word(name), Token::Sign(b'=')], Token::Word(number)) => {
                 add(Kind::Field, name, lexer::integer(number).unwrap_or(0) as u64);
                 if first == Token::Word("group") {
@@ -293,12 +311,15 @@ pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
 }
 
 fn sum_of(item: &Item) -> u64 {
-    let own = mark(item.kind, &item.name, item.number.unsigned_abs().into());
+    let own = hash_of_item(item.kind, &item.name, item.number.unsigned_abs().into());
     item.items.iter().map(sum_of).fold(own, u64::wrapping_add)
 }
 
-/// Only some forms of a file name the entries of its maps, and a group's field has its name in lower case.
-fn mark(kind: Kind, name: &str, number: u64) -> u64 {
+/// What one item adds to the fingerprint. It must be the same for each form of a file. A `map<K, V>` hides
+/// its message `...Entry` with the fields `key` and `value`, so such names add nothing. A group's field has
+/// the group's name in lower case, so the case of a field's name is ignored.
+fn hash_of_item(kind: Kind, name: &str, number: u64) -> u64 {
+    const LOWER_CASE_BIT: u8 = 32;
     match kind {
         Kind::File => {
             let parts = name.split('.').filter(|part| !part.is_empty());
@@ -307,7 +328,8 @@ fn mark(kind: Kind, name: &str, number: u64) -> u64 {
         Kind::Message if !name.ends_with("Entry") => hash(1, name),
         Kind::Field | Kind::Extension | Kind::EnumValue => {
             let is_of_entry = name.eq_ignore_ascii_case("key") || name.eq_ignore_ascii_case("value");
-            let fold = |sum: u64, byte: u8| sum.wrapping_mul(131).wrapping_add((byte | 32).into());
+            let fold =
+                |sum: u64, byte: u8| sum.wrapping_mul(131).wrapping_add((byte | LOWER_CASE_BIT).into());
             if is_of_entry {
                 0
             } else {

@@ -2,19 +2,25 @@
 //!
 //! An option whose definition is not known stays as it was written, and is missing from the descriptor.
 //! Kafka Connect writes Confluent's options without importing their file.
+//!
+//! An option is a field, here a `Member`, of a message such as `google.protobuf.FieldOptions`. A custom
+//! option is an extension of that message. A text calls it `(name)`, and the definitions call it
+//! `[full.name]`.
 
 use std::collections::BTreeMap;
 use std::mem::take;
 
+use super::super::data::{unzigzag, zigzag};
 use super::super::{Budget, Outcome, check_depth, invalid, simple_name};
 use super::lexer::integer;
 use super::link::{Linker, Role, qualify};
 use super::wire::{self, Payload, malformed};
-use super::{DEPTH_MAX, Definition, Item, Kind, Literal, Member, Setting};
+use super::{DEPTH_MAX, Definition, FIELD_TYPE, Item, Kind, Literal, Member, Setting};
 
 type Definitions = std::collections::HashMap<String, Definition>;
 
 impl Linker {
+    /// Respells the options and the default of `item` and of all items below it.
     pub(super) fn options(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
         let is_scope = matches!(item.kind, Kind::Message | Kind::Service);
         let inner = if is_scope {
@@ -29,24 +35,42 @@ impl Linker {
         if item.options.is_empty() && item.encoded_options.is_empty() {
             return Ok(());
         }
+        let unknown = self.encode_options(item, scope)?;
+        self.decode_options(item)?;
+        self.anchor_hidden_names(item, scope)?;
+        item.options.extend(unknown);
+        // `Codec` turns a spent budget into `None`, which looks like an unknown option. Spending nothing
+        // fails only if the budget is used up, and so reports that case.
+        self.budget.spend(0)
+    }
+
+    fn codec(&mut self) -> Codec<'_, '_> {
+        Codec {
+            definitions: &self.definitions,
+            budget: &mut self.budget,
+        }
+    }
+
+    /// Moves `options` into `encoded_options`, and returns those that cannot be encoded.
+    fn encode_options(&mut self, item: &mut Item, scope: &str) -> Outcome<Vec<Setting>> {
         let message = options_message(item.kind);
         let mut unknown = Vec::new();
         for setting in take(&mut item.options) {
             let mut path = setting.path.clone();
             for part in &mut path {
                 if let Some(name) = part.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')) {
-                    *part = format!(
-                        "[{}]",
-                        self.find(scope, name, &[Kind::Extension])?.unwrap_or_default()
-                    );
+                    // An extension that is not found becomes `[]`, which no message has.
+                    let full = self.find(scope, name, &[Kind::Extension])?.unwrap_or_default();
+                    *part = format!("[{full}]");
                 }
             }
-            let mut codec = Codec {
-                definitions: &self.definitions,
-                budget: &mut self.budget,
+            let mut codec = self.codec();
+            let is_standard = match path.as_slice() {
+                [name] if !name.starts_with('[') => codec.member(message, name).is_some(),
+                _ => false,
             };
-            let is_standard = matches!(path.as_slice(), [name] if !name.starts_with('[') && codec.member(message, name).is_some());
-            match codec.encode_path(message, &path, &setting.value) {
+            let encoded = codec.encode_path(message, &path, &setting.value);
+            match encoded {
                 Some(bytes) => item.encoded_options.extend(bytes),
                 None if is_standard && self.role == Role::New => {
                     return Err(invalid(format!(
@@ -57,10 +81,11 @@ impl Linker {
                 None => unknown.push(setting),
             }
         }
-        let mut codec = Codec {
-            definitions: &self.definitions,
-            budget: &mut self.budget,
-        };
+        Ok(unknown)
+    }
+
+    fn decode_options(&mut self, item: &mut Item) -> Outcome<()> {
+        let (message, mut codec) = (options_message(item.kind), self.codec());
         for (member, values) in codec.decode(message, &item.encoded_options, 0)? {
             let name = member.name.replace('[', "(").replace(']', ")");
             let is_source_only = member.is_source_only;
@@ -70,25 +95,22 @@ impl Linker {
                 is_source_only,
             }));
         }
-        self.anchor_hidden_names(item, scope)?;
-        item.options.extend(unknown);
-        self.budget.spend(0)
-    }
-
-    fn spell_default(&mut self, item: &mut Item) -> Outcome<()> {
-        if let Some(default) = &item.default {
-            let mut codec = Codec {
-                definitions: &self.definitions,
-                budget: &mut self.budget,
-            };
-            let spelled = codec.default(item, default).filter(|_| item.label != "repeated");
-            item.default =
-                Some(spelled.ok_or_else(|| invalid(format!("{}: its default is not valid", item.name)))?);
-        }
         Ok(())
     }
 
-    /// A nearer scope may hide the first part of a full name, which then needs a dot before it.
+    fn spell_default(&mut self, item: &mut Item) -> Outcome<()> {
+        let Some(default) = &item.default else {
+            return Ok(());
+        };
+        let spelled = self.codec().default(item, default);
+        if spelled.is_none() || item.label == "repeated" {
+            return Err(invalid(format!("{}: its default is not valid", item.name)));
+        }
+        item.default = spelled;
+        Ok(())
+    }
+
+    /// A nearer scope may hide the first part of a full name. `(a.b)` is then written as `(.a.b)`.
     fn anchor_hidden_names(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
         for name in item.options.iter_mut().flat_map(|setting| &mut setting.path) {
             if let Some(full) = name.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'))
@@ -115,6 +137,9 @@ fn options_message(kind: Kind) -> &'static str {
     }
 }
 
+/// Converts the values of options between `Literal`s and the wire format. Its methods return `None` if a name
+/// is not known, a value does not fit its type, or the budget is spent. The charges to the budget are
+/// estimates of the work, which grow with the length of names and values.
 struct Codec<'a, 'b> {
     definitions: &'a Definitions,
     budget: &'b mut Budget,
@@ -123,14 +148,14 @@ struct Codec<'a, 'b> {
 impl<'a> Codec<'a, '_> {
     fn default(&mut self, field: &Item, value: &Literal) -> Option<Literal> {
         let member = Member {
-            of: field.of,
-            type_name: field.types[0].full.clone(),
+            ty: field.ty,
+            type_name: field.types[FIELD_TYPE].full.clone(),
             ..Member::default()
         };
         let payload = self.scalar(&member, value)?;
         match value {
-            // An enum's number may have several names.
-            Literal::Word(name) if field.of == "enum" => {
+            // An enum's default keeps its name, because a number may have several. A bare number is invalid.
+            Literal::Word(name) if field.ty == "enum" => {
                 integer(name).is_none().then(|| Literal::Word(name.clone()))
             }
             _ => self.literal(&member, payload),
@@ -161,6 +186,7 @@ impl<'a> Codec<'a, '_> {
         Some(out)
     }
 
+    /// Appends `value` to `out` as the field `number`. After `None`, `out` is incomplete.
     fn encode(&mut self, out: &mut Vec<u8>, number: i32, member: &Member, value: &Literal) -> Option<()> {
         match value {
             Literal::List(items) if member.label == "repeated" => {
@@ -182,7 +208,7 @@ impl<'a> Codec<'a, '_> {
     }
 
     fn scalar<'v>(&mut self, member: &Member, value: &'v Literal) -> Option<Payload<'v>> {
-        let word = match (member.of, value) {
+        let word = match (member.ty, value) {
             ("string" | "bytes", Literal::Bytes(bytes)) => return Some(Payload::Bytes(bytes)),
             (_, Literal::Word(word)) => word.as_str(),
             _ => return None,
@@ -193,29 +219,32 @@ impl<'a> Codec<'a, '_> {
                 .parse()
                 .or_else(|_| word.trim_end_matches(['f', 'F']).parse::<f64>())
                 .ok();
+            // An integer may be octal or hexadecimal. But zero is read as a float, to keep the sign of -0.
             whole
                 .filter(|whole| *whole != 0)
                 .map(|whole| whole as f64)
                 .or(written)
         };
-        let signed = |bits: u32| {
-            whole
-                .filter(|whole| matches!(whole >> (bits - 1), 0 | -1))
-                .map(|whole| whole as i64)
-        };
-        let unsigned = |bits: u32| whole.filter(|whole| whole >> bits == 0).map(|whole| whole as u64);
-        let bits = if member.of.ends_with("64") { 64 } else { 32 };
-        Some(match (member.of, word) {
+        let bits: u32 = if member.ty.ends_with("64") { 64 } else { 32 };
+        // A number fits if its higher bits only repeat its sign, or are all zero for an unsigned type.
+        let signed = whole
+            .filter(|whole| matches!(whole >> (bits - 1), 0 | -1))
+            .map(|whole| whole as i64);
+        let unsigned = whole.filter(|whole| whole >> bits == 0).map(|whole| whole as u64);
+        Some(match (member.ty, word) {
             ("bool", "true" | "True" | "t" | "1") => Payload::Number(1),
             ("bool", "false" | "False" | "f" | "0") => Payload::Number(0),
-            ("enum", _) if whole.is_none() => Payload::Number(self.member(&member.type_name, word)?.0 as u64),
-            ("int32" | "int64" | "enum", _) => Payload::Number(signed(bits)? as u64),
-            ("uint32" | "uint64", _) => Payload::Number(unsigned(bits)?),
-            ("sint32" | "sint64", _) => Payload::Number(signed(bits).map(|n| (n << 1) ^ (n >> 63))? as u64),
-            ("fixed32", _) => Payload::Fixed32(unsigned(bits)? as u32),
-            ("fixed64", _) => Payload::Fixed64(unsigned(bits)?),
-            ("sfixed32", _) => Payload::Fixed32(signed(bits)? as u32),
-            ("sfixed64", _) => Payload::Fixed64(signed(bits)? as u64),
+            ("enum", _) if whole.is_none() => {
+                let (number, _) = self.member(&member.type_name, word)?;
+                Payload::Number(number as u64)
+            }
+            ("int32" | "int64" | "enum", _) => Payload::Number(signed? as u64),
+            ("uint32" | "uint64", _) => Payload::Number(unsigned?),
+            ("sint32" | "sint64", _) => Payload::Number(zigzag(signed?)),
+            ("fixed32", _) => Payload::Fixed32(unsigned? as u32),
+            ("fixed64", _) => Payload::Fixed64(unsigned?),
+            ("sfixed32", _) => Payload::Fixed32(signed? as u32),
+            ("sfixed64", _) => Payload::Fixed64(signed? as u64),
             ("float", _) => Payload::Fixed32((float()? as f32).to_bits()),
             ("double", _) => Payload::Fixed64(float()?.to_bits()),
             _ => return None,
@@ -223,7 +252,7 @@ impl<'a> Codec<'a, '_> {
     }
 
     fn literal(&mut self, member: &Member, payload: Payload<'_>) -> Option<Literal> {
-        Some(Literal::Word(match (member.of, payload) {
+        Some(Literal::Word(match (member.ty, payload) {
             ("string" | "bytes", Payload::Bytes(bytes)) => return Some(Literal::Bytes(bytes.to_vec())),
             ("bool", Payload::Number(value)) => (value != 0).to_string(),
             ("enum", Payload::Number(value)) => {
@@ -244,7 +273,7 @@ impl<'a> Codec<'a, '_> {
             ("uint32" | "uint64", Payload::Number(value)) | ("fixed64", Payload::Fixed64(value)) => {
                 value.to_string()
             }
-            ("sint32" | "sint64", Payload::Number(n)) => ((n >> 1) as i64 ^ -((n & 1) as i64)).to_string(),
+            ("sint32" | "sint64", Payload::Number(n)) => unzigzag(n).to_string(),
             ("fixed32", Payload::Fixed32(value)) => value.to_string(),
             ("sfixed32", Payload::Fixed32(value)) => (value as i32).to_string(),
             ("float", Payload::Fixed32(bits)) => float_word(format!("{:?}", f32::from_bits(bits))),
@@ -273,22 +302,25 @@ impl<'a> Codec<'a, '_> {
             let Some(member) = definition.and_then(|definition| definition.members.get(&number)) else {
                 continue;
             };
-            let mut values = match member.of {
+            let mut values = match member.ty {
                 "message" | "group" => self.messages(member, &payloads, depth)?,
                 _ => self.scalars(member, payloads)?,
             };
             self.budget
                 .spend(values.len() * (2 + (member.name.len() + member.type_name.len()) / 16))?;
             if member.label != "repeated" {
+                // Only the last value counts.
                 values.drain(..values.len().saturating_sub(1));
             }
-            decoded.extend((!values.is_empty()).then_some((member, values)));
+            if !values.is_empty() {
+                decoded.push((member, values));
+            }
         }
         Ok(decoded)
     }
 
     fn scalars(&mut self, member: &Member, mut payloads: Vec<Payload<'_>>) -> Outcome<Vec<Literal>> {
-        // Only some encoders write a zero that proto3 does not tell from a missing value.
+        // For a plain field of proto3, zero means no value. Only some encoders write it, so it is dropped.
         if member.label.is_empty() && member.oneof.is_none() && !member.name.starts_with('[') {
             let zeros = [
                 Payload::Number(0),
@@ -298,11 +330,11 @@ impl<'a> Codec<'a, '_> {
             ];
             payloads = Vec::from_iter(payloads.pop().filter(|last| !zeros.contains(last)));
         }
-        let packed_as = match member.of {
+        let packed_as = match member.ty {
             "string" | "bytes" => None,
-            "double" | "fixed64" | "sfixed64" => Some(1),
-            "float" | "fixed32" | "sfixed32" => Some(5),
-            _ => Some(0),
+            "double" | "fixed64" | "sfixed64" => Some(wire::FIXED64),
+            "float" | "fixed32" | "sfixed32" => Some(wire::FIXED32),
+            _ => Some(wire::VARINT),
         };
         let mut values = Vec::new();
         for payload in payloads {
@@ -327,43 +359,33 @@ impl<'a> Codec<'a, '_> {
             };
             parts.push(*bytes);
         }
+        // The parts of a field that is not repeated merge into one message, as their joined bytes do.
         let merged = parts.concat();
+        let definition = self.definitions.get(&member.type_name);
         if member.label != "repeated" {
             parts = vec![&merged];
-        } else if self
-            .definitions
-            .get(&member.type_name)
-            .is_some_and(|of| of.is_map_entry)
-        {
-            // Encoders write a map in any order.
+        } else if definition.is_some_and(|definition| definition.is_map_entry) {
+            // Encoders write a map in any order, so it is sorted. Of two entries with one key, the last
+            // counts.
             let mut by_key = BTreeMap::new();
             for part in take(&mut parts) {
-                let key = wire::fields(part)
-                    .map_while(Result::ok)
-                    .filter(|(number, _)| *number == 1)
-                    .last();
-                let key = match key.map(|(_, key)| key) {
-                    Some(Payload::Bytes(text)) => (0, text),
-                    Some(Payload::Number(key) | Payload::Fixed64(key)) => (key, &[][..]),
-                    Some(Payload::Fixed32(key)) => (key.into(), &[][..]),
-                    _ => Default::default(),
-                };
-                by_key.insert(key, part);
+                by_key.insert(key_of_entry(part), part);
             }
             parts.extend(by_key.into_values());
         }
         let mut values = Vec::new();
         for part in parts {
             let mut members = Vec::new();
-            for (member, mut values) in self.decode(&member.type_name, part, depth + 1)? {
-                let is_group = member.of == "group" && !member.name.starts_with('[');
+            for (field, mut list) in self.decode(&member.type_name, part, depth + 1)? {
+                // The text format calls a group by the name of its type, unless the group is an extension.
+                let is_group = field.ty == "group" && !field.name.starts_with('[');
                 let name = if is_group {
-                    simple_name(&member.type_name)
+                    simple_name(&field.type_name)
                 } else {
-                    &member.name
+                    &field.name
                 };
-                let only = if values.len() == 1 { values.pop() } else { None };
-                members.push((name.to_owned(), only.unwrap_or(Literal::List(values))));
+                let only = if list.len() == 1 { list.pop() } else { None };
+                members.push((name.to_owned(), only.unwrap_or(Literal::List(list))));
             }
             values.push(Literal::Message(members));
         }
@@ -371,8 +393,17 @@ impl<'a> Codec<'a, '_> {
     }
 }
 
+/// The key of a map's entry, which is its field 1: `(key, "")` for a number, and `(0, key)` for a string.
+fn key_of_entry(entry: &[u8]) -> (u64, &[u8]) {
+    let fields = wire::fields(entry).map_while(Result::ok);
+    match fields.filter(|(number, _)| *number == 1).last() {
+        None | Some((_, Payload::Group(_))) => Default::default(),
+        Some((_, key)) => (key.number(), key.bytes()),
+    }
+}
+
 fn nested<'a>(member: &Member, bytes: &'a [u8]) -> Option<Payload<'a>> {
-    match member.of {
+    match member.ty {
         "message" => Some(Payload::Bytes(bytes)),
         "group" => Some(Payload::Group(bytes)),
         _ => None,

@@ -1,12 +1,29 @@
 //! Reads the text of a .proto file into a tree, and leaves what its names mean to `link`. Pure.
+//!
+//! Each part of the file, and the file itself, is an `Item`. A `take_` method consumes the next token only if
+//! it is the given one, and says whether it did.
+//!
+//! Schemas come from clients, so their nesting is bounded, and each part of the tree costs steps of a
+//! `Budget`. That bounds the memory of the tree.
 
 use std::mem::replace;
 
 use super::super::{Budget, Outcome, SchemaError, check_depth, invalid};
 use super::lexer::{Lexer, Token, integer, is_identifier, unescape};
 use super::{
-    DEPTH_MAX, FIELD_NUMBER_MAX, ITEM_STEPS, Item, Kind, LABELS, Literal, Setting, TYPES, entry_name,
+    DEPTH_MAX, EXTENDEE, FIELD_NUMBER_MAX, FIELD_TYPE, ITEM_STEPS, Item, Kind, Literal, Setting, TYPES,
+    entry_name,
 };
+
+/// What a word, a literal and an option cost of the budget. An option costs one more step for each part of
+/// its name.
+const WORD_STEPS: usize = 2;
+const LITERAL_STEPS: usize = 2;
+const SETTING_STEPS: usize = ITEM_STEPS / 2;
+/// Each field of an `extend` block gets a copy of the extended message's name, and pays for its length.
+const COPIED_BYTES_PER_STEP: usize = 4;
+/// The bound on the nesting within the value of an option. The blocks around the option count too.
+const LITERAL_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 
 pub(super) fn parse(text: &str, budget: &mut Budget) -> Outcome<Item> {
     let mut lexer = Lexer::new(text);
@@ -16,6 +33,7 @@ pub(super) fn parse(text: &str, budget: &mut Budget) -> Outcome<Item> {
         budget,
         depth: 0,
     };
+    // The label of a file is its syntax.
     let mut file = Item {
         label: "proto2",
         ..Item::default()
@@ -24,7 +42,7 @@ pub(super) fn parse(text: &str, budget: &mut Budget) -> Outcome<Item> {
         return Err(invalid(
             "Editions are not supported. Use the syntax proto2 or proto3",
         ));
-    } else if parser.keyword("syntax") {
+    } else if parser.take_keyword("syntax") {
         parser.expect(b'=')?;
         let syntax = parser.text()?;
         let known = ["proto2", "proto3"].into_iter().find(|known| *known == syntax);
@@ -57,19 +75,33 @@ impl<'a> Parser<'a> {
     }
 
     fn take(&mut self, token: Token<'_>) -> bool {
-        self.token == token && self.advance() == token
+        let is_next = self.token == token;
+        if is_next {
+            self.advance();
+        }
+        is_next
     }
 
-    fn sign(&mut self, sign: u8) -> bool {
+    fn take_sign(&mut self, sign: u8) -> bool {
         self.take(Token::Sign(sign))
     }
 
-    fn keyword(&mut self, word: &str) -> bool {
+    fn take_keyword(&mut self, word: &str) -> bool {
         self.take(Token::Word(word))
     }
 
+    /// Takes one of these words as the label of an item. The label is empty if none of them comes next.
+    fn take_label(&mut self, labels: &[&'static str]) -> &'static str {
+        for label in labels {
+            if self.take_keyword(label) {
+                return label;
+            }
+        }
+        ""
+    }
+
     fn expect(&mut self, sign: u8) -> Outcome<()> {
-        if self.sign(sign) {
+        if self.take_sign(sign) {
             Ok(())
         } else {
             Err(self.expected(&format!("'{}'", char::from(sign))))
@@ -80,7 +112,7 @@ impl<'a> Parser<'a> {
         let Token::Word(word) = self.token else {
             return Err(self.expected("a name or a number"));
         };
-        self.budget.spend(2)?;
+        self.budget.spend(WORD_STEPS)?;
         self.advance();
         Ok(word)
     }
@@ -104,16 +136,16 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self) -> Outcome<i32> {
-        let sign = if self.sign(b'-') { -1 } else { 1 };
+        let sign = if self.take_sign(b'-') { -1 } else { 1 };
         let number = integer(self.word()?).and_then(|number| i32::try_from(sign * number).ok());
         number.ok_or_else(|| self.expected("a number of 32 bits"))
     }
 
     fn text(&mut self) -> Outcome<String> {
-        let literal = matches!(self.token, Token::Text(_))
-            .then(|| self.literal())
-            .transpose()?;
-        literal.and_then(utf8).ok_or_else(|| self.expected("a string"))
+        let Token::Text(_) = self.token else {
+            return Err(self.expected("a string"));
+        };
+        utf8(self.literal()?).ok_or_else(|| self.expected("a string"))
     }
 
     fn item(&mut self, kind: Kind, name: impl Into<String>) -> Outcome<Item> {
@@ -126,8 +158,8 @@ impl<'a> Parser<'a> {
         self.expect(b'{')?;
         self.depth += 1;
         check_depth(self.depth, DEPTH_MAX)?;
-        while !self.sign(b'}') {
-            if !self.sign(b';') {
+        while !self.take_sign(b'}') {
+            if !self.take_sign(b';') {
                 statement(self)?;
             }
         }
@@ -137,13 +169,14 @@ impl<'a> Parser<'a> {
 
     fn statement(&mut self, parent: &mut Item) -> Outcome<()> {
         use Kind::{Enum, File, Message, Service};
-        let word = if let Token::Word(word) = self.token {
-            word
-        } else {
-            ""
+        if parent.kind == File && self.take_sign(b';') {
+            return Ok(());
+        }
+        let word = match self.token {
+            Token::Word(word) => word,
+            _ => "",
         };
         let kind = match (parent.kind, word) {
-            (File, "") if self.sign(b';') => return Ok(()),
             (File | Message, "message") => Message,
             (File | Message, "enum") => Enum,
             (File, "service") => Service,
@@ -155,7 +188,7 @@ impl<'a> Parser<'a> {
             | (Message | Enum, "reserved")
             | (Message, "extensions") => {
                 self.advance();
-                self.line(word, parent)?;
+                self.simple_statement(word, parent)?;
                 return self.expect(b';');
             }
             (Message | Enum, _) => {
@@ -171,136 +204,148 @@ impl<'a> Parser<'a> {
             _ => return Err(self.expected("a declaration")),
         };
         self.advance();
+        self.declaration(kind, parent)
+    }
+
+    /// Reads the name and the body that follow a keyword such as `message`.
+    fn declaration(&mut self, kind: Kind, parent: &mut Item) -> Outcome<()> {
         let name = self.name()?;
         let mut item = Item {
             is_spelled_out: true,
             ..self.item(kind, name)?
         };
         match kind {
+            // An `extend` block is no item of its own. Each of its fields notes the extended message.
             Kind::Extension => {
-                return self.block(|own| {
-                    let mut field = own.field(kind, &mut parent.items)?;
-                    own.budget.spend(item.name.len() / 4)?;
-                    field.types[1].written.clone_from(&item.name);
+                return self.block(|parser| {
+                    let mut field = parser.field(kind, &mut parent.items)?;
+                    parser.budget.spend(item.name.len() / COPIED_BYTES_PER_STEP)?;
+                    field.types[EXTENDEE].written.clone_from(&item.name);
                     parent.items.push(field);
                     Ok(())
                 });
             }
-            Kind::Oneof => self.block(|own| {
-                if own.token == Token::Word("option") {
-                    return own.statement(&mut item);
+            Kind::Oneof => self.block(|parser| {
+                if parser.token == Token::Word("option") {
+                    return parser.statement(&mut item);
                 }
-                item.items.push(own.field(Kind::Field, &mut parent.items)?);
+                item.items.push(parser.field(Kind::Field, &mut parent.items)?);
                 Ok(())
             })?,
             Kind::Method => self.method(&mut item)?,
-            _ => self.block(|own| own.statement(&mut item))?,
+            _ => self.block(|parser| parser.statement(&mut item))?,
         }
         parent.items.push(item);
         Ok(())
     }
 
-    /// A statement that has no block.
-    fn line(&mut self, keyword: &str, parent: &mut Item) -> Outcome<()> {
+    /// Reads a statement that has no block, from after its `keyword` up to its semicolon.
+    fn simple_statement(&mut self, keyword: &str, parent: &mut Item) -> Outcome<()> {
         match keyword {
             "option" => parent.options.push(self.setting()?),
             "package" if parent.name.is_empty() => parent.name = self.name()?,
             "package" => return Err(self.expected("only one package")),
             "import" => {
-                let label = ["public", "weak"]
-                    .into_iter()
-                    .find(|word| self.keyword(word))
-                    .unwrap_or("");
+                let label = self.take_label(&["public", "weak"]);
                 let name = self.text()?;
                 parent.items.push(Item {
                     label,
                     ..self.item(Kind::Import, name)?
                 });
             }
-            _ => loop {
-                let kind = if keyword == "reserved" {
-                    Kind::ReservedRange
-                } else {
-                    Kind::ExtensionRange
-                };
-                let mut item = self.item(kind, "")?;
-                if kind == Kind::ReservedRange && matches!(self.token, Token::Text(_)) {
-                    (item.kind, item.name) = (Kind::ReservedName, self.text()?);
-                } else {
-                    item.number = self.number()?;
-                    item.last = match self.keyword("to") {
-                        false => item.number,
-                        true if !self.keyword("max") => self.number()?,
-                        true if parent.kind == Kind::Enum => i32::MAX,
-                        true => FIELD_NUMBER_MAX,
-                    };
-                }
-                if kind == Kind::ExtensionRange {
-                    self.bracketed_options(&mut item)?;
-                }
-                parent.items.push(item);
-                if !self.sign(b',') {
-                    break;
-                }
-            },
+            "reserved" => self.ranges(Kind::ReservedRange, parent)?,
+            _ => self.ranges(Kind::ExtensionRange, parent)?,
         }
         Ok(())
+    }
+
+    /// Reads the list after `reserved` or `extensions`, such as `2, 9 to 11`. `reserved` may list names too.
+    fn ranges(&mut self, kind: Kind, parent: &mut Item) -> Outcome<()> {
+        loop {
+            let mut item = self.item(kind, "")?;
+            if kind == Kind::ReservedRange && matches!(self.token, Token::Text(_)) {
+                (item.kind, item.name) = (Kind::ReservedName, self.text()?);
+            } else {
+                item.number = self.number()?;
+                item.last = item.number;
+                if self.take_keyword("to") {
+                    item.last = match (self.take_keyword("max"), parent.kind) {
+                        (true, Kind::Enum) => i32::MAX,
+                        (true, _) => FIELD_NUMBER_MAX,
+                        (false, _) => self.number()?,
+                    };
+                }
+            }
+            if kind == Kind::ExtensionRange {
+                self.bracketed_options(&mut item)?;
+            }
+            parent.items.push(item);
+            if !self.take_sign(b',') {
+                return Ok(());
+            }
+        }
     }
 
     fn method(&mut self, method: &mut Item) -> Outcome<()> {
         for (place, name) in method.types.iter_mut().enumerate() {
-            if place == 1 && !self.keyword("returns") {
+            let is_output = place == 1;
+            if is_output && !self.take_keyword("returns") {
                 return Err(self.expected("'returns'"));
             }
             self.expect(b'(')?;
-            name.is_stream = self.keyword("stream");
+            name.is_stream = self.take_keyword("stream");
             name.written = self.name()?;
             self.expect(b')')?;
         }
-        if self.sign(b';') {
+        if self.take_sign(b';') {
             Ok(())
         } else {
-            self.block(|own| own.statement(method))
+            self.block(|parser| parser.statement(method))
         }
     }
 
+    /// Reads a built-in type, or else a name. Of `TYPES`, "message" and "enum" occur only in descriptors.
     fn field_type(&mut self, field: &mut Item) -> Outcome<()> {
         let name = self.name()?;
         match TYPES
             .into_iter()
-            .find(|of| *of == name && !matches!(*of, "message" | "enum"))
+            .find(|ty| *ty == name && !matches!(*ty, "message" | "enum"))
         {
-            Some(of) => field.of = of,
-            None => field.types[0].written = name,
+            Some(ty) => field.ty = ty,
+            None => field.types[FIELD_TYPE].written = name,
         }
         Ok(())
     }
 
-    /// A map or a group also defines a message, which is added to `siblings`.
+    /// Reads a field, an extension or the value of an enum. A map or a group also defines a message, which is
+    /// added to `siblings`.
     fn field(&mut self, kind: Kind, siblings: &mut Vec<Item>) -> Outcome<Item> {
         let (mut field, mut entry) = (self.item(kind, "")?, None);
         if kind != Kind::EnumValue {
-            field.label = LABELS.into_iter().find(|label| self.keyword(label)).unwrap_or("");
+            field.label = self.take_label(&["optional", "required", "repeated"]);
             self.field_type(&mut field)?;
         }
-        if field.types[0].written == "map" && field.label.is_empty() && self.sign(b'<') {
+        if field.types[FIELD_TYPE].written == "map" && field.label.is_empty() && self.take_sign(b'<') {
             entry = Some(self.map_entry()?);
         }
         field.name = self.word()?.to_owned();
         self.expect(b'=')?;
         field.number = self.number()?;
         self.bracketed_options(&mut field)?;
-        if field.of == "group" {
+        if field.ty == "group" {
+            // `group Result = 1 { ... }` defines a message `Result` and a field `result`. No `;` follows.
             let mut group = self.item(Kind::Message, &field.name)?;
-            self.block(|own| own.statement(&mut group))?;
-            field.types[0].written.clone_from(&field.name);
+            self.block(|parser| parser.statement(&mut group))?;
+            field.types[FIELD_TYPE].written.clone_from(&field.name);
             field.name.make_ascii_lowercase();
             siblings.push(group);
             return Ok(field);
-        } else if let Some(mut entry) = entry {
+        }
+        if let Some(mut entry) = entry {
+            // A map is a repeated field whose type is the entry.
             entry.name = entry_name(&field.name);
             field.label = "repeated";
-            field.types[0].written.clone_from(&entry.name);
+            field.types[FIELD_TYPE].written.clone_from(&entry.name);
             siblings.push(entry);
         }
         self.expect(b';')?;
@@ -328,7 +373,7 @@ impl<'a> Parser<'a> {
     }
 
     fn bracketed_options(&mut self, item: &mut Item) -> Outcome<()> {
-        if !self.sign(b'[') {
+        if !self.take_sign(b'[') {
             return Ok(());
         }
         let is_field = matches!(item.kind, Kind::Field | Kind::Extension);
@@ -341,35 +386,32 @@ impl<'a> Parser<'a> {
             } else {
                 item.options.push(setting);
             }
-            if !self.sign(b',') {
+            if !self.take_sign(b',') {
                 return self.expect(b']');
             }
         }
     }
 
+    /// Reads an option, such as `(my.extension).field = 1`.
     fn setting(&mut self) -> Outcome<Setting> {
         let mut path = Vec::new();
-        while path.is_empty() || !self.sign(b'=') {
-            if self.sign(b'(') {
+        while path.is_empty() || !self.take_sign(b'=') {
+            if self.take_sign(b'(') {
                 path.push(format!("({})", self.name()?));
                 self.expect(b')')?;
             } else {
-                for part in self
-                    .word()?
-                    .split('.')
-                    .filter(|part| !part.is_empty())
-                    .take(DEPTH_MAX + 1)
-                {
-                    path.push(
-                        is_identifier(part)
-                            .then(|| part.to_owned())
-                            .ok_or_else(|| self.expected("a name"))?,
-                    );
+                let parts = self.word()?.split('.').filter(|part| !part.is_empty());
+                // One part beyond the bound is enough to fail the check below.
+                for part in parts.take(DEPTH_MAX + 1) {
+                    if !is_identifier(part) {
+                        return Err(self.expected("a name"));
+                    }
+                    path.push(part.to_owned());
                 }
             }
             check_depth(path.len(), DEPTH_MAX)?;
         }
-        self.budget.spend(ITEM_STEPS / 2 + path.len())?;
+        self.budget.spend(SETTING_STEPS + path.len())?;
         Ok(Setting {
             path,
             value: self.literal()?,
@@ -378,9 +420,9 @@ impl<'a> Parser<'a> {
     }
 
     fn literal(&mut self) -> Outcome<Literal> {
-        self.budget.spend(2)?;
+        self.budget.spend(LITERAL_STEPS)?;
         self.depth += 1;
-        check_depth(self.depth, 4 * DEPTH_MAX)?;
+        check_depth(self.depth, LITERAL_DEPTH_MAX)?;
         let literal = if let Token::Text(_) = self.token {
             let mut bytes = Vec::new();
             while let Token::Text(text) = self.token {
@@ -388,20 +430,20 @@ impl<'a> Parser<'a> {
                 self.advance();
             }
             Literal::Bytes(bytes)
-        } else if self.sign(b'[') {
+        } else if self.take_sign(b'[') {
             let mut items = Vec::new();
-            while !self.sign(b']') {
+            while !self.take_sign(b']') {
                 items.push(self.literal()?);
-                self.sign(b',');
+                self.take_sign(b',');
             }
             Literal::List(items)
-        } else if self.sign(b'{') {
+        } else if self.take_sign(b'{') {
             self.message_literal(b'}')?
-        } else if self.sign(b'<') {
+        } else if self.take_sign(b'<') {
             self.message_literal(b'>')?
         } else {
-            let sign = if self.sign(b'-') { "-" } else { "" };
-            self.sign(b'+');
+            let sign = if self.take_sign(b'-') { "-" } else { "" };
+            self.take_sign(b'+');
             Literal::Word([sign, self.word()?].concat())
         };
         self.depth -= 1;
@@ -410,11 +452,11 @@ impl<'a> Parser<'a> {
 
     fn message_literal(&mut self, end: u8) -> Outcome<Literal> {
         let mut members = Vec::new();
-        while !self.sign(end) {
-            let name = if self.sign(b'[') {
+        while !self.take_sign(end) {
+            let name = if self.take_sign(b'[') {
                 let mut name = self.name()?;
                 // The type of an Any is a URL.
-                while self.sign(b'/') {
+                while self.take_sign(b'/') {
                     name.extend(["/", &self.name()?]);
                 }
                 self.expect(b']')?;
@@ -422,9 +464,11 @@ impl<'a> Parser<'a> {
             } else {
                 self.word()?.to_owned()
             };
-            self.sign(b':');
+            self.take_sign(b':');
             members.push((name, self.literal()?));
-            let _ = self.sign(b',') || self.sign(b';');
+            if !self.take_sign(b',') {
+                self.take_sign(b';');
+            }
         }
         Ok(Literal::Message(members))
     }

@@ -1,20 +1,24 @@
 //! Prints a Protobuf file as text. Pure.
 //!
-//! A record names its message by the indexes on the way to it, and the entries of maps count among them.
-//! So in each style, each message is printed where it gets the index that it had.
+//! A message's *index* is its place among the messages of its scope, where the entries of maps count too. A
+//! Kafka record names its message by such indexes: one for each enclosing message, and one for the message
+//! itself. Printing must therefore change no index, in any style.
+//!
+//! Each part of the file is an `Item`. A message is *inline* if a field declares it: a group, or the entry
+//! behind `map<K, V>`. Such a message takes its index at the place where that field is printed.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::super::simple_name;
 use super::lexer::escape;
 use super::link::qualify;
-use super::{FIELD_NUMBER_MAX, Item, Kind, Literal, Setting, TypeName, entry_name};
+use super::{EXTENDEE, FIELD_NUMBER_MAX, FIELD_TYPE, Item, Kind, Literal, Setting, TypeName, entry_name};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Style {
     /// The names of types stay as they were written.
     Canonical,
-    /// This has only what the descriptors of all clients have.
+    /// Decides whether two texts are the same schema. It has only what the descriptors of all clients have.
     Identity,
     /// The names of types are full, and what has no order of its own is sorted.
     Normalized,
@@ -56,10 +60,16 @@ struct Printer {
 /// The messages of one scope.
 struct Messages<'a> {
     scope: &'a str,
-    /// Those that are printed as part of a field, by the name of that field.
+    /// The messages that are printed as part of a field, by the name of that field.
     inline: HashMap<&'a str, &'a Item>,
-    /// Those that are still to be printed, with a hole for each that is inline.
-    waiting: VecDeque<Option<&'a Item>>,
+    /// The messages that are still to be printed, in the order of their indexes.
+    waiting: VecDeque<WaitingMessage<'a>>,
+}
+
+enum WaitingMessage<'a> {
+    /// This only marks the index of a message that is printed with its field.
+    Inline,
+    Separate(&'a Item),
 }
 
 impl Printer {
@@ -87,62 +97,45 @@ impl Printer {
         let mut items = Vec::from_iter(items);
         if self.style == Style::Normalized {
             items.sort_by_cached_key(|item| {
-                let number = item
-                    .items
-                    .iter()
-                    .map(|field| field.number)
-                    .min()
-                    .unwrap_or(item.number);
-                (
-                    number,
-                    if item.kind == Kind::ReservedName {
-                        item.name.as_str()
-                    } else {
-                        ""
-                    },
-                )
+                // A oneof is sorted by its lowest field, and a reserved name, which has no number, by itself.
+                let lowest = item.items.iter().map(|field| field.number).min();
+                let name = match item.kind {
+                    Kind::ReservedName => item.name.as_str(),
+                    _ => "",
+                };
+                (lowest.unwrap_or(item.number), name)
             });
         }
         items
     }
 
+    /// Finds out which messages of `parent` are inline. Only the first field that fits can claim a message.
     fn messages<'a>(&self, parent: &'a Item, scope: &'a str) -> Messages<'a> {
-        let mut unused =
+        let mut unclaimed =
             HashMap::<_, _>::from_iter(parent.each(Kind::Message).map(|each| (&*each.name, each)));
         let entries = parent.each(Kind::Message).filter(|each| each.is_map_entry());
-        let (entries, mut inline) = (
-            HashSet::<_>::from_iter(entries.map(|each| &*each.name)),
-            HashMap::new(),
-        );
-        for field in parent
-            .members()
-            .map(|(field, _)| field)
-            .chain(parent.each(Kind::Extension))
-        {
-            let name = simple_name(&field.types[0].full);
-            let Some(message) = unused.get(name).copied() else {
+        let entries = HashSet::<_>::from_iter(entries.map(|each| &*each.name));
+        let mut inline = HashMap::new();
+        let fields = parent.members().map(|(field, _)| field);
+        for field in fields.chain(parent.each(Kind::Extension)) {
+            let name = simple_name(&field.types[FIELD_TYPE].full);
+            let Some(message) = unclaimed.get(name).copied() else {
                 continue;
             };
-            let is_map = || {
-                let shape = message
-                    .items
-                    .iter()
-                    .map(|each| (each.kind, each.name.as_str(), each.number));
-                (field.kind, field.label) == (Kind::Field, "repeated")
-                    && name == entry_name(&field.name)
-                    && !(message.is_spelled_out && self.style == Style::Canonical)
-                    && shape.eq([(Kind::Field, "key", 1), (Kind::Field, "value", 2)])
-                    && entries.contains(name)
-            };
-            if field.types[0].full == qualify(scope, name) && (field.of == "group" || is_map()) {
-                unused.remove(name);
+            let is_declared_here = field.types[FIELD_TYPE].full == qualify(scope, name);
+            let is_map = || entries.contains(name) && self.prints_as_map(field, message);
+            if is_declared_here && (field.ty == "group" || is_map()) {
+                unclaimed.remove(name);
                 inline.insert(field.name.as_str(), message);
             }
         }
         let inline_names = HashSet::<_>::from_iter(inline.values().map(|message| &message.name));
         let waiting = parent
             .each(Kind::Message)
-            .map(|each| (!inline_names.contains(&each.name)).then_some(each));
+            .map(|each| match inline_names.contains(&each.name) {
+                true => WaitingMessage::Inline,
+                false => WaitingMessage::Separate(each),
+            });
         Messages {
             scope,
             waiting: waiting.collect(),
@@ -150,21 +143,37 @@ impl Printer {
         }
     }
 
-    /// Prints the messages that come before those which the fields define.
-    fn make_room(&mut self, messages: &mut Messages<'_>, fields: &[&Item]) {
-        for _ in fields
+    /// True if `map<K, V>` says all that the field and its entry say.
+    fn prints_as_map(&self, field: &Item, entry: &Item) -> bool {
+        // The canonical text keeps an entry that the original text has written as a message.
+        if entry.is_spelled_out && self.style == Style::Canonical {
+            return false;
+        }
+        let shape = entry
+            .items
             .iter()
-            .filter(|field| messages.inline.contains_key(&*field.name))
-        {
-            while let Some(Some(message)) = messages.waiting.pop_front() {
+            .map(|each| (each.kind, each.name.as_str(), each.number));
+        (field.kind, field.label) == (Kind::Field, "repeated")
+            && entry.name == entry_name(&field.name)
+            && shape.eq([(Kind::Field, "key", 1), (Kind::Field, "value", 2)])
+    }
+
+    /// For each field that has an inline message, prints the messages whose indexes come before that one's.
+    fn earlier_messages(&mut self, messages: &mut Messages<'_>, fields: &[&Item]) {
+        for field in fields {
+            if !messages.inline.contains_key(&*field.name) {
+                continue;
+            }
+            // The loop ends by taking the `Inline` that marks the index of this field's message.
+            while let Some(WaitingMessage::Separate(message)) = messages.waiting.pop_front() {
                 self.definition("message", message, messages.scope);
             }
         }
     }
 
     fn definition(&mut self, keyword: &str, item: &Item, scope: &str) {
-        self.block(&format!("{keyword} {}", item.name), |own| {
-            own.body(item, &qualify(scope, &item.name))
+        self.block(&format!("{keyword} {}", item.name), |printer| {
+            printer.body(item, &qualify(scope, &item.name))
         });
     }
 
@@ -174,41 +183,12 @@ impl Printer {
         }
         self.ranges(item);
         let mut messages = self.messages(item, scope);
-        let is_member = |each: &&Item| matches!(each.kind, Kind::Field | Kind::Oneof | Kind::EnumValue);
-        let mut members = item.items.iter().filter(is_member);
-        // The first value of an enum is its default, so it keeps its place.
-        let first = if item.kind == Kind::Enum {
-            members.next()
-        } else {
-            None
-        };
-        for member in first.into_iter().chain(self.sorted(members)) {
-            if member.kind == Kind::Oneof {
-                let fields = self.sorted(member.items.iter());
-                self.fields_in(
-                    &format!("oneof {}", member.name),
-                    self.options(member),
-                    &fields,
-                    &mut messages,
-                );
-            } else {
-                self.make_room(&mut messages, &[member]);
-                self.field(member, &messages);
+        self.members(item, &mut messages);
+        self.extensions(item, &mut messages);
+        for waiting in messages.waiting {
+            if let WaitingMessage::Separate(message) = waiting {
+                self.definition("message", message, scope);
             }
-        }
-        let extensions = Vec::from_iter(item.each(Kind::Extension));
-        let is_inline = |field: &Item| field.of == "group";
-        for run in
-            extensions.chunk_by(|one, next| one.types[1].full == next.types[1].full && !is_inline(next))
-        {
-            let extended = run
-                .first()
-                .map(|field| self.type_name(&field.types[1]))
-                .unwrap_or_default();
-            self.fields_in(&format!("extend {extended}"), Vec::new(), run, &mut messages);
-        }
-        for message in messages.waiting.into_iter().flatten() {
-            self.definition("message", message, scope);
         }
         item.each(Kind::Enum)
             .for_each(|each| self.definition("enum", each, scope));
@@ -217,13 +197,47 @@ impl Printer {
         item.each(Kind::Method).for_each(|each| self.method(each));
     }
 
+    fn members(&mut self, item: &Item, messages: &mut Messages<'_>) {
+        let is_member = |each: &&Item| matches!(each.kind, Kind::Field | Kind::Oneof | Kind::EnumValue);
+        let mut members = item.items.iter().filter(is_member);
+        // The first value of an enum is its default, so it keeps its place.
+        if item.kind == Kind::Enum
+            && let Some(first) = members.next()
+        {
+            self.field(first, messages);
+        }
+        for member in self.sorted(members) {
+            if member.kind == Kind::Oneof {
+                let (head, fields) = (format!("oneof {}", member.name), self.sorted(member.items.iter()));
+                self.fields_in(&head, self.options(member), &fields, messages);
+            } else {
+                self.earlier_messages(messages, &[member]);
+                self.field(member, messages);
+            }
+        }
+    }
+
+    /// Neighbours that extend one message share a block. But a group begins a new one, because earlier
+    /// messages may have to be printed before it, and an `extend` block cannot hold them.
+    fn extensions(&mut self, item: &Item, messages: &mut Messages<'_>) {
+        let extensions = Vec::from_iter(item.each(Kind::Extension));
+        let shares_block = |one: &&Item, next: &&Item| {
+            one.types[EXTENDEE].full == next.types[EXTENDEE].full && next.ty != "group"
+        };
+        for run in extensions.chunk_by(shares_block) {
+            let Some(first) = run.first() else { continue };
+            let head = format!("extend {}", self.type_name(&first.types[EXTENDEE]));
+            self.fields_in(&head, Vec::new(), run, messages);
+        }
+    }
+
     fn fields_in(&mut self, head: &str, options: Vec<String>, fields: &[&Item], messages: &mut Messages<'_>) {
-        self.make_room(messages, fields);
-        self.block(head, |own| {
+        self.earlier_messages(messages, fields);
+        self.block(head, |printer| {
             options
                 .iter()
-                .for_each(|option| own.line(&format!("option {option};")));
-            fields.iter().for_each(|field| own.field(field, messages));
+                .for_each(|option| printer.line(&format!("option {option};")));
+            fields.iter().for_each(|field| printer.field(field, messages));
         });
     }
 
@@ -264,10 +278,10 @@ impl Printer {
     }
 
     fn field_type(&self, field: &Item) -> String {
-        if field.types[0].full.is_empty() {
-            field.of.to_owned()
+        if field.types[FIELD_TYPE].full.is_empty() {
+            field.ty.to_owned()
         } else {
-            self.type_name(&field.types[0])
+            self.type_name(&field.types[FIELD_TYPE])
         }
     }
 
@@ -275,10 +289,10 @@ impl Printer {
         let (label, name) = (spaced(field.label), &field.name);
         let tail = format!("= {}{}", field.number, self.bracketed(field));
         match messages.inline.get(name.as_str()) {
-            Some(group) if field.of == "group" => {
+            Some(group) if field.ty == "group" => {
                 let scope = qualify(messages.scope, &group.name);
-                self.block(&format!("{label}group {} {tail}", group.name), |own| {
-                    own.body(group, &scope)
+                self.block(&format!("{label}group {} {tail}", group.name), |printer| {
+                    printer.body(group, &scope)
                 });
             }
             Some(entry) => {
@@ -303,7 +317,7 @@ impl Printer {
         let head = format!("rpc {}{input} returns {output}", method.name);
         match self.options(method).is_empty() {
             true => self.line(&format!("{head};")),
-            false => self.block(&head, |own| own.body(method, "")),
+            false => self.block(&head, |printer| printer.body(method, "")),
         }
     }
 
@@ -318,16 +332,13 @@ impl Printer {
     }
 
     fn bracketed(&self, item: &Item) -> String {
-        let mut all = Vec::from_iter(
-            item.default
-                .iter()
-                .map(|value| format!("default = {}", literal(value))),
-        );
-        all.extend(
-            item.json_name
-                .iter()
-                .map(|name| format!("json_name = {}", quoted(name.as_bytes()))),
-        );
+        let mut all = Vec::new();
+        if let Some(value) = &item.default {
+            all.push(format!("default = {}", literal(value)));
+        }
+        if let Some(name) = &item.json_name {
+            all.push(format!("json_name = {}", quoted(name.as_bytes())));
+        }
         all.extend(self.options(item));
         if all.is_empty() {
             String::new()

@@ -2,6 +2,10 @@
 //!
 //! Fields may come, go and be renamed, and enums may change. A message must keep its name, because that is
 //! how a consumer finds its class.
+//!
+//! `own` is the reader's side of a comparison, and `written` or `other` the writer's. `Walk` collects the
+//! failures, each with the path that was entered, and puts the names of the two schemas in place of READER
+//! and WRITER. `Budget` bounds the work in steps of about one look-up, so a long name costs more steps.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -24,40 +28,32 @@ pub(in super::super) fn compare(
         );
         return Ok(walk.finish(false));
     }
+    // The pairs of a reader's and a writer's message. Their names differ only for the entries of maps.
     let mut waiting = VecDeque::from_iter(writer.own_messages.iter().map(|name| (name, name)));
     let mut seen = HashSet::new();
     while let Some((own_name, name)) = waiting.pop_front() {
         walk.budget.spend(4 + name.len() / 16)?;
-        let Some(written) = writer
-            .definitions
-            .get(name)
-            .filter(|_| seen.insert((own_name, name)))
-        else {
+        let Some(written) = writer.definitions.get(name) else {
             continue;
         };
+        if !seen.insert((own_name, name)) {
+            continue;
+        }
         let outer = walk.enter(name);
         match reader.definitions.get(own_name).filter(|own| !own.is_enum) {
             None => _ = walk.fail("MESSAGE_REMOVED", "READER lacks a message of WRITER", name),
             Some(own) if own.is_built_in || written.is_built_in => {}
             Some(own) => {
-                for member in own.members.values().chain(written.members.values()) {
-                    let names = member.type_name.len() + member.oneof.as_ref().map_or(0, String::len);
-                    walk.budget.spend(2 + names / 32)?;
-                }
-                presence(&mut walk, own, written);
+                pay_for_fields(walk.budget, own, written)?;
+                check_removed(&mut walk, own, written);
+                check_required_and_oneofs(&mut walk, own, written);
                 for (number, field) in &own.members {
                     let Some(other) = written.members.get(number) else {
                         continue;
                     };
-                    let is_map = |schema: &Protobuf, field: &Member| {
-                        schema
-                            .definitions
-                            .get(&field.type_name)
-                            .is_some_and(|of| of.is_map_entry)
-                    };
                     match change(field, other, is_map(reader, field) || is_map(writer, other)) {
                         Some((kind, what)) => fail(&mut walk, *number, field, kind, what),
-                        None if matches!(field.of, "message" | "group") => {
+                        None if matches!(field.ty, "message" | "group") => {
                             waiting.push_back((&field.type_name, &other.type_name));
                         }
                         None => {}
@@ -70,6 +66,19 @@ pub(in super::super) fn compare(
     Ok(walk.finish(true))
 }
 
+fn pay_for_fields(budget: &mut Budget, own: &Definition, written: &Definition) -> Outcome<()> {
+    for member in own.members.values().chain(written.members.values()) {
+        let name_bytes = member.type_name.len() + member.oneof.as_ref().map_or(0, String::len);
+        budget.spend(2 + name_bytes / 32)?;
+    }
+    Ok(())
+}
+
+fn is_map(schema: &Protobuf, field: &Member) -> bool {
+    let definition = schema.definitions.get(&field.type_name);
+    definition.is_some_and(|definition| definition.is_map_entry)
+}
+
 fn fail(walk: &mut Walk<'_, ()>, number: i32, field: &Member, kind: &str, what: &str) {
     let outer = walk.enter(number);
     walk.fail(kind, what, &field.name);
@@ -77,8 +86,8 @@ fn fail(walk: &mut Walk<'_, ()>, number: i32, field: &Member, kind: &str, what: 
 }
 
 /// The types of one family read each other's values.
-fn family(of: &str) -> &str {
-    match of {
+fn family(ty: &str) -> &str {
+    match ty {
         "int32" | "uint32" | "int64" | "uint64" | "bool" | "enum" => "int32",
         "sint64" => "sint32",
         "sfixed32" => "fixed32",
@@ -88,11 +97,13 @@ fn family(of: &str) -> &str {
     }
 }
 
-/// The entry of a map is named after its field, so only its content counts.
+/// The error type and the description, if the field `own` cannot read the field `other` of the same number.
+/// With `is_map` the names of their types may differ, because the type of a map's entries is named after the
+/// field, and a field may be renamed.
 fn change(own: &Member, other: &Member, is_map: bool) -> Option<(&'static str, &'static str)> {
-    let is_message = |field: &Member| matches!(field.of, "message" | "group");
+    let is_message = |field: &Member| matches!(field.ty, "message" | "group");
     let is_repeated = |field: &Member| field.label == "repeated";
-    if family(own.of) != family(other.of) {
+    if family(own.ty) != family(other.ty) {
         let kind = if is_message(own) || is_message(other) {
             "FIELD_KIND_CHANGED"
         } else {
@@ -107,7 +118,7 @@ fn change(own: &Member, other: &Member, is_map: bool) -> Option<(&'static str, &
             "FIELD_NAMED_TYPE_CHANGED",
             "a field holds another message in READER than in WRITER",
         ))
-    } else if is_repeated(own) != is_repeated(other) && !is_message(own) && family(own.of) != "string" {
+    } else if is_repeated(own) != is_repeated(other) && !is_message(own) && family(own.ty) != "string" {
         Some((
             "FIELD_NUMERIC_LABEL_CHANGED",
             "a numeric field is repeated in only one of READER and WRITER",
@@ -117,69 +128,72 @@ fn change(own: &Member, other: &Member, is_map: bool) -> Option<(&'static str, &
     }
 }
 
-/// Checks which fields must be there, and which may be there together.
-fn presence(walk: &mut Walk<'_, ()>, own: &Definition, written: &Definition) {
-    let oneofs = |of: &Definition| {
-        HashSet::<_>::from_iter(of.members.values().filter_map(|field| field.oneof.clone()))
-    };
-    let (own_oneofs, written_oneofs) = (oneofs(own), oneofs(written));
+fn oneofs(message: &Definition) -> HashSet<&String> {
+    message
+        .members
+        .values()
+        .filter_map(|field| field.oneof.as_ref())
+        .collect()
+}
+
+/// The reader must not lack a required field, or a field of a oneof that it still has.
+fn check_removed(walk: &mut Walk<'_, ()>, own: &Definition, written: &Definition) {
+    let own_oneofs = oneofs(own);
     for (number, field) in written
         .members
         .iter()
         .filter(|(number, _)| !own.members.contains_key(number))
     {
         if field.label == "required" {
-            fail(
-                walk,
-                *number,
-                field,
-                "REQUIRED_FIELD_REMOVED",
-                "READER lacks a required field of WRITER",
-            );
+            let what = "READER lacks a required field of WRITER";
+            fail(walk, *number, field, "REQUIRED_FIELD_REMOVED", what);
         } else if field
             .oneof
             .as_ref()
             .is_some_and(|oneof| own_oneofs.contains(oneof))
         {
-            fail(
-                walk,
-                *number,
-                field,
-                "ONEOF_FIELD_REMOVED",
-                "a oneof in READER lacks a field of WRITER",
-            );
+            let what = "a oneof in READER lacks a field of WRITER";
+            fail(walk, *number, field, "ONEOF_FIELD_REMOVED", what);
         }
     }
+}
+
+/// Where a field of a reader's oneof lies in the writer's message.
+#[derive(Clone, Copy, PartialEq)]
+enum OneofFieldOrigin<'a> {
+    Oneof(&'a str),
+    /// The field of this number is in no oneof.
+    LoneField(i32),
+}
+
+/// The reader must not require more fields, or join fields in a oneof that the writer may set together.
+fn check_required_and_oneofs(walk: &mut Walk<'_, ()>, own: &Definition, written: &Definition) {
+    let written_oneofs = oneofs(written);
+    // The writer may set fields of different origins together, so all fields of a oneof need the same origin.
     let mut origins = BTreeMap::new();
     for (number, field) in &own.members {
         let other = written.members.get(number);
         if field.label == "required" && other.is_none_or(|other| other.label != "required") {
-            fail(
-                walk,
-                *number,
-                field,
-                "REQUIRED_FIELD_ADDED",
-                "READER requires a field that WRITER does not",
-            );
+            let what = "READER requires a field that WRITER does not";
+            fail(walk, *number, field, "REQUIRED_FIELD_ADDED", what);
         }
         let (Some(oneof), Some(other)) = (&field.oneof, other) else {
             continue;
         };
-        let origin = other.oneof.as_ref().ok_or(number);
-        if *origins.entry(oneof).or_insert(origin) != origin {
+        let origin = match &other.oneof {
+            Some(name) => OneofFieldOrigin::Oneof(name.as_str()),
+            None => OneofFieldOrigin::LoneField(*number),
+        };
+        let first_origin = *origins.entry(oneof).or_insert(origin);
+        if first_origin != origin {
             let is_new = !written_oneofs.contains(oneof);
             let kind = if is_new {
                 "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
             } else {
                 "FIELD_MOVED_TO_EXISTING_ONEOF"
             };
-            fail(
-                walk,
-                *number,
-                field,
-                kind,
-                "a oneof in READER has fields that WRITER may set together",
-            );
+            let what = "a oneof in READER has fields that WRITER may set together";
+            fail(walk, *number, field, kind, what);
         }
     }
 }

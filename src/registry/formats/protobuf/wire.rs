@@ -1,4 +1,6 @@
 //! Protobuf's binary encoding, and a FileDescriptorProto in it. Pure.
+//!
+//! `decode` and `encode` convert between a descriptor and the tree of `Item`s that a .proto text also gives.
 
 use std::collections::HashSet;
 use std::mem::take;
@@ -6,7 +8,16 @@ use std::mem::take;
 use super::super::data::{put_varint, varint};
 use super::super::{Budget, Outcome, SchemaError, check_depth, invalid};
 use super::lexer::{escape, unescape};
-use super::{DEPTH_MAX, ITEM_STEPS, Item, Kind, LABELS, Literal, TYPES, camel_case};
+use super::{DEPTH_MAX, EXTENDEE, FIELD_TYPE, ITEM_STEPS, Item, Kind, LABELS, Literal, TYPES, camel_case};
+
+// The wire types. A tag has one in its lowest three bits, and the number of its field above them.
+pub(super) const VARINT: u64 = 0;
+pub(super) const FIXED64: u64 = 1;
+pub(super) const LENGTH_DELIMITED: u64 = 2;
+const GROUP_START: u64 = 3;
+const GROUP_END: u64 = 4;
+pub(super) const FIXED32: u64 = 5;
+const SYNTAX_FIELD: i32 = 12;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Payload<'a> {
@@ -24,11 +35,11 @@ pub(super) fn malformed() -> SchemaError {
 impl<'a> Payload<'a> {
     pub(super) fn wire_type(self) -> u64 {
         match self {
-            Self::Number(_) => 0,
-            Self::Fixed64(_) => 1,
-            Self::Bytes(_) => 2,
-            Self::Group(_) => 3,
-            Self::Fixed32(_) => 5,
+            Self::Number(_) => VARINT,
+            Self::Fixed64(_) => FIXED64,
+            Self::Bytes(_) => LENGTH_DELIMITED,
+            Self::Group(_) => GROUP_START,
+            Self::Fixed32(_) => FIXED32,
         }
     }
 
@@ -48,23 +59,25 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// Takes the payload that follows a tag of this wire type from `bytes`. Returns `None` if it is malformed.
 pub(super) fn payload<'a>(bytes: &mut &'a [u8], wire_type: u64) -> Option<Payload<'a>> {
     Some(match wire_type {
-        0 => Payload::Number(varint(bytes)?),
-        1 => Payload::Fixed64(u64::from_le_bytes(bytes.split_off(..8)?.try_into().ok()?)),
-        5 => Payload::Fixed32(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?)),
-        2 => {
+        VARINT => Payload::Number(varint(bytes)?),
+        FIXED64 => Payload::Fixed64(u64::from_le_bytes(bytes.split_off(..8)?.try_into().ok()?)),
+        FIXED32 => Payload::Fixed32(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?)),
+        LENGTH_DELIMITED => {
             let length = usize::try_from(varint(bytes)?).ok()?;
             Payload::Bytes(bytes.split_off(..length)?)
         }
-        3 => {
+        GROUP_START => {
+            // A group has no length. It ends before the matching end tag, so `open` counts nested groups.
             let (start, mut open) = (*bytes, 1usize);
             loop {
                 let length = start.len() - bytes.len();
                 match varint(bytes)? & 7 {
-                    3 => open += 1,
-                    4 if open == 1 => break Payload::Group(start.get(..length)?),
-                    4 => open -= 1,
+                    GROUP_START => open += 1,
+                    GROUP_END if open == 1 => break Payload::Group(start.get(..length)?),
+                    GROUP_END => open -= 1,
                     other => _ = payload(bytes, other)?,
                 }
             }
@@ -75,7 +88,9 @@ pub(super) fn payload<'a>(bytes: &mut &'a [u8], wire_type: u64) -> Option<Payloa
 
 pub(super) fn fields(mut bytes: &[u8]) -> impl Iterator<Item = Outcome<(i32, Payload<'_>)>> {
     std::iter::from_fn(move || {
-        bytes.first()?;
+        if bytes.is_empty() {
+            return None;
+        }
         let tag = varint(&mut bytes);
         let field = tag.and_then(|tag| Some((i32::try_from(tag >> 3).ok()?, payload(&mut bytes, tag & 7)?)));
         Some(field.ok_or_else(malformed))
@@ -86,7 +101,7 @@ pub(super) fn put(out: &mut Vec<u8>, number: i32, payload: Payload<'_>) {
     put_varint(out, (number as u64) << 3 | payload.wire_type());
     put_payload(out, payload);
     if let Payload::Group(_) = payload {
-        put_varint(out, (number as u64) << 3 | 4);
+        put_varint(out, (number as u64) << 3 | GROUP_END);
     }
 }
 
@@ -111,7 +126,8 @@ enum Slot {
     Number,
     End,
     Label,
-    Of,
+    TypeCode,
+    /// The name at this place in `Item::types`. A method has its input at 0, and its output at 1.
     Type(usize),
     Stream(usize),
     Default,
@@ -120,11 +136,14 @@ enum Slot {
     IsOptional,
     Options,
     Syntax,
+    /// The indexes of the imports that have this label.
     Imports(&'static str),
     Items(Kind),
+    /// Children that consist only of a name.
     Names(Kind),
 }
 
+/// The fields of the descriptor of each kind of item, by their numbers.
 #[rustfmt::skip]
 fn slots(kind: Kind) -> &'static [(i32, Slot)] {
     use Slot::*;
@@ -132,7 +151,7 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
         Kind::File => &[
             (1, FileName), (2, Name), (3, Names(Kind::Import)), (4, Items(Kind::Message)), (5, Items(Kind::Enum)),
             (6, Items(Kind::Service)), (7, Items(Kind::Extension)), (8, Options), (10, Imports("public")),
-            (11, Imports("weak")), (12, Syntax),
+            (11, Imports("weak")), (SYNTAX_FIELD, Syntax),
         ],
         Kind::Message => &[
             (1, Name), (2, Items(Kind::Field)), (3, Items(Kind::Message)), (4, Items(Kind::Enum)),
@@ -140,8 +159,8 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
             (9, Items(Kind::ReservedRange)), (10, Names(Kind::ReservedName)),
         ],
         Kind::Field | Kind::Extension => &[
-            (1, Name), (2, Type(1)), (3, Number), (4, Label), (5, Of), (6, Type(0)), (7, Default), (8, Options),
-            (9, OneofIndex), (10, JsonName), (17, IsOptional),
+            (1, Name), (2, Type(EXTENDEE)), (3, Number), (4, Label), (5, TypeCode), (6, Type(FIELD_TYPE)),
+            (7, Default), (8, Options), (9, OneofIndex), (10, JsonName), (17, IsOptional),
         ],
         Kind::Oneof => &[(1, Name), (2, Options)],
         Kind::ExtensionRange => &[(1, Number), (2, End), (3, Options)],
@@ -161,7 +180,7 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
 #[derive(Clone, Copy, Default)]
 struct Place {
     is_proto3: bool,
-    /// Only there does a range include its end.
+    /// A descriptor gives an enum's range with its last number, and a message's with the one after that.
     is_in_enum: bool,
     oneof: Option<usize>,
     depth: usize,
@@ -170,7 +189,7 @@ struct Place {
 pub(super) fn decode(bytes: &[u8], budget: &mut Budget) -> Outcome<Item> {
     let syntax = fields(bytes)
         .map_while(Result::ok)
-        .filter(|(number, _)| *number == 12)
+        .filter(|(number, _)| *number == SYNTAX_FIELD)
         .last();
     let label = match syntax.map(|(_, payload)| payload) {
         None | Some(Payload::Bytes(b"" | b"proto2")) => "proto2",
@@ -185,27 +204,29 @@ pub(super) fn decode(bytes: &[u8], budget: &mut Budget) -> Outcome<Item> {
         is_proto3: label == "proto3",
         ..Place::default()
     };
-    Ok(Item {
-        label,
-        ..decode_item(Kind::File, bytes, place, budget)?.0
-    })
+    let file = decode_item(Kind::File, bytes, place, budget)?.item;
+    Ok(Item { label, ..file })
 }
 
-/// Also returns the index of the oneof that holds the item.
-fn decode_item(
-    kind: Kind,
-    bytes: &[u8],
-    place: Place,
-    budget: &mut Budget,
-) -> Outcome<(Item, Option<usize>)> {
-    check_depth(place.depth, DEPTH_MAX + 2)?;
+struct DecodedItem {
+    item: Item,
+    /// The index of the oneof that holds the item, among the oneofs of its message.
+    oneof: Option<usize>,
+}
+
+/// `DEPTH_MAX` counts the braces of a text. A field lies one level below the innermost braces, and the fields
+/// of a map's entry one more.
+const ITEM_DEPTH_MAX: usize = DEPTH_MAX + 2;
+
+fn decode_item(kind: Kind, bytes: &[u8], place: Place, budget: &mut Budget) -> Outcome<DecodedItem> {
+    check_depth(place.depth, ITEM_DEPTH_MAX)?;
     budget.spend(ITEM_STEPS)?;
     let inner = Place {
         is_in_enum: kind == Kind::Enum,
         depth: place.depth + 1,
         ..place
     };
-    let (mut item, mut oneof, mut is_optional) = (Item::new(kind, ""), None, false);
+    let (mut item, mut oneof, mut is_proto3_optional) = (Item::new(kind, ""), None, false);
     let (mut children, mut imports) = (Vec::new(), Vec::new());
     for field in fields(bytes) {
         let (number, payload) = field?;
@@ -223,13 +244,13 @@ fn decode_item(
                 item.last = (end as i32).saturating_sub((!place.is_in_enum).into())
             }
             (Slot::Label, Payload::Number(value)) => item.label = word(&LABELS, value)?,
-            (Slot::Of, Payload::Number(value)) => item.of = word(&TYPES, value)?,
+            (Slot::TypeCode, Payload::Number(value)) => item.ty = word(&TYPES, value)?,
             (Slot::Type(which), Payload::Bytes(bytes)) => item.types[which].written = text(bytes)?,
             (Slot::Stream(which), Payload::Number(value)) => item.types[which].is_stream = value != 0,
             (Slot::Default, Payload::Bytes(bytes)) => item.default = Some(Literal::Word(text(bytes)?)),
             (Slot::JsonName, Payload::Bytes(bytes)) => item.json_name = Some(text(bytes)?),
             (Slot::OneofIndex, Payload::Number(value)) => oneof = Some(value as usize),
-            (Slot::IsOptional, Payload::Number(value)) => is_optional = value != 0,
+            (Slot::IsOptional, Payload::Number(value)) => is_proto3_optional = value != 0,
             (Slot::Options, Payload::Bytes(bytes)) => item.encoded_options.extend(bytes),
             (Slot::Imports(label), Payload::Number(index)) => imports.push((index, label)),
             (Slot::Imports(label), Payload::Bytes(mut packed)) => {
@@ -240,57 +261,76 @@ fn decode_item(
             }
             (Slot::Names(kind), Payload::Bytes(bytes)) => {
                 budget.spend(ITEM_STEPS)?;
-                children.push((Item::new(kind, text(bytes)?), None));
+                let item = Item::new(kind, text(bytes)?);
+                children.push(DecodedItem { item, oneof: None });
             }
             _ => return Err(malformed()),
         }
     }
     item.items = nest(children)?;
-    let mut all = Vec::from_iter(item.items.iter_mut().filter(|item| item.kind == Kind::Import));
-    for (index, label) in imports {
-        all.get_mut(index as usize).ok_or_else(malformed)?.label = label;
-    }
-    if item.label == "optional" && !is_optional && (place.is_proto3 || oneof.is_some()) {
+    label_imports(&mut item, imports)?;
+    // A descriptor calls each single field optional, also where a text has no label.
+    let has_no_label_in_text = !is_proto3_optional && (place.is_proto3 || oneof.is_some());
+    if item.label == "optional" && has_no_label_in_text {
         item.label = "";
     }
-    match (item.of, &item.default) {
+    convert_text_default(&mut item);
+    // The oneof around a proto3 `optional` exists only in descriptors.
+    let may_be_in_oneof = kind == Kind::Field && !is_proto3_optional;
+    let oneof = if may_be_in_oneof { oneof } else { None };
+    Ok(DecodedItem { item, oneof })
+}
+
+/// Each default is decoded as a word, because the field's type may come later in the descriptor. This turns
+/// the default of a `string` or `bytes` field into its bytes.
+fn convert_text_default(item: &mut Item) {
+    match (item.ty, &item.default) {
         ("string", Some(Literal::Word(text))) => item.default = Some(Literal::Bytes(text.clone().into())),
         ("bytes", Some(Literal::Word(text))) => item.default = unescape(text).map(Literal::Bytes),
         _ => {}
     }
-    Ok((item, oneof.filter(|_| !is_optional && kind == Kind::Field)))
 }
 
-/// Puts each oneof where its first field is. That of a proto3 `optional` has none, and so is dropped.
-fn nest(children: Vec<(Item, Option<usize>)>) -> Outcome<Vec<Item>> {
+/// Each label comes with the index of its import.
+fn label_imports(file: &mut Item, labels: Vec<(u64, &'static str)>) -> Outcome<()> {
+    let mut imports = Vec::from_iter(file.items.iter_mut().filter(|item| item.kind == Kind::Import));
+    for (index, label) in labels {
+        imports.get_mut(index as usize).ok_or_else(malformed)?.label = label;
+    }
+    Ok(())
+}
+
+/// Moves each field that belongs to a oneof into that oneof. The oneof takes the position of its first field.
+/// The oneof of a proto3 `optional` gets no field, and so is dropped.
+fn nest(children: Vec<DecodedItem>) -> Outcome<Vec<Item>> {
     let (oneofs, others): (Vec<_>, Vec<_>) = children
         .into_iter()
-        .partition(|(item, _)| item.kind == Kind::Oneof);
-    let mut oneofs = Vec::from_iter(oneofs.into_iter().map(|(oneof, _)| (oneof, None)));
-    let mut items = Vec::new();
-    for (item, index) in others {
+        .partition(|child| child.item.kind == Kind::Oneof);
+    // Each oneof is paired with its position in `items`, once it has been moved there.
+    let mut oneofs = Vec::from_iter(oneofs.into_iter().map(|oneof| (oneof.item, None::<usize>)));
+    let mut items: Vec<Item> = Vec::new();
+    for DecodedItem { item, oneof: index } in others {
         let Some(index) = index else {
             items.push(item);
             continue;
         };
-        let (oneof, place) = oneofs.get_mut(index).ok_or_else(malformed)?;
-        let place = *place.get_or_insert_with(|| {
+        let (oneof, place_in_items) = oneofs.get_mut(index).ok_or_else(malformed)?;
+        let place = place_in_items.unwrap_or(items.len());
+        if place_in_items.is_none() {
+            *place_in_items = Some(place);
             items.push(take(oneof));
-            items.len() - 1
-        });
+        }
         items.get_mut(place).ok_or_else(malformed)?.items.push(item);
     }
     Ok(items)
 }
 
 pub(super) fn encode(file: &Item) -> Vec<u8> {
-    encode_item(
-        file,
-        Place {
-            is_proto3: file.label == "proto3",
-            ..Place::default()
-        },
-    )
+    let place = Place {
+        is_proto3: file.label == "proto3",
+        ..Place::default()
+    };
+    encode_item(file, place)
 }
 
 fn encode_item(item: &Item, place: Place) -> Vec<u8> {
@@ -305,15 +345,16 @@ fn encode_item(item: &Item, place: Place) -> Vec<u8> {
             Slot::Name if !item.name.is_empty() => texts.push(item.name.clone().into()),
             Slot::Number => values.push(item.number.into()),
             Slot::End => values.push(item.last.saturating_add((!place.is_in_enum).into()).into()),
+            // A field without a label is written as optional, which is 1.
             Slot::Label => values.push(place_in(&LABELS, item.label).max(1)),
-            Slot::Of => values.push(place_in(&TYPES, item.of)),
+            Slot::TypeCode => values.push(place_in(&TYPES, item.ty)),
             Slot::Type(which) if !item.types[which].full.is_empty() => {
                 texts.push(format!(".{}", item.types[which].full).into());
             }
             Slot::Stream(which) if item.types[which].is_stream => values.push(1),
             Slot::Default => match &item.default {
                 Some(Literal::Word(word)) => texts.push(word.clone().into()),
-                Some(Literal::Bytes(bytes)) if item.of == "bytes" => texts.push(escape(bytes, false).into()),
+                Some(Literal::Bytes(bytes)) if item.ty == "bytes" => texts.push(escape(bytes, false).into()),
                 Some(Literal::Bytes(bytes)) => texts.push(bytes.clone()),
                 _ => {}
             },
@@ -358,20 +399,26 @@ fn encode_children(parent: &Item, kind: Kind, is_proto3: bool) -> Vec<Vec<u8>> {
     };
     let is_optional = |field: &&Item| is_proto3 && field.kind == Kind::Field && field.label == "optional";
     let mut encoded = Vec::new();
-    let (mut real, mut added) = (0.., parent.each(Kind::Oneof).count()..);
+    let (mut real_indexes, mut added_indexes) = (0.., parent.each(Kind::Oneof).count()..);
     for item in &parent.items {
         if item.kind == kind {
-            let oneof = if is_optional(&item) { added.next() } else { None };
+            let oneof = if is_optional(&item) {
+                added_indexes.next()
+            } else {
+                None
+            };
             encoded.push(encode_item(item, Place { oneof, ..place }));
         } else if (item.kind, kind) == (Kind::Oneof, Kind::Field) {
+            // A descriptor lists the fields of a oneof among those of its message.
             let place = Place {
-                oneof: real.next(),
+                oneof: real_indexes.next(),
                 ..place
             };
             encoded.extend(item.items.iter().map(|field| encode_item(field, place)));
         }
     }
     if kind == Kind::Oneof {
+        // An added oneof is named `_field`, with as many `X` before that as make the name unique.
         let items = parent
             .items
             .iter()
