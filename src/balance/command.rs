@@ -38,7 +38,9 @@ const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn run(call: &Call) -> ToolResult {
     let (wishes, pace) = flags::read(&call.flags)?;
     let cluster = call.cluster()?;
-    let file = StateFile::of(&cluster.registrations(false).await?.cluster_id);
+    let wants_fenced = false;
+    // A preview can do without a state file, so the error in `file` is raised only for the other runs.
+    let file = StateFile::of(&cluster.registrations(wants_fenced).await?.cluster_id);
     let mut run = Run {
         call,
         cluster: &cluster,
@@ -62,7 +64,7 @@ struct Run<'a> {
     /// What the flags ask for. Its `drain` names the brokers or directories to empty, and none for a balance.
     wishes: Wishes,
     pace: Pace,
-    /// What `--output json` prints in the end.
+    /// What `--output json` prints in the end. While it is the empty object, nothing is printed.
     document: Value,
 }
 
@@ -88,7 +90,10 @@ impl Run<'_> {
     async fn first_look(&mut self) -> ToolResult<Layout> {
         let layout = survey::look(self.cluster).await?;
         let drain = &mut self.wishes.drain;
-        if let Some(&id) = drain.brokers.first().filter(|_| !drain.paths.is_empty()) {
+        // A drain of directories has exactly one broker.
+        if !drain.paths.is_empty()
+            && let Some(&id) = drain.brokers.first()
+        {
             let Some(broker) = layout.broker(id).filter(|broker| broker.is_live) else {
                 fail!("Broker {id} is not running, so only the whole broker can be drained.");
             };
@@ -128,6 +133,7 @@ impl Run<'_> {
         let _lock = file.lock()?;
         let site = RealSite::new(self.call, self.cluster, file)?;
         let mut executor = Executor::new(&site, file.read()?);
+        // `--execute` ends with its last layout and plan, which are judged below. `--cancel` has none.
         let outcome = match self.call.flags.has("cancel") {
             true => self.cancel(&mut executor).await.map(|()| None),
             false => self.execute(&site, &mut executor).await.map(Some),
@@ -136,10 +142,9 @@ impl Run<'_> {
         match executor.restore().await {
             Ok(left) => self.tell_what_is_left(left),
             Err(error) => {
-                outcome
-                    .err()
-                    .iter()
-                    .for_each(|error| self.call.out.note(&error.to_string()));
+                if let Err(earlier_error) = outcome {
+                    self.call.out.note(&earlier_error.to_string());
+                }
                 let path = file.path.display();
                 fail!(
                     "{error}\nThrottles may be left. Run this again, and it restores the configs from {path}."
@@ -164,7 +169,8 @@ impl Run<'_> {
 
     async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
         let layout = self.first_look().await?;
-        // A copy to another disk is reverted by naming the old one, which must not be cordoned.
+        // The cordons are lifted first, because a copy to another disk is reverted by asking for the old
+        // disk, and a broker refuses a cordoned one.
         let (drain, mut down) = (&self.wishes.drain, Vec::new());
         for &broker in &drain.brokers {
             if layout.is_live(broker) {
@@ -178,8 +184,10 @@ impl Run<'_> {
             reverted, refusals, ..
         } = &executor.tally;
         say!(self.call, "Reverted {}.", counted(*reverted, "move"));
+        // `layout` is from before the cancel, so it still shows our own moves, which are subtracted.
         let moving = layout.partitions.iter().filter(|it| it.is_moving()).count();
-        if let others @ 1.. = moving.saturating_sub(reverted + refusals.len()) {
+        let others = moving.saturating_sub(reverted + refusals.len());
+        if others > 0 {
             say!(
                 self.call,
                 "Left alone {} that others have started.",
@@ -195,7 +203,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Plans again after each plan, since topics come and go meanwhile. Returns the last layout and plan.
+    /// Cordons what is drained, and carries out one plan after another, since topics come and go meanwhile.
+    /// It ends at an interruption, when all changes that are left were refused, or at the limit on plans.
+    /// Returns the last layout and the plan made from it. An interrupted plan may be partly done.
     async fn execute(
         &mut self,
         site: &RealSite<'_>,
@@ -213,9 +223,7 @@ impl Run<'_> {
         }
         let (mut plans, mut fruitless) = (0, 0);
         loop {
-            // The tally counts the moves that this run has started, and those that it found running and
-            // waited for.
-            let work_before = executor.tally.started + executor.tally.awaited;
+            let changed_before = changed_count(&executor.tally);
             executor.run(&plan.changes, drain, self.pace).await?;
             site.clear_line();
             if site.stop().is_some() {
@@ -223,11 +231,12 @@ impl Run<'_> {
             }
             let earlier = layout;
             layout = self.look_again(site, executor, &mut uncordoned).await?;
+            // Replicas that have just left a disk are not deleted yet, and must not make it seem full.
             layout.overlook_leftovers(&earlier);
             plan = planner::plan(&layout, &self.wishes);
             let tally = &executor.tally;
             plans += 1;
-            fruitless = if tally.started + tally.awaited > work_before {
+            fruitless = if changed_count(tally) > changed_before {
                 0
             } else {
                 fruitless + 1
@@ -252,7 +261,7 @@ impl Run<'_> {
         }
     }
 
-    /// Cordons those of these brokers that are live, and leaves the others in the set.
+    /// Cordons the live brokers in `uncordoned`, and removes them from that set.
     async fn cordon(
         &self,
         executor: &mut Executor<'_, RealSite<'_>>,
@@ -260,9 +269,15 @@ impl Run<'_> {
         uncordoned: &mut BTreeSet<i32>,
     ) -> ToolResult {
         let drain = &self.wishes.drain;
-        for broker in &*uncordoned & &layout.live_brokers() {
+        let live: Vec<i32> = uncordoned
+            .iter()
+            .copied()
+            .filter(|id| layout.is_live(*id))
+            .collect();
+        for broker in live {
             uncordoned.remove(&broker);
-            if cordon::set(self.cluster, executor, broker, drain).await? {
+            let is_cordoned = cordon::set(self.cluster, executor, broker, drain).await?;
+            if is_cordoned {
                 let paths: String = drain
                     .paths
                     .iter()
@@ -330,8 +345,8 @@ impl Run<'_> {
             self.call.out.note(&format!("{name} was left as it is: {reason}"));
             refusals.push(json!({"topic": &*name.topic, "partition": name.partition, "reason": reason}));
         }
-        if tally.started + tally.awaited + tally.elected > 0 && !is_interrupted {
-            let changed = counted(tally.started + tally.awaited, "partition");
+        if changed_count(tally) + tally.elected > 0 && !is_interrupted {
+            let changed = counted(changed_count(tally), "partition");
             say!(
                 self.call,
                 "Changed {changed} and elected {}.",
@@ -350,11 +365,12 @@ impl Run<'_> {
         }
     }
 
-    /// Fails if the last look shows work that is left.
+    /// Adds the unmet goals to the JSON document, and fails if the last look shows work that is left.
     fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
         self.document["unmet"] = report::unmet_json(plan);
         let drain = &self.wishes.drain;
-        if let left @ 1.. = emptiness::left(layout, drain) {
+        let left = emptiness::left(layout, drain);
+        if left > 0 {
             let unmet = plan
                 .unmet
                 .iter()
@@ -389,21 +405,12 @@ impl Run<'_> {
             String::from_iter(self.call.connection_flags().iter().map(|flag| format!(" {flag}")));
         for &id in &drain.brokers {
             let unregister = format!("remove it with `kavka cluster unregister --id {id}{connection}`");
-            let next = match layout.is_live(id) {
-                _ if !drain.paths.is_empty() => {
-                    match cordon::command_to_drop(self.cluster, id, drain).await? {
-                        // Dropping the cordon before the restart would let new replicas land on the disk.
-                        Some(command) => format!(
-                            "{DISK_ADVICE}. Then run `{command}{connection}`, because a cordon of a missing disk \
-                         blocks all changes of the broker's configs"
-                        ),
-                        None => DISK_ADVICE.to_owned(),
-                    }
-                }
-                true => format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}"),
-                false => {
-                    format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")
-                }
+            let next = if !drain.paths.is_empty() {
+                self.disk_advice(id, &connection).await?
+            } else if layout.is_live(id) {
+                format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}")
+            } else {
+                format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")
             };
             // Only a running broker with its disks online can show that it has no replicas of hidden topics.
             let state = match emptiness::is_confirmed(layout, drain, id) {
@@ -414,6 +421,23 @@ impl Run<'_> {
         }
         Ok(())
     }
+
+    /// Says how to remove the broker's drained disks. `connection` has the flags that reach this cluster.
+    async fn disk_advice(&self, broker: i32, connection: &str) -> ToolResult<String> {
+        let Some(command) = cordon::command_to_drop(self.cluster, broker, &self.wishes.drain).await? else {
+            return Ok(DISK_ADVICE.to_owned());
+        };
+        // Dropping the cordon before the restart would let new replicas land on the disk.
+        Ok(format!(
+            "{DISK_ADVICE}. Then run `{command}{connection}`, because a cordon of a missing disk \
+             blocks all changes of the broker's configs"
+        ))
+    }
+}
+
+/// The changes that this run has started, and the moves that it found running and waited for.
+fn changed_count(tally: &Tally) -> usize {
+    tally.started + tally.awaited
 }
 
 fn drained(drain: &Drain, broker: i32) -> String {

@@ -1,7 +1,7 @@
 //! Cordons what is drained, so that it gets no new replicas, and lifts that again.
 //!
-//! The executor keeps a journal, which outlasts this process. It has the directories that we have added to a
-//! broker's `cordoned.log.dirs`. The cordons of others are never lifted.
+//! The executor keeps a journal, which outlasts this process. The journal lists the directories that a drain
+//! has added to a broker's `cordoned.log.dirs`. Only these cordons are *ours*, and no others are ever lifted.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -40,23 +40,25 @@ impl Cordons {
             let items = text.unwrap_or("").split(',').map(str::trim);
             items.filter(|it| !it.is_empty()).map(str::to_owned).collect()
         };
+        if entry(CORDONED_LOG_DIRS).is_none() {
+            return Ok(None);
+        }
         let log_dirs = list(text("log.dirs").or(text("log.dir")));
-        let cordoned = list(text(CORDONED_LOG_DIRS));
-        let interval = text("broker.heartbeat.interval.ms").and_then(|it| it.parse().ok());
-        Ok(entry(CORDONED_LOG_DIRS).map(|_| Self {
-            cordoned: if cordoned.contains(ALL) {
-                log_dirs.clone()
-            } else {
-                cordoned
-            },
+        let mut cordoned = list(text(CORDONED_LOG_DIRS));
+        if cordoned.contains(ALL) {
+            cordoned.clone_from(&log_dirs);
+        }
+        let interval = text("broker.heartbeat.interval.ms").and_then(|ms| ms.parse().ok());
+        Ok(Some(Self {
+            cordoned,
             log_dirs,
             heartbeat_interval: Duration::from_millis(interval.unwrap_or(HEARTBEAT_INTERVAL_DEFAULT_MS)),
         }))
     }
 
     /// The drained directories as `log.dirs` spells them. A broker describes its directories by their
-    /// absolute paths, but `log.dirs` may have relative ones, so the longest entry that ends the path is
-    /// taken.
+    /// absolute paths, but `log.dirs` may have relative ones. So a path such as `/srv/data/a` stands for the
+    /// longest entry with which it ends, such as `./data/a`.
     fn drained(&self, drain: &Drain) -> BTreeSet<String> {
         let spelling = |path: &String| {
             let matches = |it: &&String| {
@@ -97,7 +99,9 @@ pub(super) async fn set(
     // `ours` are the cordons in the journal that are still in force.
     let ours = &executor.cordons(broker) & &cordons.cordoned;
     // The journal is written first, so that `--cancel` can lift the cordon even after a kill.
-    executor.save_cordons(broker, &ours | &(&wanted - &cordons.cordoned))?;
+    let added = &wanted - &cordons.cordoned;
+    executor.save_cordons(broker, &ours | &added)?;
+    // A drain without paths is a drain of the whole broker.
     let value = if drain.paths.is_empty() {
         ALL.to_owned()
     } else {
@@ -108,24 +112,28 @@ pub(super) async fn set(
         .alter_configs_of(&ConfigResource::broker(broker), vec![change])
         .await;
     // Only a refusal takes the new cordons out of the journal. After a timeout they may be set all the same.
-    if matches!(&result, Err(error @ ClusterError::Api(_)) if error.code() != ErrorCode::RequestTimedOut) {
+    if let Err(error @ ClusterError::Api(_)) = &result
+        && error.code() != ErrorCode::RequestTimedOut
+    {
         executor.save_cordons(broker, ours)?;
     }
-    // An old `metadata.version` shows only in the message. `settle` waits until the nodes have the change.
     match result {
-        Err(error)
-            if error.code() == ErrorCode::InvalidConfig && error.to_string().contains("metadata.version") =>
-        {
-            return Ok(false);
-        }
+        Err(error) if is_metadata_version_too_old(&error) => return Ok(false),
         Err(error) => fail!("Cannot cordon broker {broker}: {error}"),
+        // This waits until the nodes have the change.
         Ok(()) => cluster.settle().await,
     }
-    // The controller goes on placing replicas on the broker until a heartbeat has told it.
+    // The controller learns from the broker's next heartbeat that all its directories are cordoned. Until
+    // then it goes on placing replicas there.
     if wanted == cordons.log_dirs {
         tokio::time::sleep(cordons.heartbeat_interval.saturating_add(HEARTBEAT_MARGIN)).await;
     }
     Ok(true)
+}
+
+/// This cause has no error code of its own, and shows only in the message.
+fn is_metadata_version_too_old(error: &ClusterError) -> bool {
+    error.code() == ErrorCode::InvalidConfig && error.to_string().contains("metadata.version")
 }
 
 /// The command that takes the drained directories out of the broker's cordons and keeps all others. It is
@@ -162,7 +170,8 @@ pub(super) async fn lift(
         return Ok(());
     };
     let (ours, drained) = (executor.cordons(broker), cordons.drained(drain));
-    let wanted = &cordons.cordoned - &(&ours & &drained);
+    let to_lift = &ours & &drained;
+    let wanted = &cordons.cordoned - &to_lift;
     let still_ours = &ours & &wanted;
     if !wanted.is_disjoint(&drained) {
         say!(
@@ -185,10 +194,8 @@ pub(super) async fn lift(
     executor.save_cordons(broker, still_ours)?;
     cluster.settle().await;
     // Once the dynamic config is deleted, a value in the broker's properties file applies again.
-    match Cordons::of(cluster, broker)
-        .await?
-        .is_some_and(|now| now.cordoned != wanted)
-    {
+    let now = Cordons::of(cluster, broker).await?;
+    match now.is_some_and(|now| now.cordoned != wanted) {
         true => say!(
             call,
             "Broker {broker} still has the {CORDONED_LOG_DIRS} of its own file."

@@ -4,7 +4,7 @@
 use super::layout::{Disk, Drain, Layout};
 use crate::tools::shell::units::counted;
 
-/// The replicas that the metadata has on what is drained.
+/// Counts the replicas that the metadata has on what is drained.
 pub(super) fn left(layout: &Layout, drain: &Drain) -> usize {
     let replicas = layout.partitions.iter().flat_map(|it| it.all_replicas());
     replicas.filter(|it| drain.covers(layout, it)).count()
@@ -12,30 +12,34 @@ pub(super) fn left(layout: &Layout, drain: &Drain) -> usize {
 
 /// Why something may be there although no replica is [`left`].
 pub(super) fn doubt(layout: &Layout, drain: &Drain) -> Option<String> {
-    drain.brokers.iter().find_map(|&id| {
-        if !drain.paths.is_empty() && !layout.is_live(id) {
-            return Some(format!("broker {id} is down or does not answer"));
-        }
-        let disks = || drained_disks(layout, drain, id);
-        if let Some(path) = drain
-            .paths
-            .iter()
-            .find(|path| !disks().any(|it| it.path == **path))
-        {
+    drain
+        .brokers
+        .iter()
+        .find_map(|&id| doubt_about_broker(layout, drain, id))
+}
+
+fn doubt_about_broker(layout: &Layout, drain: &Drain, id: i32) -> Option<String> {
+    // A whole broker can be drained while it is down, but only a live one tells what is on a certain disk.
+    if !drain.paths.is_empty() && !layout.is_live(id) {
+        return Some(format!("broker {id} is down or does not answer"));
+    }
+    let disks = || drained_disks(layout, drain, id);
+    for path in &drain.paths {
+        if !disks().any(|disk| disk.path == *path) {
             return Some(format!("broker {id} no longer lists {path}"));
         }
-        if let Some(disk) = disks().find(|it| it.replica_count > 0) {
-            let replicas = counted(disk.replica_count, "replica");
-            return Some(format!("broker {id} still reports {replicas} in {}", disk.path));
-        }
-        // A replica whose disk is unknown may be on a drained one. An offline replica is no doubt: it is on a
-        // failed disk, and `left` counts it if that may be a drained one.
-        let unplaced = layout.partitions.iter().find(|partition| {
-            let mut replicas = partition.all_replicas();
-            replicas.any(|it| it.broker == id && it.disk.is_none() && !it.is_offline)
-        });
-        unplaced.map(|it| format!("broker {id} does not say which disk has {}", it.name))
-    })
+    }
+    if let Some(disk) = disks().find(|disk| disk.replica_count > 0) {
+        let replicas = counted(disk.replica_count, "replica");
+        return Some(format!("broker {id} still reports {replicas} in {}", disk.path));
+    }
+    // A replica whose disk is unknown may be on a drained one. An offline replica is no doubt: it is on a
+    // failed disk, and `left` counts it if that may be a drained one.
+    let unplaced = layout.partitions.iter().find(|partition| {
+        let mut replicas = partition.all_replicas();
+        replicas.any(|replica| replica.broker == id && replica.disk.is_none() && !replica.is_offline)
+    });
+    unplaced.map(|partition| format!("broker {id} does not say which disk has {}", partition.name))
 }
 
 /// True if the broker itself has described the drained disks. Otherwise only the metadata says that they are

@@ -84,7 +84,7 @@ fn amount(flags: &Flags, name: &str) -> ToolResult<Option<u64>> {
         .transpose()
 }
 
-/// `kavka balance` drains nothing.
+/// `kavka balance` has no flag `--broker`, and gets an empty drain.
 fn read_drain(flags: &Flags) -> ToolResult<Drain> {
     let mut drain = Drain::default();
     if !flags.declares("broker") {

@@ -9,8 +9,8 @@ use crate::stable_sort::{CollectByInsert, StableSort};
 pub(super) const FULL_PERCENT: u64 = 85;
 /// Moves fill a disk only this far, so that the next writes do not make it full.
 pub(super) const FILL_PERCENT: u64 = 80;
-/// Only a drain may fill a disk this far, or a move while the replica that makes room for it has not left
-/// yet.
+/// The hard limit. A drain that finds no other room fills a disk this far. So may any move for a short time,
+/// while the replica that makes room for it has not left yet.
 pub(super) const BRIM_PERCENT: u64 = 95;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -80,12 +80,15 @@ impl Layout {
     /// A broker that is named only by a partition is down.
     pub(super) fn new(mut brokers: Vec<Broker>, mut partitions: Vec<PartitionLayout>) -> Self {
         let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect_by_insert();
-        let named = partitions.iter().flat_map(PartitionLayout::all_replicas);
-        let missing = named.map(|replica| replica.broker).filter(|id| ids.insert(*id));
-        brokers.extend(missing.map(|id| Broker {
-            id,
-            ..Broker::default()
-        }));
+        for replica in partitions.iter().flat_map(PartitionLayout::all_replicas) {
+            let is_missing = ids.insert(replica.broker);
+            if is_missing {
+                brokers.push(Broker {
+                    id: replica.broker,
+                    ..Broker::default()
+                });
+            }
+        }
         brokers.stable_sort_by_key(|broker| broker.id);
         partitions.stable_sort_by(|a, b| a.name.cmp(&b.name));
         Self { brokers, partitions }
@@ -118,17 +121,18 @@ impl Layout {
     }
 
     /// A replica that has left a disk stays there for `file.delete.delay.ms`, and looks like other files
-    /// meanwhile. This takes those files for no more than they were `earlier`, so that a disk which was just
-    /// relieved does not seem full again.
+    /// meanwhile. So this caps each disk's `other_bytes` at its `earlier` value, or else a disk that was just
+    /// relieved would seem full again.
     pub(super) fn overlook_leftovers(&mut self, earlier: &Self) {
         for broker in &mut self.brokers {
-            for old in earlier
-                .broker(broker.id)
-                .into_iter()
-                .flat_map(|broker| &broker.disks)
-            {
-                let same = broker.disks.iter_mut().find(|disk| disk.path == old.path);
-                if let Some(disk) = same.filter(|disk| disk.total_bytes == old.total_bytes) {
+            let Some(old_broker) = earlier.broker(broker.id) else {
+                continue;
+            };
+            for old in &old_broker.disks {
+                // The earlier figure holds only for a disk that still has the same size.
+                if let Some(disk) = broker.disks.iter_mut().find(|disk| disk.path == old.path)
+                    && disk.total_bytes == old.total_bytes
+                {
                     disk.other_bytes = disk.other_bytes.min(old.other_bytes);
                 }
             }
@@ -138,12 +142,11 @@ impl Layout {
     /// The partitions whose preferred leader could lead, but does not.
     pub(crate) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
         let is_due = |partition: &&PartitionLayout| {
-            partition.replicas.first().is_some_and(|first| {
-                partition.leader.is_some_and(|leader| leader != first.broker)
-                    && partition.isr.contains(&first.broker)
-                    && !first.is_offline
-                    && !drain.covers(self, first)
-            })
+            let (Some(preferred), Some(leader)) = (partition.replicas.first(), partition.leader) else {
+                return false;
+            };
+            let can_lead = partition.isr.contains(&preferred.broker) && !preferred.is_offline;
+            leader != preferred.broker && can_lead && !drain.covers(self, preferred)
         };
         let due = self.partitions.iter().filter(is_due).filter(|it| !it.is_moving());
         due.map(|partition| partition.name.clone()).collect()
@@ -161,8 +164,8 @@ impl Disk {
         self.total_bytes.is_some_and(|total| self.other_bytes > total / 2)
     }
 
-    /// The bytes of replicas that fill the disk to `percent`. Of a shared disk only the part counts that the
-    /// other files leave, since moving every replica away might not bring it below the mark.
+    /// The bytes of replicas that fill the disk to `percent`. On a shared disk, the other files alone may
+    /// exceed `percent` of the whole. So there `percent` applies to the space that those files leave.
     pub(super) fn limit(&self, percent: u64) -> u64 {
         match self.total_bytes {
             None => u64::MAX,
@@ -171,6 +174,7 @@ impl Disk {
         }
     }
 
+    /// How full the disk would be with these bytes of replicas, if its size is known.
     pub(super) fn percent_with(&self, replica_bytes: u64) -> Option<u64> {
         let used = self.other_bytes.saturating_add(replica_bytes);
         used.saturating_mul(100).checked_div(self.total_bytes?)
@@ -206,13 +210,17 @@ impl Drain {
 
     /// True if the replica lies on a broker or disk that is to be emptied.
     pub(super) fn covers(&self, layout: &Layout, replica: &Replica) -> bool {
-        if !self.brokers.contains(&replica.broker) || self.paths.is_empty() {
-            return self.brokers.contains(&replica.broker);
+        if !self.brokers.contains(&replica.broker) {
+            return false;
+        }
+        if self.paths.is_empty() {
+            return true;
         }
         if let Some(disk) = layout.disk_of(replica) {
             return self.paths.contains(&disk.path);
         }
-        // A broker does not say which of its failed disks had a replica.
+        // A broker does not say which of its failed disks had a replica. So an offline replica counts if any
+        // of the drained disks has failed.
         let mut disks = layout.broker(replica.broker).into_iter().flat_map(|it| &it.disks);
         replica.is_offline && disks.any(|disk| disk.is_offline && self.paths.contains(&disk.path))
     }

@@ -34,7 +34,7 @@ const PAUSES_IN_ELAPSED: u32 = 50;
 /// How often the progress is printed if stderr is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const STALLS_SHOWN_MAX: usize = 5;
-/// The sources of a config that a topic or a broker sets for itself at run time.
+/// The sources of a config that a topic (1) or a broker (2) sets for itself at run time.
 const DYNAMIC_SOURCES: [i8; 2] = [1, 2];
 
 pub(super) struct RealSite<'a> {
@@ -65,16 +65,7 @@ impl<'a> RealSite<'a> {
                     _ = terminate.recv() => false,
                 };
                 let earlier = *sender.borrow();
-                sender.send_replace(Some(match earlier {
-                    None if is_interrupt => Stop::AfterRunningMoves,
-                    None | Some(Stop::AfterRunningMoves) => Stop::Now,
-                    // The user insists, perhaps because the cluster does not answer. The journal lets the
-                    // next run go on from any point.
-                    Some(Stop::Now) => {
-                        crate::io::print_error("\nThrottles may be left. Run this again to remove them.");
-                        std::process::exit(1)
-                    }
-                }));
+                sender.send_replace(Some(escalate_or_exit(earlier, is_interrupt)));
             }
         });
         Ok(Self {
@@ -92,7 +83,9 @@ impl<'a> RealSite<'a> {
 
     /// Removes the line of progress from a terminal, so that other text can follow.
     pub(super) fn clear_line(&self) {
-        if self.has_open_line.take() {
+        if self.has_open_line.get() {
+            self.has_open_line.set(false);
+            // This returns to the start of the line and erases it.
             let _ = write!(io::stderr(), "\r\x1b[K");
         }
     }
@@ -107,12 +100,17 @@ impl<'a> RealSite<'a> {
         F: Future<Output = ClusterResult<BTreeMap<ConfigResource, ClusterResult<T>>>>,
     {
         let owners = Vec::from_iter(BTreeSet::from_iter(keys.map(|(owner, _)| owner)));
-        // All topics share one request.
-        let groups = || owners.chunk_by(|a, b| matches!((a, b), (Owner::Topic(_), Owner::Topic(_))));
-        let requests = groups().map(|group| ask(group.iter().map(|it| resource(it)).collect()));
+        // The topics are sorted next to each other and form one group. Each broker is a group of its own.
+        let are_both_topics =
+            |one: &&Owner, other: &&Owner| matches!((one, other), (Owner::Topic(_), Owner::Topic(_)));
+        let groups: Vec<_> = owners.chunk_by(are_both_topics).collect();
+        let mut requests = Vec::new();
+        for group in &groups {
+            requests.push(ask(group.iter().map(|owner| resource(owner)).collect()));
+        }
         let answers = join_all(requests).await;
         let mut results = BTreeMap::new();
-        for (group, mut answer) in groups().zip(answers) {
+        for (group, mut answer) in groups.into_iter().zip(answers) {
             for owner in group {
                 let result = match &mut answer {
                     Ok(answer) => answer
@@ -120,26 +118,29 @@ impl<'a> RealSite<'a> {
                         .unwrap_or_else(|| Err(ClusterError::left_out(title(owner)))),
                     Err(error) => Err(error.clone()),
                 };
-                results.insert(*owner, result);
+                let is_deleted =
+                    matches!(&result, Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition);
+                if !is_deleted {
+                    results.insert(*owner, result);
+                }
             }
         }
-        results
-            .retain(|_, it| !matches!(it, Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition));
         results
     }
 
     fn show(&self, progress: &Progress) {
         self.clear_line();
         let out = &self.call.out;
-        progress
-            .stalls
-            .iter()
-            .take(STALLS_SHOWN_MAX)
-            .for_each(|stall| out.note(stall));
-        if let more @ 1.. = progress.stalls.len().saturating_sub(STALLS_SHOWN_MAX) {
+        for stall in progress.stalls.iter().take(STALLS_SHOWN_MAX) {
+            out.note(stall);
+        }
+        let more = progress.stalls.len().saturating_sub(STALLS_SHOWN_MAX);
+        if more > 0 {
+            // This continues the lines above, each of which says that a move "has come no closer".
             out.note(&format!("So have {more} more."));
         }
-        if self.stop() == Some(Stop::AfterRunningMoves) && !self.has_told_of_stop.replace(true) {
+        if self.stop() == Some(Stop::AfterRunningMoves) && !self.has_told_of_stop.get() {
+            self.has_told_of_stop.set(true);
             out.note("No more moves start. Press Ctrl-C again to leave the running ones to themselves, unthrottled.");
         }
         if io::stderr().is_terminal() {
@@ -187,7 +188,10 @@ impl Site for RealSite<'_> {
 
     async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
         let describe = |resources: Vec<ConfigResource>| async move {
-            self.cluster.describe_configs(&resources, None, false).await
+            let (all_keys, with_synonyms) = (None, false);
+            self.cluster
+                .describe_configs(&resources, all_keys, with_synonyms)
+                .await
         };
         let described = Self::ask_owners(keys.iter(), describe).await;
         let (mut configs, mut failures) = (Configs::new(), Failures::new());
@@ -198,7 +202,9 @@ impl Site for RealSite<'_> {
                 None => continue,
             };
             match value {
-                Ok(value) => drop(configs.insert(key.clone(), value)),
+                Ok(value) => {
+                    configs.insert(key.clone(), value);
+                }
                 Err(cause) => {
                     let failure = format!("Cannot read {name} of {}: {cause}", title(owner));
                     failures.insert(owner.clone(), failure);
@@ -217,31 +223,35 @@ impl Site for RealSite<'_> {
             });
         }
         let alter = |resources: Vec<ConfigResource>| {
-            let some = BTreeMap::from_iter(resources.into_iter().filter_map(|it| {
-                let changes = changes.get(&it)?.clone();
-                Some((it, changes))
-            }));
-            async move { self.cluster.alter_configs(&some).await }
+            let mut selected = BTreeMap::new();
+            for resource in resources {
+                if let Some(changes) = changes.get(&resource) {
+                    selected.insert(resource, changes.clone());
+                }
+            }
+            async move { self.cluster.alter_configs(&selected).await }
         };
         let results = Self::ask_owners(configs.keys(), alter).await;
         self.cluster.settle().await;
-        let failure = |(owner, result): (&Owner, ClusterResult<()>)| {
-            let (title, error) = (title(owner), result.err()?);
-            Some((
-                owner.clone(),
-                format!("Cannot change the throttle of {title}: {error}"),
-            ))
-        };
-        results.into_iter().filter_map(failure).collect()
+        let mut failures = Failures::new();
+        for (owner, result) in results {
+            if let Err(error) = result {
+                let failure = format!("Cannot change the throttle of {}: {error}", title(owner));
+                failures.insert(owner.clone(), failure);
+            }
+        }
+        failures
     }
 
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
-        // The second argument allows a change of the replication factor, which only a revert may make. A
-        // cluster before Kafka 4.1 cannot forbid it, and then only the schedule checks the factor.
+        // Only a revert may change the replication factor.
         let is_revert = targets.values().all(Option::is_none);
-        let results = match self.cluster.reassign(targets, is_revert).await {
+        let allows_factor_change = is_revert;
+        let results = match self.cluster.reassign(targets, allows_factor_change).await {
+            // A cluster before Kafka 4.1 cannot forbid the change. Then only the schedule checks the factor.
             Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
-                self.cluster.reassign(targets, true).await?
+                let allows_factor_change = true;
+                self.cluster.reassign(targets, allows_factor_change).await?
             }
             results => results?,
         };
@@ -281,6 +291,7 @@ impl Site for RealSite<'_> {
         let pause = (self.elapsed() / PAUSES_IN_ELAPSED)
             .clamp(PAUSE_MIN, PAUSE_MAX)
             .max(self.look_time.get());
+        // A new signal ends the pause early.
         let mut stop = self.stop.clone();
         stop.mark_unchanged();
         let _ = tokio::time::timeout(pause, stop.changed()).await;
@@ -292,6 +303,20 @@ impl Site for RealSite<'_> {
 
     fn elapsed(&self) -> Duration {
         self.began.elapsed()
+    }
+}
+
+/// The first Ctrl-C stops after the running moves. A second one, or SIGTERM, stops now, which still removes
+/// the throttles. A signal after that ends the process, since the cluster may not be answering. The journal
+/// lets the next run go on from any point.
+fn escalate_or_exit(earlier: Option<Stop>, is_interrupt: bool) -> Stop {
+    match earlier {
+        None if is_interrupt => Stop::AfterRunningMoves,
+        None | Some(Stop::AfterRunningMoves) => Stop::Now,
+        Some(Stop::Now) => {
+            crate::io::print_error("\nThrottles may be left. Run this again to remove them.");
+            std::process::exit(1)
+        }
     }
 }
 
@@ -309,6 +334,7 @@ fn title(owner: &Owner) -> String {
     }
 }
 
+/// The value that the owner itself sets for this config, or `None` if it only inherits one.
 fn own_value(entries: &[ConfigEntry], name: &str) -> Result<Option<String>, String> {
     let is_own = |it: &&ConfigEntry| it.name.as_str() == name && DYNAMIC_SOURCES.contains(&it.config_source);
     match entries.iter().find(is_own).map(|it| &it.value) {

@@ -30,6 +30,17 @@ pub(crate) fn bytes_to_copy(plan: &Plan) -> u64 {
 }
 
 pub(super) fn text(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
+    let paragraphs = [
+        broker_table(layout, drain, plan),
+        disk_table(layout, plan),
+        move_table(plan),
+        unmet(plan),
+        summary(layout, drain, plan),
+    ];
+    Vec::from_iter(paragraphs.into_iter().filter(|text| !text.is_empty())).join("\n")
+}
+
+fn broker_table(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
     let mut rows = vec![
         [
             "BROKER",
@@ -43,6 +54,7 @@ pub(super) fn text(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
         .map(str::to_owned),
     ];
     for (broker, loads) in layout.brokers.iter().zip(&plan.loads) {
+        // `loads` has the broker's load before and after the plan. `show` picks one figure of a load.
         let change = |show: fn(Load) -> String| before_and_after(loads.map(show));
         rows.push([
             broker.id.to_string(),
@@ -54,14 +66,7 @@ pub(super) fn text(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
             change(|load| percent(load.fullest_disk_percent)),
         ]);
     }
-    let paragraphs = [
-        table(&rows),
-        disk_table(layout, plan),
-        move_table(plan),
-        unmet(plan),
-        summary(layout, drain, plan),
-    ];
-    Vec::from_iter(paragraphs.into_iter().filter(|text| !text.is_empty())).join("\n")
+    table(&rows)
 }
 
 fn before_and_after([before, after]: [String; 2]) -> String {
@@ -130,50 +135,50 @@ fn disk_table(layout: &Layout, plan: &Plan) -> String {
 }
 
 pub(crate) fn state(broker: &Broker, drain: &Drain) -> &'static str {
-    match broker.is_live {
-        false => "down",
-        true if broker.disks.iter().any(|disk| drain.covers_disk(broker.id, disk)) => "draining",
-        true if broker.disks.iter().any(|disk| disk.is_open()) => "up",
-        true => "cordoned",
+    if !broker.is_live {
+        "down"
+    } else if broker.disks.iter().any(|disk| drain.covers_disk(broker.id, disk)) {
+        "draining"
+    } else if broker.disks.iter().any(|disk| disk.is_open()) {
+        "up"
+    } else {
+        "cordoned"
     }
 }
 
+/// Lists the largest moves first, and the changes of preferred leaders last.
 fn move_table(plan: &Plan) -> String {
-    let place = |it: &Place| {
-        it.log_dir
-            .as_ref()
-            .map_or(it.broker.to_string(), |path| format!("{}:{path}", it.broker))
+    let place = |place: &Place| match &place.log_dir {
+        Some(path) => format!("{}:{path}", place.broker),
+        None => place.broker.to_string(),
     };
-    let row = |(change, it): (&Change, &Move)| {
+    let move_row = |(change, planned): (&Change, &Move)| {
         [
             change.partition.to_string(),
             bytes(change.bytes),
-            place(&it.from),
-            place(&it.to),
-            reason(it.reason).to_owned(),
+            place(&planned.from),
+            place(&planned.to),
+            reason(planned.reason).to_owned(),
         ]
     };
-    let reorder = |it: &Change| {
-        let why = reason(Goal::Leaders).to_owned();
+    let reorder_row = |change: &Change| {
         [
-            it.partition.to_string(),
+            change.partition.to_string(),
             "-".to_owned(),
-            listed(&it.before),
-            listed(&it.after),
-            why,
+            listed(&change.before),
+            listed(&change.after),
+            reason(Goal::Leaders).to_owned(),
         ]
     };
     let mut largest: Vec<_> = moves(plan).collect();
     largest.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     let count = largest.len() + reorders(plan).count();
     let mut rows = vec![["PARTITION", "SIZE", "FROM", "TO", "REASON"].map(str::to_owned)];
-    rows.extend(
-        largest
-            .into_iter()
-            .map(row)
-            .chain(reorders(plan).map(reorder))
-            .take(MOVES_SHOWN_MAX),
-    );
+    let all_rows = largest
+        .into_iter()
+        .map(move_row)
+        .chain(reorders(plan).map(reorder_row));
+    rows.extend(all_rows.take(MOVES_SHOWN_MAX));
     match count {
         0 => String::new(),
         1..=MOVES_SHOWN_MAX => table(&rows),
@@ -205,7 +210,8 @@ pub(super) fn unmet(plan: &Plan) -> String {
         for it in of_goal.iter().take(UNMET_OF_A_GOAL_SHOWN_MAX) {
             text += &format!("Unmet: {}\n", it.explanation);
         }
-        if let more @ 1.. = of_goal.len().saturating_sub(UNMET_OF_A_GOAL_SHOWN_MAX) {
+        let more = of_goal.len().saturating_sub(UNMET_OF_A_GOAL_SHOWN_MAX);
+        if more > 0 {
             text += &format!("... and {more} more, which --output json lists.\n");
         }
     }
@@ -245,42 +251,59 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
 }
 
 pub(super) fn json(layout: &Layout, drain: &Drain, plan: &Plan) -> Value {
-    let load = |it: &Load| json!({"replicas": it.replicas, "leaders": it.leaders, "bytes": it.bytes, "fullest_disk_percent": it.fullest_disk_percent});
-    let log_dir = |disk: &DiskChange<'_>| {
-        let [before, after] =
-            [0, 1].map(|when| json!({"bytes": disk.bytes[when], "percent": disk.percent[when]}));
-        json!({"path": disk.path, "state": disk.state, "before": before, "after": after})
-    };
-    let broker = |((broker, [before, after]), bytes): ((&Broker, &[Load; 2]), &Vec<[u64; 2]>)| {
-        json!({
+    let mut brokers = Vec::new();
+    for ((broker, [before, after]), disk_bytes) in
+        layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes)
+    {
+        brokers.push(json!({
             "id": broker.id,
             "rack": broker.rack,
             "state": state(broker, drain),
-            "before": load(before),
-            "after": load(after),
-            "log_dirs": Vec::from_iter(disks_of(broker, bytes).iter().map(log_dir)),
-        })
-    };
-    let place = |it: &Place| json!({"broker": it.broker, "log_dir": it.log_dir});
-    let a_move =
-        |it: &Move| json!({"from": place(&it.from), "to": place(&it.to), "reason": it.reason.name()});
-    let change = |it: &Change| {
-        json!({
-            "topic": &*it.partition.topic,
-            "partition": it.partition.partition,
-            "bytes": it.bytes,
-            "before": it.before,
-            "after": it.after,
-            "moves": Vec::from_iter(it.moves.iter().map(a_move)),
-        })
-    };
+            "before": load_json(before),
+            "after": load_json(after),
+            "log_dirs": Vec::from_iter(disks_of(broker, disk_bytes).iter().map(disk_json)),
+        }));
+    }
     json!({
-        "brokers": Vec::from_iter(layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes).map(broker)),
-        "changes": Vec::from_iter(plan.changes.iter().map(change)),
+        "brokers": brokers,
+        "changes": Vec::from_iter(plan.changes.iter().map(change_json)),
         "bytes_to_copy": bytes_to_copy(plan),
         "elections": layout.due_elections(drain).len(),
-        "moving": layout.partitions.iter().filter(|it| it.is_moving()).count(),
+        "moving": layout.partitions.iter().filter(|partition| partition.is_moving()).count(),
         "unmet": unmet_json(plan),
+    })
+}
+
+fn load_json(load: &Load) -> Value {
+    json!({
+        "replicas": load.replicas,
+        "leaders": load.leaders,
+        "bytes": load.bytes,
+        "fullest_disk_percent": load.fullest_disk_percent,
+    })
+}
+
+fn disk_json(disk: &DiskChange<'_>) -> Value {
+    let [bytes_before, bytes_after] = disk.bytes;
+    let [percent_before, percent_after] = disk.percent;
+    json!({
+        "path": disk.path,
+        "state": disk.state,
+        "before": {"bytes": bytes_before, "percent": percent_before},
+        "after": {"bytes": bytes_after, "percent": percent_after},
+    })
+}
+
+fn change_json(change: &Change) -> Value {
+    let place = |place: &Place| json!({"broker": place.broker, "log_dir": place.log_dir});
+    let move_json = |planned: &Move| json!({"from": place(&planned.from), "to": place(&planned.to), "reason": planned.reason.name()});
+    json!({
+        "topic": &*change.partition.topic,
+        "partition": change.partition.partition,
+        "bytes": change.bytes,
+        "before": change.before,
+        "after": change.after,
+        "moves": Vec::from_iter(change.moves.iter().map(move_json)),
     })
 }
 

@@ -20,8 +20,8 @@ impl StateFile {
                 .map(PathBuf::from)
                 .filter(|path| path.is_absolute())
         };
-        let Some(base) = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))
-        else {
+        let under_home = || variable("HOME").map(|home| home.join(".local/state"));
+        let Some(base) = variable("XDG_STATE_HOME").or_else(under_home) else {
             fail!("Set XDG_STATE_HOME or HOME to a folder in which the state of this run can be saved.");
         };
         // The id comes from the cluster, and must not lead out of the folder.
@@ -35,13 +35,12 @@ impl StateFile {
 
     pub(super) fn lock(&self) -> ToolResult<Box<dyn DiskLock>> {
         let lock = || {
-            // The folders that are created here last only once their parents are synced.
+            // A new folder survives a crash only after its parent was synced.
             let missing: Vec<&Path> = self.directory.ancestors().take_while(|it| !it.exists()).collect();
             SystemDisk.create_dir_all(&self.directory)?;
-            missing
-                .iter()
-                .filter_map(|it| it.parent())
-                .try_for_each(|it| SystemDisk.sync_dir(it))?;
+            for parent in missing.iter().filter_map(|folder| folder.parent()) {
+                SystemDisk.sync_dir(parent)?;
+            }
             SystemDisk.try_lock(&self.path.with_extension("lock"))
         };
         match lock().map_err(|error| self.failed(&error))? {

@@ -29,18 +29,17 @@ pub(crate) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     cluster.settle().await;
     let metadata = cluster.metadata(None).await?;
     let impatient = cluster.with_timeouts(BROKER_TIMEOUT, BROKER_TIMEOUT);
-    let answers = join_all(
-        metadata
-            .brokers
-            .iter()
-            .map(|node| impatient.describe_log_dirs(node.id)),
-    )
-    .await;
+    let requests = metadata
+        .brokers
+        .iter()
+        .map(|node| impatient.describe_log_dirs(node.id));
+    let answers = join_all(requests).await;
     reassignments.extend(cluster.list_reassignments().await?);
     let (mut brokers, mut stored) = (Vec::new(), Stored::new());
     for (node, answer) in metadata.brokers.iter().zip(answers) {
         match answer {
             Ok(log_dirs) => brokers.push(broker(node, log_dirs, &mut stored)),
+            // A default broker is down and has no disks.
             Err(ClusterError::TimedOut(_)) => brokers.push(Broker {
                 id: node.id,
                 ..Broker::default()
@@ -63,10 +62,12 @@ pub(crate) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     Ok(Layout::new(brokers, partitions))
 }
 
-/// A mistyped id would always be empty, and a script would go on to stop the broker that was meant.
+/// Fails if the cluster does not know a broker that is to be drained. The drain of a mistyped id would
+/// succeed at once, and a script would go on to stop the broker that was meant.
 pub(super) async fn refuse_unknown_brokers(cluster: &Cluster, layout: &Layout, drain: &Drain) -> ToolResult {
     for id in drain.brokers.iter().filter(|id| layout.broker(**id).is_none()) {
-        let registrations = cluster.registrations(true).await?;
+        let wants_fenced = true;
+        let registrations = cluster.registrations(wants_fenced).await?;
         if !registrations.nodes.iter().any(|it| it.node.id == *id) {
             let state = if registrations.includes_fenced {
                 "registered"
@@ -79,7 +80,8 @@ pub(super) async fn refuse_unknown_brokers(cluster: &Cluster, layout: &Layout, d
     Ok(())
 }
 
-/// Metadata leaves out the topics that the user may not describe, and a drain would leave them behind.
+/// Metadata leaves out the topics that the user may not describe, and a drain would leave them behind. So
+/// this asks by name for each topic that only the disks have, and fails if that is denied.
 async fn refuse_hidden_topics(cluster: &Cluster, metadata: &Metadata, stored: &Stored) -> ToolResult {
     let topics = stored.keys().map(|(name, _)| &*name.topic);
     let mut unlisted: Vec<&str> = topics
@@ -100,38 +102,44 @@ async fn refuse_hidden_topics(cluster: &Cluster, metadata: &Metadata, stored: &S
 /// Describes a broker that has answered, and enters its replicas in `stored`.
 fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker {
     log_dirs.stable_sort_by(|a, b| a.path.cmp(&b.path));
-    let disk = |(position, log_dir): (usize, LogDir)| {
-        let (replica_count, mut replica_bytes) = (log_dir.replicas.len(), 0_u64);
-        for each in log_dir.replicas {
-            let bytes = u64::try_from(each.size_bytes).unwrap_or(0);
-            replica_bytes = replica_bytes.saturating_add(bytes);
-            let replica = stored.entry((each.partition, node.id)).or_default();
-            match each.is_future {
-                true => replica.future = Some((position, bytes)),
-                false => (replica.disk, replica.bytes) = (Some(position), bytes),
-            }
-        }
-        let space = log_dir
-            .total_bytes
-            .filter(|total| *total > 0)
-            .zip(log_dir.usable_bytes);
-        let used_bytes = space.map_or(0, |(total, usable)| total.saturating_sub(usable));
-        Disk {
-            path: log_dir.path,
-            is_offline: log_dir.error.is_some(),
-            is_cordoned: log_dir.is_cordoned,
-            total_bytes: space.map(|(total, _)| total),
-            replica_count,
-            replica_bytes,
-            other_bytes: used_bytes.saturating_sub(replica_bytes),
-        }
-    };
-    let disks = log_dirs.into_iter().enumerate().map(disk).collect();
+    let mut disks = Vec::new();
+    for (position, log_dir) in log_dirs.into_iter().enumerate() {
+        disks.push(disk(node.id, position, log_dir, stored));
+    }
     Broker {
         id: node.id,
         is_live: true,
         rack: node.rack.clone(),
         disks,
+    }
+}
+
+/// Describes the disk at this position of its broker's list, and enters its replicas in `stored`.
+fn disk(broker_id: i32, position: usize, log_dir: LogDir, stored: &mut Stored) -> Disk {
+    let (replica_count, mut replica_bytes) = (log_dir.replicas.len(), 0_u64);
+    for reported in log_dir.replicas {
+        let bytes = u64::try_from(reported.size_bytes).unwrap_or(0);
+        replica_bytes = replica_bytes.saturating_add(bytes);
+        let replica = stored.entry((reported.partition, broker_id)).or_default();
+        if reported.is_future {
+            replica.future = Some((position, bytes));
+        } else {
+            replica.disk = Some(position);
+            replica.bytes = bytes;
+        }
+    }
+    let (total_bytes, used_bytes) = match (log_dir.total_bytes, log_dir.usable_bytes) {
+        (Some(total), Some(usable)) if total > 0 => (Some(total), total.saturating_sub(usable)),
+        _ => (None, 0),
+    };
+    Disk {
+        path: log_dir.path,
+        is_offline: log_dir.error.is_some(),
+        is_cordoned: log_dir.is_cordoned,
+        total_bytes,
+        replica_count,
+        replica_bytes,
+        other_bytes: used_bytes.saturating_sub(replica_bytes),
     }
 }
 
@@ -144,38 +152,34 @@ fn partition(
 ) -> PartitionLayout {
     let replica = |id: &i32| {
         let found = stored.get(&(name.clone(), *id));
-        let broker = brokers.iter().find(|it| it.id == *id && it.is_live);
+        let live_broker = brokers.iter().find(|broker| broker.id == *id && broker.is_live);
         // The controller may not have heard of a failed disk yet. So a replica also counts as offline if its
         // broker has such a disk and does not list the replica.
         let is_lost = |broker: &Broker| found.is_none() && broker.disks.iter().any(|disk| disk.is_offline);
-        let is_offline = described.offline_replicas.contains(id) || broker.is_none_or(is_lost);
+        let is_offline = described.offline_replicas.contains(id) || live_broker.is_none_or(is_lost);
         Replica {
             broker: *id,
             is_offline,
             ..found.cloned().unwrap_or_default()
         }
     };
-    let (ids, adding, removing) = match reassignments.get(&name) {
-        Some(it) => (&it.replicas, &it.adding[..], &it.removing[..]),
+    let (ids, adding, removing_ids) = match reassignments.get(&name) {
+        Some(moving) => (&moving.replicas, &moving.adding[..], &moving.removing[..]),
         None => (&described.replicas, &[][..], &[][..]),
     };
-    let all = ids.iter().map(replica);
-    let (removing, replicas): (Vec<Replica>, Vec<Replica>) =
-        all.partition(|it| removing.contains(&it.broker));
+    let all: Vec<Replica> = ids.iter().map(replica).collect();
+    let bytes = all.iter().map(|replica| replica.bytes).max().unwrap_or(0);
     let is_up = |id: &i32| {
-        replicas
-            .iter()
-            .chain(&removing)
-            .any(|it| it.broker == *id && !it.is_offline)
+        all.iter()
+            .any(|replica| replica.broker == *id && !replica.is_offline)
     };
+    let leader = described.leader.filter(is_up);
+    let (removing, replicas): (Vec<Replica>, Vec<Replica>) = all
+        .into_iter()
+        .partition(|replica| removing_ids.contains(&replica.broker));
     PartitionLayout {
-        bytes: replicas
-            .iter()
-            .chain(&removing)
-            .map(|it| it.bytes)
-            .max()
-            .unwrap_or(0),
-        leader: described.leader.filter(is_up),
+        bytes,
+        leader,
         isr: described.isr.clone(),
         adding: adding.to_vec(),
         name,

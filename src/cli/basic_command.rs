@@ -16,7 +16,8 @@ pub(super) struct BasicCommand {
     pub(super) summary: &'static str,
     /// Adds the flags, and the rest of the help.
     pub(super) flags: fn(Command) -> Command,
-    /// It also gets the words as they were typed, so that it can restart the program with them.
+    /// Runs the command. It also gets the words as they were typed, so that it can restart the program with
+    /// them.
     pub(super) main: fn(&Flags, &[OsString]) -> Result<(), CliError>,
 }
 
@@ -46,12 +47,8 @@ pub(super) fn parse(command: Command, words: &[OsString]) -> Result<Flags, Strin
     let command = command.no_binary_name(true).mut_args(taking_any_value);
     Flags::parse(command, Syntax::Plain, words.to_vec()).map_err(|error| {
         let text = error.to_string();
-        hide_password(
-            text.lines()
-                .next()
-                .unwrap_or_default()
-                .trim_start_matches("error: "),
-        )
+        let first_line = text.lines().next().unwrap_or_default();
+        hide_password(first_line.trim_start_matches("error: "))
     })
 }
 

@@ -113,5 +113,6 @@ pub(super) fn script_names() -> impl Iterator<Item = &'static str> {
     let with_class = tools()
         .filter(|tool| !tool.classes.is_empty())
         .map(|tool| tool.name);
+    // These scripts are the two launchers, and a tool that stands in for no Java class.
     with_class.chain(["server-start", "server-stop", "run-class"])
 }

@@ -68,26 +68,29 @@ fn launcher_flags() -> [Arg; 3] {
 /// Drops the flags of `kafka-run-class.sh` itself. With `-daemon`, it also returns the daemon's name.
 pub(super) fn without_launcher_flags(arguments: Vec<OsString>) -> (Option<OsString>, Vec<OsString>) {
     let (mut is_daemon, mut name) = (false, None);
-    let mut words = arguments.into_iter();
-    while let Some(flag) = words.as_slice().first().and_then(|word| word.to_str()) {
-        match flag {
-            "-daemon" | "--daemon" => is_daemon = true,
-            "-loggc" | "--loggc" => {}
-            "-name" | "--name" => {
-                name = words.nth(1);
-                continue;
-            }
-            _ => break,
+    let mut words = arguments.into_iter().peekable();
+    let is_launcher_flag = |word: &OsString| {
+        matches!(
+            word.to_str(),
+            Some("-daemon" | "--daemon" | "-name" | "--name" | "-loggc" | "--loggc")
+        )
+    };
+    while let Some(flag) = words.next_if(is_launcher_flag) {
+        match flag.to_str() {
+            Some("-daemon" | "--daemon") => is_daemon = true,
+            Some("-name" | "--name") => name = words.next(),
+            _ => {}
         }
-        words.next();
     }
     let name = name.unwrap_or_else(|| NODE_DAEMON_NAME.into());
     (is_daemon.then_some(name), words.collect())
 }
 
-/// Starts the daemon and returns. Its manner is `Stock` if `program` has the name of a script of Kafka.
+/// Starts the daemon, and does not wait for it. `daemon.manner` is `Stock` if `program`, the path by which
+/// kavka was called, has the name of a script of Kafka.
 pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     let mut command = Command::new(env::current_exe()?);
+    // The child is called as `run-class`, which takes the class as its first argument.
     match daemon.manner {
         Manner::Stock => command.arg0("kafka-run-class.sh"),
         Manner::Kavka => command.arg0(program).arg("run-class"),
@@ -121,7 +124,9 @@ pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Kafka's script uses `logs` beside its `bin`. For a link in `/usr/bin` that would be no place for logs.
+/// Without LOG_DIR, Kafka's script uses `logs` beside its `bin`. kavka does the same if `program` is a link
+/// in what looks like Kafka's `bin`. Otherwise, as for a link in `/usr/bin`, `logs` is in the working
+/// directory.
 fn log_folder(program: &Path) -> PathBuf {
     if let Some(folder) = env::var_os("LOG_DIR").filter(|folder| !folder.is_empty()) {
         return folder.into();
@@ -132,8 +137,11 @@ fn log_folder(program: &Path) -> PathBuf {
             .find(|folder| folder.join(program).exists()),
     };
     let home = folder_of_link.and_then(|folder| folder.join("..").canonicalize().ok());
-    let is_kafkas = |home: &PathBuf| ["logs", "config"].iter().any(|name| home.join(name).is_dir());
-    home.filter(is_kafkas).unwrap_or_default().join("logs")
+    let is_kafkas = |home: &Path| ["logs", "config"].iter().any(|name| home.join(name).is_dir());
+    match home {
+        Some(home) if is_kafkas(&home) => home.join("logs"),
+        _ => PathBuf::from("logs"),
+    }
 }
 
 /// Scripts wait for a line in this file, so it begins empty. The node has no other log, so the file of the

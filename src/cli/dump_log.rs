@@ -11,7 +11,9 @@ use bytes::Bytes;
 
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
 use crate::record::reader::{KeptRecord, RecordReader};
-use crate::record::{BatchHeader, LOG_OVERHEAD, Record, RecordError, crc_is_valid, increment_sequence};
+use crate::record::{
+    BatchHeader, LOG_OVERHEAD, NO_SEQUENCE, Record, RecordError, crc_is_valid, increment_sequence,
+};
 
 use super::CliError;
 use super::basic_command::BasicCommand;
@@ -30,22 +32,34 @@ pub(super) const COMMAND: BasicCommand = BasicCommand {
     main: |flags, _| run(&DumpOptions::of_basic_command(flags)?),
 };
 
-/// A key, a value or headers that inflate beyond this size and beyond their batch's are cut off.
+/// A record's key, value and headers are each cut off at this size, or at their batch's if that is larger.
 const PRINTED_SIZE_MAX: usize = 32 << 20;
 /// The bytes behind a batch's offset and length, up to and with its magic.
 const BYTES_THROUGH_MAGIC: u64 = 5;
 /// The length of the smallest message, which has magic 0.
 const RECORD_OVERHEAD_MIN: i32 = 14;
+/// The default of `--max-bytes`.
+const NO_BYTE_LIMIT: u64 = i32::MAX as u64;
 
 /// Wrong index entries and gaps between offsets. They are printed to stderr after the last file.
-/// `Mismatches::text` shows what the two numbers of each entry are.
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
+    /// The file, the offset in the index, and the offset in the log.
     pub index_mismatches: Vec<(PathBuf, i64, i64)>,
+    /// The file, the timestamp in the index, and the timestamp in the log.
     pub timestamp_mismatches: Vec<(PathBuf, i64, i64)>,
+    /// The file, the timestamp of an entry, and that of the entry before it.
     pub out_of_order_timestamps: Vec<(PathBuf, i64, i64)>,
+    /// The offset in a time index, and the one that was found in the log instead.
     pub offsets_not_found: Vec<(i64, i64)>,
+    /// The file, an offset, and the one that follows it.
     pub non_consecutive: Vec<(PathBuf, i64, i64)>,
+}
+
+/// Before magic 2, each message has its own checksum.
+struct LegacyCrc {
+    value: u32,
+    is_valid: bool,
 }
 
 pub(super) fn run(options: &DumpOptions) -> Result<(), CliError> {
@@ -96,8 +110,10 @@ fn dump_log(
     print_log_title(path, out)?;
     let mut batches = LogFile::open(path).map_err(io_error)?;
     batches.size = batches.size.min(options.max_bytes);
+    // Offset 0 is expected first, so a segment that begins at 40 gets "-1 is followed by 40".
     let mut last_offset = -1;
     while let Some((header, batch)) = batches.next_batch()? {
+        // `batches.position` is already behind this batch.
         let position = batches.position - header.size_in_bytes() as u64;
         print_batch(&header, &batch, position, out)?;
         if !options.deep_iteration {
@@ -118,8 +134,8 @@ fn dump_log(
         }
     }
     let trailing = batches.size.saturating_sub(batches.position);
-    // `--max-bytes` may end in the middle of a sound batch.
-    let has_no_limit = options.max_bytes == i32::MAX as u64;
+    // `--max-bytes` may end in the middle of a sound batch, so bytes that are left count only without it.
+    let has_no_limit = options.max_bytes == NO_BYTE_LIMIT;
     if trailing > 0 && has_no_limit {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         writeln!(out, "Found {trailing} invalid bytes at the end of {name}")?;
@@ -201,60 +217,74 @@ fn print_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn 
 
 fn record_line(
     header: &BatchHeader,
-    KeptRecord {
-        record,
-        shape,
-        is_cut,
-    }: &KeptRecord,
-    legacy_crc: Option<(bool, u32)>,
+    kept: &KeptRecord,
+    legacy_crc: Option<LegacyCrc>,
     options: &DumpOptions,
 ) -> Result<String, CliError> {
     let mut line = String::new();
-    let mut prefix = "| ";
     if !options.skip_record_metadata {
-        line.push_str(&format!(
-            "| offset: {} {}: {} keySize: {} valueSize: {}",
-            record.offset,
-            header.timestamp_type(),
-            record.timestamp,
-            shape.key_size,
-            shape.value_size
-        ));
-        prefix = " ";
-        if header.magic >= 2 {
-            let sequence = if header.has_sequence() {
-                increment_sequence(header.base_sequence, (record.offset - header.base_offset) as i32)
-            } else {
-                -1
-            };
-            let keys: Vec<String> = record
-                .headers
-                .iter()
-                .map(|(key, _)| String::from_utf8_lossy(key).into_owned())
-                .collect();
-            line.push_str(&format!(" sequence: {sequence} headerKeys: [{}]", keys.join(",")));
-        } else if let Some((is_valid, crc)) = legacy_crc {
-            line.push_str(&format!(" isValid: {is_valid} crc: {crc}"));
-        }
-        if header.is_control() {
-            line.push(' ');
-            line.push_str(&control_text(record)?);
-        }
+        push_metadata(&mut line, header, kept, legacy_crc)?;
     }
     if options.print_data_log && !header.is_control() {
-        let printed = options.decoder.print(record);
+        let printed = options.decoder.print(&kept.record);
         if let Some(key) = printed.key {
-            line.push_str(&format!("{prefix}key: {key}"));
-            prefix = " ";
+            push_field(&mut line, &format!("key: {key}"));
         }
         if let Some(payload) = printed.payload {
-            line.push_str(&format!("{prefix}payload: {payload}"));
+            push_field(&mut line, &format!("payload: {payload}"));
         }
-        if *is_cut {
+        if kept.is_cut {
             line.push_str(" (cut off, because the record is too large)");
         }
     }
     Ok(line)
+}
+
+/// A record's line begins with a bar, and blanks separate its fields.
+fn push_field(line: &mut String, field: &str) {
+    let separator = if line.is_empty() { "| " } else { " " };
+    line.push_str(separator);
+    line.push_str(field);
+}
+
+fn push_metadata(
+    line: &mut String,
+    header: &BatchHeader,
+    kept: &KeptRecord,
+    legacy_crc: Option<LegacyCrc>,
+) -> Result<(), CliError> {
+    let record = &kept.record;
+    let common = format!(
+        "offset: {} {}: {} keySize: {} valueSize: {}",
+        record.offset,
+        header.timestamp_type(),
+        record.timestamp,
+        kept.shape.key_size,
+        kept.shape.value_size
+    );
+    push_field(line, &common);
+    if header.magic >= 2 {
+        let sequence = if header.has_sequence() {
+            increment_sequence(header.base_sequence, (record.offset - header.base_offset) as i32)
+        } else {
+            NO_SEQUENCE
+        };
+        let keys: Vec<String> = record
+            .headers
+            .iter()
+            .map(|(key, _)| String::from_utf8_lossy(key).into_owned())
+            .collect();
+        push_field(
+            line,
+            &format!("sequence: {sequence} headerKeys: [{}]", keys.join(",")),
+        );
+    } else if let Some(LegacyCrc { value, is_valid }) = legacy_crc {
+        push_field(line, &format!("isValid: {is_valid} crc: {value}"));
+    }
+    if header.is_control() {
+        push_field(line, &control_text(record)?);
+    }
+    Ok(())
 }
 
 fn control_text(record: &Record) -> Result<String, CliError> {
@@ -304,6 +334,7 @@ impl LogFile {
         self.file
             .read_exact_at(&mut overhead, self.position)
             .map_err(io_error)?;
+        // The batch's length follows the eight bytes of its offset.
         let length = i32::from_be_bytes([overhead[8], overhead[9], overhead[10], overhead[11]]);
         if length < RECORD_OVERHEAD_MIN {
             refuse!(
@@ -329,46 +360,48 @@ impl LogFile {
     }
 }
 
-/// Before magic 2, each message has its own checksum. Returns whether it is valid, and its value.
-fn legacy_crc(message: &[u8]) -> Option<(bool, u32)> {
-    Some((crc_is_valid(message), BatchHeader::parse(message).ok()?.crc))
+fn legacy_crc(message: &[u8]) -> Option<LegacyCrc> {
+    Some(LegacyCrc {
+        is_valid: crc_is_valid(message),
+        value: BatchHeader::parse(message).ok()?.crc,
+    })
+}
+
+/// Gives each entry a `line` with its two numbers. The entries of one file stand below `title` and its path.
+fn section(title: &str, entries: &[(PathBuf, i64, i64)], line: fn(i64, i64) -> String) -> String {
+    let mut text = String::new();
+    let mut last: Option<&PathBuf> = None;
+    for (path, first, second) in entries {
+        if last != Some(path) {
+            text.push_str(&format!("{title}{}\n", path.display()));
+            last = Some(path);
+        }
+        text.push_str(&line(*first, *second));
+        text.push('\n');
+    }
+    text
 }
 
 impl Mismatches {
     /// The report in the words of Kafka's tool.
     pub fn text(&self) -> String {
-        let mut text = String::new();
-        let mut section =
-            |title: &str, entries: &[(PathBuf, i64, i64)], line: &dyn Fn(i64, i64) -> String| {
-                let mut last: Option<&PathBuf> = None;
-                for (path, first, second) in entries {
-                    if last != Some(path) {
-                        text.push_str(&format!("{title}{}\n", path.display()));
-                        last = Some(path);
-                    }
-                    text.push_str(&line(*first, *second));
-                    text.push('\n');
-                }
-            };
-        section("Mismatches in :", &self.index_mismatches, &|index, log| {
+        let mut text = section("Mismatches in :", &self.index_mismatches, |index, log| {
             format!("  Index offset: {index}, log offset: {log}")
         });
-        section(
+        text += &section(
             "Found timestamp mismatch in :",
             &self.timestamp_mismatches,
-            &|index, log| format!("  Index timestamp: {index}, log timestamp: {log}"),
+            |index, log| format!("  Index timestamp: {index}, log timestamp: {log}"),
         );
-        section(
+        text += &section(
             "Found out of order timestamp in :",
             &self.out_of_order_timestamps,
-            &|index, previous| {
-                format!("  Index timestamp: {index}, Previously indexed timestamp: {previous}")
-            },
+            |index, previous| format!("  Index timestamp: {index}, Previously indexed timestamp: {previous}"),
         );
-        section(
+        text += &section(
             "Non-consecutive offsets in ",
             &self.non_consecutive,
-            &|first, second| format!("  {first} is followed by {second}"),
+            |first, second| format!("  {first} is followed by {second}"),
         );
         if !self.offsets_not_found.is_empty() {
             text.push_str("The following indexed offsets are not found in the log.\n");

@@ -58,6 +58,16 @@ pub(super) struct DecodedRecord {
     pub payload: Option<String>,
 }
 
+impl DecodedRecord {
+    /// The message stands where the key would.
+    fn failure(message: String) -> Self {
+        Self {
+            key: Some(message),
+            payload: None,
+        }
+    }
+}
+
 impl RecordDecoder {
     pub fn print(self, record: &Record) -> DecodedRecord {
         match self {
@@ -87,20 +97,13 @@ impl RecordDecoder {
 
 /// The name and JSON of a raft control record, or `None` if this kind has no JSON form.
 pub(super) fn quorum_control(name: &'static str, record: &Record) -> Option<String> {
-    let schema = match name {
-        "LEADER_CHANGE" => "LeaderChangeMessage",
-        "SNAPSHOT_HEADER" => "SnapshotHeaderRecord",
-        "SNAPSHOT_FOOTER" => "SnapshotFooterRecord",
-        "KRAFT_VERSION" => "KRaftVersionRecord",
-        "KRAFT_VOTERS" => "VotersRecord",
+    let (schema, printed) = match name {
+        "LEADER_CHANGE" => ("LeaderChangeMessage", "LeaderChange:"),
+        "SNAPSHOT_HEADER" => ("SnapshotHeaderRecord", "SnapshotHeader"),
+        "SNAPSHOT_FOOTER" => ("SnapshotFooterRecord", "SnapshotFooter"),
+        "KRAFT_VERSION" => ("KRaftVersionRecord", "KRaftVersion"),
+        "KRAFT_VOTERS" => ("VotersRecord", "KRaftVoters"),
         _ => return None,
-    };
-    let printed = match name {
-        "LEADER_CHANGE" => "LeaderChange:",
-        "SNAPSHOT_HEADER" => "SnapshotHeader",
-        "SNAPSHOT_FOOTER" => "SnapshotFooter",
-        "KRAFT_VERSION" => "KRaftVersion",
-        _ => "KRaftVoters",
     };
     // The version is the message's own first field.
     let value = record.value.as_deref()?;
@@ -119,7 +122,8 @@ fn cluster_metadata(record: &Record) -> String {
         };
         let _frame_version = reader.unsigned_varint()?;
         let (key, version) = (reader.unsigned_varint()? as i16, reader.unsigned_varint()? as i16);
-        let message = record_json::by_key("metadata", "metadata", key).ok_or(DecodeError::Version {
+        let (kind, module) = ("metadata", "metadata");
+        let message = record_json::by_key(kind, module, key).ok_or(DecodeError::Version {
             name: format!("metadata record {key}"),
             version,
         })?;
@@ -140,28 +144,21 @@ fn cluster_metadata(record: &Record) -> String {
 /// `module` selects the schemas of one coordinator, and `topic` is what an error message calls its topic.
 fn coordinator(record: &Record, module: &str, topic: &str) -> DecodedRecord {
     let Some(key) = record.key.as_deref() else {
-        let key = format!(
+        return DecodedRecord::failure(format!(
             "Failed to decode message at offset {} using {topic} decoder (message had a missing key)",
             record.offset
-        );
-        return DecodedRecord {
-            key: Some(key),
-            payload: None,
-        };
+        ));
     };
     let decoded = || -> Result<DecodedRecord, DecodeError> {
         let mut reader = FieldReader { rest: key };
         let record_type = reader.i16()?;
         let Some(schema) = record_json::by_key("coordinator-key", module, record_type) else {
-            let key = format!(
+            return Ok(DecodedRecord::failure(format!(
                 "Unknown record type {record_type} at offset {}, skipping.",
                 record.offset
-            );
-            return Ok(DecodedRecord {
-                key: Some(key),
-                payload: None,
-            });
+            )));
         };
+        // A key carries no version, so it is read as version 0.
         let key = versioned("type", record_type, record_json::decode(schema, 0, reader.rest)?);
         let payload = match record.value.as_deref() {
             Some(value) => coordinator_value(module, record_type, value)?,
@@ -172,9 +169,8 @@ fn coordinator(record: &Record, module: &str, topic: &str) -> DecodedRecord {
             payload: Some(payload),
         })
     };
-    decoded().unwrap_or_else(|error| DecodedRecord {
-        key: Some(format!("Error at offset {}, skipping. {error}", record.offset)),
-        payload: None,
+    decoded().unwrap_or_else(|error| {
+        DecodedRecord::failure(format!("Error at offset {}, skipping. {error}", record.offset))
     })
 }
 
@@ -195,7 +191,7 @@ fn coordinator_value(module: &str, record_type: i16, value: &[u8]) -> Result<Str
     Ok(versioned("version", version, json))
 }
 
-/// Kafka prints the number as a JSON string.
+/// Gives `{name: number, "data": data}`. Kafka prints the number as a JSON string.
 fn versioned(name: &str, number: i16, data: Json) -> String {
     Json::Object(vec![
         (name.to_owned(), Json::Text(number.to_string())),

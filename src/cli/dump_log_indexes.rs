@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 
-use crate::record::decrement_sequence;
 use crate::record::reader::RecordReader;
+use crate::record::{BatchHeader, NO_TIMESTAMP, decrement_sequence};
 
 use super::CliError;
 use super::dump_log::{LogFile, Mismatches, absolute, base_offset, optional_long};
@@ -34,12 +34,16 @@ fn base_offset_of(path: &Path) -> Result<i64, CliError> {
 
 /// The offset and position of every entry, including preallocated ones that are all zeros.
 fn offset_entries(bytes: &[u8], base_offset: i64) -> impl Iterator<Item = (i64, u64)> + '_ {
-    bytes.chunks_exact(OFFSET_ENTRY_SIZE).map(move |entry| {
-        (
-            base_offset + i64::from((&entry[0..]).get_i32()),
-            (&entry[4..]).get_i32() as u64,
-        )
+    bytes.chunks_exact(OFFSET_ENTRY_SIZE).map(move |mut entry| {
+        let (relative_offset, position) = (entry.get_i32(), entry.get_i32());
+        (base_offset + i64::from(relative_offset), position as u64)
     })
+}
+
+/// After a crash the rest of a preallocated index is zeros, which read as the segment's base offset. Only the
+/// first entry can really have that offset.
+fn is_preallocated(index: usize, offset: i64, base_offset: i64) -> bool {
+    index > 0 && offset == base_offset
 }
 
 pub(super) fn dump_offset_index(
@@ -62,8 +66,7 @@ pub(super) fn dump_offset_index(
         return Ok(writeln!(out, "{} passed sanity check.", path.display())?);
     }
     for (index, (offset, position)) in offset_entries(&bytes, base_offset).enumerate() {
-        // After a crash the rest of a preallocated index is zeros.
-        if offset == base_offset && index > 0 {
+        if is_preallocated(index, offset, base_offset) {
             return Ok(());
         }
         log.position = position;
@@ -119,81 +122,85 @@ pub(super) fn dump_time_index(
     let mut log = open_log(path)?;
     let offset_index = read(&path.with_extension("index"))?;
     let bytes = read(path)?;
-    let mut entries = bytes.chunks_exact(TIME_ENTRY_SIZE).map(|entry| {
-        (
-            (&entry[0..]).get_i64(),
-            base_offset + i64::from((&entry[8..]).get_i32()),
-        )
+    let mut entries = bytes.chunks_exact(TIME_ENTRY_SIZE).map(|mut entry| {
+        let (timestamp, relative_offset) = (entry.get_i64(), entry.get_i32());
+        (timestamp, base_offset + i64::from(relative_offset))
     });
     if options.index_sanity_check {
         let last = entries.next_back().map_or(base_offset, |(_, offset)| offset);
         check_sanity(path, bytes.len(), TIME_ENTRY_SIZE, base_offset, last)?;
         return Ok(writeln!(out, "{} passed sanity check.", path.display())?);
     }
-    // `previous` is the timestamp of the entry before. The loop ends where the preallocated zeros begin.
-    let mut previous = -1;
+    let mut previous_timestamp = NO_TIMESTAMP;
     for (index, (timestamp, offset)) in entries.enumerate() {
-        if offset == base_offset && index > 0 {
+        if is_preallocated(index, offset, base_offset) {
             return Ok(());
         }
-        // The search starts at the last entry of the offset index that is not beyond this offset. Its offsets
-        // rise until the preallocated zeros begin.
-        let position = offset_entries(&offset_index, base_offset)
-            .enumerate()
-            .take_while(|(index, (indexed, _))| {
-                *indexed <= offset && !(*index > 0 && *indexed == base_offset)
-            })
-            .last()
-            .map_or(0, |(_, (_, position))| position);
-        log.position = position;
-        check_time_entry(path, &mut log, timestamp, offset, previous, mismatches)?;
+        log.position = search_start(&offset_index, base_offset, offset);
+        check_time_entry(path, &mut log, timestamp, offset, previous_timestamp, mismatches)?;
         if !options.verify_index_only {
             writeln!(out, "timestamp: {timestamp} offset: {offset}")?;
         }
-        previous = timestamp;
+        previous_timestamp = timestamp;
     }
     Ok(())
 }
 
-/// Reads on from the log's position. It notes a mismatch unless a batch ends at `offset`, has `timestamp` as
-/// its largest, and that lies above the `previous` entry's.
+/// The position in the last entry of the offset index that is not beyond `wanted`, or else the log's start.
+fn search_start(offset_index: &[u8], base_offset: i64, wanted: i64) -> u64 {
+    let mut start = 0;
+    for (index, (offset, position)) in offset_entries(offset_index, base_offset).enumerate() {
+        if offset > wanted || is_preallocated(index, offset, base_offset) {
+            break;
+        }
+        start = position;
+    }
+    start
+}
+
+/// Reads on from the log's position to the first batch that ends at or beyond `offset`.
+fn batch_reaching(log: &mut LogFile, offset: i64) -> Result<Option<(BatchHeader, Bytes)>, CliError> {
+    while let Some((header, batch)) = log.next_batch()? {
+        if header.last_offset() >= offset {
+            return Ok(Some((header, batch)));
+        }
+    }
+    Ok(None)
+}
+
+/// An entry of a time index is right if a batch ends at its `offset`, if its `timestamp` is the largest in
+/// that batch, and if that lies above the previous entry's. Anything else is noted as a mismatch.
 fn check_time_entry(
     path: &Path,
     log: &mut LogFile,
     timestamp: i64,
     offset: i64,
-    previous: i64,
+    previous_timestamp: i64,
     mismatches: &mut Mismatches,
 ) -> Result<(), CliError> {
-    let found = loop {
-        match log.next_batch()? {
-            Some((header, batch)) if header.last_offset() >= offset => break Some((header, batch)),
-            Some(_) => {}
-            None => break None,
-        }
+    let Some((header, batch)) = batch_reaching(log, offset)? else {
+        let no_offset = -1;
+        mismatches.offsets_not_found.push((offset, no_offset));
+        return Ok(());
     };
-    match found {
-        Some((header, batch)) if header.last_offset() == offset => {
-            let mut max_timestamp = -1;
-            let mut reader = RecordReader::new(&batch)?;
-            while let Some(record) = reader.next_record()? {
-                max_timestamp = max_timestamp.max(record.timestamp);
-            }
-            if max_timestamp != timestamp {
-                mismatches
-                    .timestamp_mismatches
-                    .push((absolute(path), timestamp, max_timestamp));
-            }
-            if previous >= timestamp {
-                mismatches
-                    .out_of_order_timestamps
-                    .push((absolute(path), timestamp, previous));
-            }
-        }
-        other => {
-            let last_offset = other.map_or(-1, |(header, _)| header.last_offset());
-            mismatches.offsets_not_found.push((offset, last_offset));
-        }
+    if header.last_offset() != offset {
+        mismatches.offsets_not_found.push((offset, header.last_offset()));
+        return Ok(());
+    }
+    let mut max_timestamp = NO_TIMESTAMP;
+    let mut reader = RecordReader::new(&batch)?;
+    while let Some(record) = reader.next_record()? {
+        max_timestamp = max_timestamp.max(record.timestamp);
+    }
+    if max_timestamp != timestamp {
+        mismatches
+            .timestamp_mismatches
+            .push((absolute(path), timestamp, max_timestamp));
+    }
+    if previous_timestamp >= timestamp {
+        mismatches
+            .out_of_order_timestamps
+            .push((absolute(path), timestamp, previous_timestamp));
     }
     Ok(())
 }
@@ -217,27 +224,26 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
         ));
         return Ok(());
     }
-    // The CRC follows the version, and covers all that comes after it.
-    let stored = (&bytes[2..]).get_i32() as u32;
-    let computed = crc32c::crc32c(&bytes[6..]);
+    // The CRC covers all that comes after it.
+    let mut rest = bytes;
+    let (_version, stored) = (rest.get_i16(), rest.get_u32());
+    let computed = crc32c::crc32c(rest);
     if stored != computed {
         crate::io::print_error(&format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: {computed}"
         ));
         return Ok(());
     }
-    for entry in bytes[PRODUCER_SNAPSHOT_HEADER_SIZE..].chunks_exact(PRODUCER_ENTRY_SIZE) {
-        // An entry holds the producer's id and epoch, the last sequence and offset, the offset delta, the
-        // timestamp, the coordinator's epoch, and the first offset of an open transaction.
-        let (last_sequence, last_offset) = ((&entry[10..]).get_i32(), (&entry[14..]).get_i64());
-        let (offset_delta, timestamp) = ((&entry[22..]).get_i32(), (&entry[26..]).get_i64());
-        let first_offset = optional_long(Some((&entry[38..]).get_i64()).filter(|offset| *offset >= 0));
+    for mut entry in bytes[PRODUCER_SNAPSHOT_HEADER_SIZE..].chunks_exact(PRODUCER_ENTRY_SIZE) {
+        let (producer_id, producer_epoch) = (entry.get_i64(), entry.get_i16());
+        let (last_sequence, last_offset) = (entry.get_i32(), entry.get_i64());
+        let (offset_delta, timestamp) = (entry.get_i32(), entry.get_i64());
+        let (coordinator_epoch, first_offset) = (entry.get_i32(), entry.get_i64());
+        // The first offset of the open transaction is negative if there is none.
+        let first_offset = optional_long((first_offset >= 0).then_some(first_offset));
         let mut line = format!(
-            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {first_offset} \
-             lastTimestamp: {timestamp}",
-            (&entry[0..]).get_i64(),
-            (&entry[8..]).get_i16(),
-            (&entry[34..]).get_i32()
+            "producerId: {producer_id} producerEpoch: {producer_epoch} coordinatorEpoch: {coordinator_epoch} \
+             currentTxnFirstOffset: {first_offset} lastTimestamp: {timestamp}"
         );
         // A producer that has only a transaction marker has no last batch.
         if last_offset >= 0 {

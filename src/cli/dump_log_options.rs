@@ -103,21 +103,10 @@ pub(super) fn listed_files(list: &str) -> Vec<PathBuf> {
 impl DumpOptions {
     /// For `kavka dump-log`. The files keep the order of the command line, and the last decoder on it counts.
     pub(super) fn of_basic_command(flags: &Flags) -> Result<Self, CliError> {
-        let lists = flags.texts("files").iter().map(|list| listed_files(list));
-        let singles = flags.words("file").iter().map(|file| vec![PathBuf::from(file)]);
-        let mut files: Vec<_> = flags.positions("files").iter().zip(lists).collect();
-        files.extend(flags.positions("file").iter().zip(singles));
-        if files.is_empty() {
-            refuse!("Missing required argument \"[files]\"");
-        }
-        files.stable_sort_by_key(|(position, _)| **position);
+        let files = files_in_order(flags)?;
         let used = DECODERS.iter().filter(|decoder| flags.has(decoder.flag));
         let decoder = used.max_by_key(|decoder| flags.positions(decoder.flag).last());
-        Self::of(
-            flags,
-            files.into_iter().flat_map(|(_, files)| files).collect(),
-            decoder,
-        )
+        Self::of(flags, files, decoder)
     }
 
     /// The part that both commands share. `kafka-dump-log.sh` chooses its files and its decoder by other
@@ -133,7 +122,7 @@ impl DumpOptions {
         let value = field_decoder(flags, "value-decoder-class")?;
         let decoder = match decoder {
             Some(chosen) => chosen.decoder,
-            None if key.or(value).is_none() => RecordDecoder::Text,
+            None if key.is_none() && value.is_none() => RecordDecoder::Text,
             None => RecordDecoder::Fields(key.unwrap_or_default(), value.unwrap_or_default()),
         };
         let print_data_log = flags.has("print-data-log") || decoder != RecordDecoder::Text;
@@ -151,7 +140,20 @@ impl DumpOptions {
     }
 }
 
-/// Without a class, the flag means Kafka's default.
+/// Merges the lists of `--files` with the files that stand alone, by their positions on the command line.
+fn files_in_order(flags: &Flags) -> Result<Vec<PathBuf>, CliError> {
+    let lists = flags.texts("files").iter().map(|list| listed_files(list));
+    let singles = flags.words("file").iter().map(|file| vec![PathBuf::from(file)]);
+    let mut by_position: Vec<_> = flags.positions("files").iter().zip(lists).collect();
+    by_position.extend(flags.positions("file").iter().zip(singles));
+    if by_position.is_empty() {
+        refuse!("Missing required argument \"[files]\"");
+    }
+    by_position.stable_sort_by_key(|(position, _)| **position);
+    Ok(by_position.into_iter().flat_map(|(_, files)| files).collect())
+}
+
+/// Returns `None` without the flag. The flag without a class means Kafka's default, StringDecoder.
 fn field_decoder(flags: &Flags, name: &str) -> Result<Option<FieldDecoder>, CliError> {
     let Some(class) = flags.texts(name).last() else {
         return Ok(flags.has(name).then_some(FieldDecoder::String));

@@ -18,7 +18,7 @@ const PARTITION_STATES: &[&str] = &[
     "DELETE_PARTITION_FINISHED",
 ];
 
-/// Each type of record with its class, and the fields that it prints.
+/// The class of each type of record, and the fields that it prints. A record's API key is its index here.
 const TYPES: [(&str, &str); 4] = [
     (
         "RemoteLogSegmentMetadata",
@@ -47,8 +47,8 @@ pub(super) fn print(record: &Record) -> String {
 
 fn print_value(value: &[u8]) -> Result<String, String> {
     let mut reader = FieldReader { rest: value };
-    let mut number = || reader.unsigned_varint().map_err(|error| error.to_string());
-    let (_frame_version, key, version) = (number()?, number()?, number()?);
+    let mut varint = || reader.unsigned_varint().map_err(|error| error.to_string());
+    let (_frame_version, key, version) = (varint()?, varint()?, varint()?);
     let unknown = || format!("Unknown metadata id {key}");
     let (class, names) = TYPES.get(key as usize).ok_or_else(unknown)?;
     let schema = record_json::by_key("metadata", "storage", key as i16).ok_or_else(unknown)?;
@@ -70,6 +70,7 @@ fn field<'a>(json: &'a Json, name: &str) -> &'a Json {
     }
 }
 
+/// A field as text, without the quotes of JSON.
 fn plain(json: &Json, name: &str) -> String {
     match field(json, name) {
         Json::Text(text) => text.clone(),
@@ -94,9 +95,18 @@ fn partition_of(json: &Json) -> String {
     )
 }
 
+/// The record has the state of either a segment or a partition, as an index into the list of their names.
+fn state_of(data: &Json) -> Option<&'static str> {
+    let name_in = |states: &[&'static str], field_name: &str| {
+        let index = usize::try_from(number(data, field_name)?).ok()?;
+        states.get(index).copied()
+    };
+    name_in(SEGMENT_STATES, "remoteLogSegmentState")
+        .or(name_in(PARTITION_STATES, "remotePartitionDeleteState"))
+}
+
+/// `name` is the one that the Java class prints. For some fields, the record's schema has another.
 fn print_field(data: &Json, name: &str) -> String {
-    let state =
-        |name, states: &[&'static str]| states.get(usize::try_from(number(data, name)?).ok()?).copied();
     match (name, field(data, name)) {
         ("remoteLogSegmentId", id) => format!(
             "RemoteLogSegmentId{{topicIdPartition={}, id={}}}",
@@ -107,7 +117,7 @@ fn print_field(data: &Json, name: &str) -> String {
         ("segmentLeaderEpochs", Json::Array(entries)) => {
             let by_epoch: BTreeMap<_, _> = entries
                 .iter()
-                .filter_map(|it| number(it, "leaderEpoch").zip(number(it, "offset")))
+                .filter_map(|entry| Some((number(entry, "leaderEpoch")?, number(entry, "offset")?)))
                 .collect_by_insert();
             let entries: Vec<_> = by_epoch
                 .iter()
@@ -119,13 +129,7 @@ fn print_field(data: &Json, name: &str) -> String {
             format!("Optional[CustomMetadata{{{} bytes}}]", bytes.len())
         }
         ("customMetadata", _) => "Optional.empty".to_owned(),
-        ("state", _) => {
-            let of_segment = state("remoteLogSegmentState", SEGMENT_STATES);
-            of_segment
-                .or(state("remotePartitionDeleteState", PARTITION_STATES))
-                .unwrap_or("null")
-                .to_owned()
-        }
+        ("state", _) => state_of(data).unwrap_or("null").to_owned(),
         ("txnIdxEmpty", _) => (*field(data, "txnIndexEmpty") == Json::Bool(true)).to_string(),
         _ => plain(data, name),
     }

@@ -2,7 +2,8 @@
 //!
 //! A disk that is not mounted looks like a new one, and formatting it would hide all data. So a node formats
 //! by itself only if that was asked for: by running without a configuration file, by `docker-run`, or by
-//! `kavka.auto.format.enable`. Even then it never formats a directory beside one that a node has run on.
+//! `kavka.auto.format.enable`. Even then it formats no directory beside one that a node has run on, unless
+//! the operator adds a volume with `docker-run --ignore-formatted`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(super) fn prepare_log_dirs(
     launch: Launch,
 ) -> Result<(), CliError> {
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
+    // A directory has `failed` if its `meta.properties` cannot be loaded. Opening it will report that.
     if ensemble.failed.contains_key(&config.metadata_log_dir) {
         return Ok(());
     }
@@ -48,31 +50,16 @@ pub(super) fn prepare_log_dirs(
             .formatted
             .keys()
             .all(|dir| formatting::is_unused(&**disk, dir));
-    let is_enabled = config
-        .kavka_auto_format_enable
-        .unwrap_or(!matches!(launch, Launch::WithFile));
-    let refusal = |reason: &str| not_formatted(config, &ensemble.unformatted, reason);
+    let is_enabled_by_default = matches!(launch, Launch::WithoutFile | Launch::Image(_));
+    let is_enabled = config.kavka_auto_format_enable.unwrap_or(is_enabled_by_default);
+    let may_format = is_new && is_enabled;
     let mut options = match launch {
         // The image brings its own options. With `--ignore-formatted` it formats in any case.
-        Launch::Image(options) if options.ignore_formatted || (is_new && is_enabled) => options,
-        // A node that has run, or that is partly formatted and may not format, is left to the checks of the
-        // start.
-        _ if !is_new || (!is_enabled && !ensemble.formatted.is_empty()) => return Ok(()),
-        _ if !is_enabled => return Err(refusal("kavka.auto.format.enable is off")),
-        // Without a given cluster id, only a node that is a whole cluster can format itself.
-        _ => {
-            let mut unformatted = ensemble.unformatted.iter();
-            if let Some(dir) = unformatted.find(|dir| !formatting::is_unused(&**disk, dir)) {
-                return Err(refusal(&format!("{} is not empty", dir.display())));
-            }
-            FormatOptions {
-                cluster_id: crate::common::ids::random_uuid(),
-                initial_controllers: sole_voter(config).map_err(refusal)?,
-                ..FormatOptions::default()
-            }
-        }
+        Launch::Image(options) if may_format || options.ignore_formatted => options,
+        _ if may_format => options_of_whole_cluster(&**disk, config, &ensemble.unformatted)?,
+        _ => return refuse_if_nothing_is_formatted(config, &ensemble, is_new),
     };
-    // An earlier attempt may have been interrupted between two directories.
+    // Some directories may be formatted already, as after an interrupted attempt. The rest get their id.
     if let Some(cluster_id) = ensemble.cluster_id() {
         options.cluster_id = cluster_id.to_owned();
         options.ignore_formatted = true;
@@ -82,6 +69,40 @@ pub(super) fn prepare_log_dirs(
         founding::complete(config, &mut options)?;
     }
     format_and_log(disk, config, &options)
+}
+
+/// For a node that may not format. Fails if the node is new and has no formatted directory. Any other node
+/// goes on with its start, and is judged when its directories are opened.
+fn refuse_if_nothing_is_formatted(
+    config: &KafkaConfig,
+    ensemble: &MetaPropertiesEnsemble,
+    is_new: bool,
+) -> Result<(), CliError> {
+    if is_new && ensemble.formatted.is_empty() {
+        return Err(not_formatted(
+            config,
+            &ensemble.unformatted,
+            "kavka.auto.format.enable is off",
+        ));
+    }
+    Ok(())
+}
+
+/// Without a given cluster id, only a node that is a whole cluster can format itself.
+fn options_of_whole_cluster(
+    disk: &dyn Disk,
+    config: &KafkaConfig,
+    unformatted: &[PathBuf],
+) -> Result<FormatOptions, CliError> {
+    let refusal = |reason: &str| not_formatted(config, unformatted, reason);
+    if let Some(dir) = unformatted.iter().find(|dir| !formatting::is_unused(disk, dir)) {
+        return Err(refusal(&format!("{} is not empty", dir.display())));
+    }
+    Ok(FormatOptions {
+        cluster_id: crate::common::ids::random_uuid(),
+        initial_controllers: sole_voter(config).map_err(refusal)?,
+        ..FormatOptions::default()
+    })
 }
 
 pub(super) fn format_and_log(
@@ -114,7 +135,8 @@ fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliErr
     ))
 }
 
-/// The only voter cannot fetch a lost metadata log from anywhere, and would take all partitions for strays.
+/// Fails if the only voter has partitions but no metadata log. It cannot fetch that log from anywhere, and
+/// would take all its partitions for strays, which belong to no topic.
 fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
     let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
     if sole_voter(config).is_err() || disk.exists(&metadata_log) {
@@ -134,8 +156,11 @@ fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<()
 /// How to format a node that is a whole cluster, or the reason why it may be one of several nodes. A
 /// controller that lost its disk must not found a second cluster beside the others.
 fn sole_voter(config: &KafkaConfig) -> Result<InitialControllers, &'static str> {
+    if !config.is_broker() || !config.is_controller() {
+        return Err("it does not have both roles");
+    }
     match config.controller_quorum_voters.as_slice() {
-        _ if !(config.is_broker() && config.is_controller()) => Err("it does not have both roles"),
+        // A static quorum takes its voters from the configuration, so formatting names none.
         [_] => Ok(InitialControllers::NotGiven),
         [_, ..] => Err("controller.quorum.voters names other nodes"),
         [] if config.controller_quorum_auto_join_enable => Err("controller.quorum.auto.join.enable is set"),

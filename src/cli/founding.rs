@@ -1,10 +1,12 @@
 //! With `kavka.quorum.auto.found.enable`, the first controller asks the others before it formats a new disk.
 //!
-//! The first is the one that `controller.quorum.bootstrap.servers` names first. If another has been part of
-//! a quorum, it joins that. If all others are *blank*, which means that they never were, it founds a quorum
-//! with them as voters. While one is silent, it waits (`raft/founding.rs`), and opens no port.
+//! The first controller is the one that `controller.quorum.bootstrap.servers` names first. A controller is
+//! *blank* if it has never been part of a quorum. By the answers, the first controller (`raft/founding.rs`):
+//!
+//! - joins the existing quorum, if any other controller is not blank;
+//! - founds a quorum with all controllers as voters, if all others are blank;
+//! - otherwise waits for the silent ones, and opens no port meanwhile.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -35,21 +37,27 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
     if !config.auto_founds_quorum() {
         return Ok(());
     }
-    // The SCRAM user with which this node logs in to controllers goes into the first records. Nobody can make
-    // it before there is a quorum, and `--add-scram` would show its password to `ps`.
-    if let Some((mechanism, name, password)) = scram_login_to_controllers(config)? {
-        let own = scram::with_password(mechanism, &name, &password, crate::io::random)?;
-        let users = &mut options.scram_users;
-        if !users
-            .iter()
-            .any(|user| user.name == own.name && user.mechanism == own.mechanism)
-        {
-            users.push(own);
-        }
-    }
+    add_own_scram_user(config, options)?;
     let would_join = options.initial_controllers == InitialControllers::None;
     if would_join && is_first_controller(config)? {
         options.initial_controllers = initial_controllers(config, &options.cluster_id)?;
+    }
+    Ok(())
+}
+
+/// The SCRAM user with which this node logs in to controllers goes into the first records. Nobody can make it
+/// before there is a quorum, and `--add-scram` would show its password to `ps`.
+fn add_own_scram_user(config: &KafkaConfig, options: &mut FormatOptions) -> Result<(), CliError> {
+    let Some((mechanism, name, password)) = scram_login_to_controllers(config)? else {
+        return Ok(());
+    };
+    let own = scram::with_password(mechanism, &name, &password, crate::io::random)?;
+    let users = &mut options.scram_users;
+    let is_given = users
+        .iter()
+        .any(|user| user.name == own.name && user.mechanism == own.mechanism);
+    if !is_given {
+        users.push(own);
     }
     Ok(())
 }
@@ -65,6 +73,7 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
             others = ask_until_decided(config, cluster_id) => others,
             () = stop.received() => refuse!("The node was stopped while it waited for the other controllers."),
         };
+        // The node takes this listener over, so that no signal is lost until it has started.
         stop.keep_for_the_node();
         others
     })?;
@@ -81,8 +90,11 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
     Ok(InitialControllers::Voters(voters))
 }
 
-/// The names must be spelled alike, because a look-up could make two nodes take themselves for the first. A
-/// mistake is refused before the disk is formatted, after which the first controller would not ask again.
+/// True if the first bootstrap server is this node's advertised controller listener. The hosts are compared
+/// as text, because a DNS look-up could make two nodes take themselves for the first.
+///
+/// Fails if no server is this node. That mistake must be found now: once its disk is formatted, the first
+/// controller would not ask the others again.
 fn is_first_controller(config: &KafkaConfig) -> Result<bool, CliError> {
     let own = config.advertised_controller_listeners.first();
     let (own_host, own_port) = own.map_or(("", 0), |own| (own.host.as_str(), own.port));
@@ -101,6 +113,7 @@ async fn ask_until_decided(
     config: &KafkaConfig,
     cluster_id: &str,
 ) -> Result<Option<Vec<ReplicaKey>>, CliError> {
+    // The first server is this node.
     let others = config.controller_quorum_bootstrap_servers.iter().skip(1);
     let others: Vec<Address> = others.map(|(host, port)| Address::new(host, *port)).collect();
     let connector = Connector::new(config.node_id.to_string(), TIMEOUT);
@@ -111,15 +124,10 @@ async fn ask_until_decided(
         let responses = join_all(others.iter().map(|address| ask(address, &connector))).await;
         let mut answers = Vec::new();
         for (address, response) in others.iter().zip(&responses) {
-            answers.push(match response.as_ref().map(answer_in) {
-                Err(_) => None,
-                // Apache Kafka and earlier releases do not know the question, and count as members.
-                Ok(None) => Some(QuorumPast::Member),
-                Ok(Some((past, id))) if id == cluster_id => Some(past),
-                Ok(Some((_, id))) => {
-                    refuse!("The controller at {address} has the cluster id {id:?}, but this one has {cluster_id}.")
-                }
-            });
+            match response {
+                Ok(response) => answers.push(Some(past_in(response, address, cluster_id)?)),
+                Err(_) => answers.push(None),
+            }
         }
         match Founding::decide(&answers) {
             Founding::Join => return Ok(None),
@@ -137,6 +145,23 @@ async fn ask_until_decided(
     }
 }
 
+/// Reads from a controller's response whether it is blank. Fails if it belongs to another cluster.
+fn past_in(
+    response: &ApiVersionsResponse,
+    address: &Address,
+    cluster_id: &str,
+) -> Result<QuorumPast, CliError> {
+    // Apache Kafka and earlier releases do not know the question, and count as members of a quorum.
+    let Some((past, id)) = answer_in(response) else {
+        return Ok(QuorumPast::Member);
+    };
+    if id != cluster_id {
+        refuse!("The controller at {address} has the cluster id {id:?}, but this one has {cluster_id}.");
+    }
+    Ok(past)
+}
+
+/// The question travels as a tagged field of kavka's in ApiVersions.
 async fn ask(address: &Address, connector: &Connector) -> ClusterResult<ApiVersionsResponse> {
     let mut settings = ClientSettings::without_bootstrap(connector.clone(), TIMEOUT);
     settings.uses_controllers = true;
@@ -150,14 +175,16 @@ fn voters(
     config: &KafkaConfig,
     keys: impl Iterator<Item = ReplicaKey>,
 ) -> Result<Vec<DynamicVoter>, CliError> {
-    let (mut voters, mut ids) = (Vec::new(), BTreeSet::new());
+    let mut voters: Vec<DynamicVoter> = Vec::new();
     for (key, (host, port)) in keys.zip(&config.controller_quorum_bootstrap_servers) {
-        let Some(directory_id) = key.directory_id.filter(|_| key.id >= 0 && ids.insert(key.id)) else {
-            refuse!(
+        let has_valid_unique_id = key.id >= 0 && voters.iter().all(|voter| voter.id != key.id);
+        let directory_id = match key.directory_id {
+            Some(directory_id) if has_valid_unique_id => directory_id,
+            _ => refuse!(
                 "Each entry of controller.quorum.bootstrap.servers must lead to a controller of its own, but \
                  {host}:{port} leads to node {} again.",
                 key.id
-            );
+            ),
         };
         voters.push(DynamicVoter {
             id: key.id,

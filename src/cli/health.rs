@@ -50,61 +50,65 @@ fn flags(command: Command) -> Command {
 }
 
 fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
-    let mut nodes = Vec::new();
-    for (role, flag) in [
-        (ProcessRole::Broker, "bootstrap-server"),
-        (ProcessRole::Controller, "bootstrap-controller"),
-    ] {
-        nodes.extend(
-            super::addresses(flags, flag)?
-                .into_iter()
-                .map(|address| (role, address)),
-        );
-    }
+    let nodes = named_nodes(flags)?;
     let (is_local, client_settings) = (flags.has("local"), flags.last_path("command-config"));
     let mut question = HealthQuestion::default();
     question.must_be_ready = flags.has("ready");
     let connector = Connector::new("kavka-health", TIMEOUT);
     let mut connector = command_config::apply(client_settings.as_deref(), connector)?;
-    if nodes.is_empty() {
-        let config = match is_local {
-            true => local_node(arguments)?,
-            false => node_of_variables(&super::environment().collect())?,
-        };
-        nodes.push(match config {
-            None if is_local && question.must_be_ready => refuse!("no node runs here"),
-            // Containers for tools have the image's check too, and `docker compose up --wait` waits for it.
-            None if is_local => return super::print("No node runs here, and no variable describes one.\n"),
-            None => (ProcessRole::Broker, Address::new("localhost", 9092)),
-            Some(config) => {
-                let (role, listener_name, address) = own_listener(&config)?;
-                if client_settings.is_none() {
-                    connector = own_connector(&config, listener_name, connector)?;
-                }
-                question.covers_all_roles = true;
-                (role, address)
-            }
-        });
+    if !nodes.is_empty() {
+        return check_any(nodes, &connector, question);
     }
-    check_any(nodes, &connector, question)
+    let config = match is_local {
+        true => local_node(arguments)?,
+        false => node_of_variables(&super::environment().collect())?,
+    };
+    let node = match config {
+        Some(config) => {
+            let (role, listener_name, address) = own_listener(&config)?;
+            if client_settings.is_none() {
+                connector = own_connector(&config, listener_name, connector)?;
+            }
+            // Only one listener is asked, so its answer must speak for the node's other role too.
+            question.covers_all_roles = true;
+            (role, address)
+        }
+        None if is_local && question.must_be_ready => refuse!("no node runs here"),
+        // A container that runs only tools has the image's health check too. That must pass, because `docker
+        // compose up --wait` waits for it.
+        None if is_local => return super::print("No node runs here, and no variable describes one.\n"),
+        None => (ProcessRole::Broker, Address::new("localhost", 9092)),
+    };
+    check_any(vec![node], &connector, question)
 }
 
-/// Without variables, the image would start a single node. But any other node may listen at that node's port,
-/// so nothing is assumed of its roles.
+fn named_nodes(flags: &Flags) -> Result<Vec<(ProcessRole, Address)>, CliError> {
+    let mut nodes = Vec::new();
+    for address in super::addresses(flags, "bootstrap-server")? {
+        nodes.push((ProcessRole::Broker, address));
+    }
+    for address in super::addresses(flags, "bootstrap-controller")? {
+        nodes.push((ProcessRole::Controller, address));
+    }
+    Ok(nodes)
+}
+
+/// The node that the KAFKA_* variables describe, or `None` without variables. The image's default node, which
+/// has both roles, is not assumed then, because any other node may listen at the default port.
 fn node_of_variables(variables: &docker::Settings) -> Result<Option<KafkaConfig>, CliError> {
     let described = docker::described_node(variables)?.filter(|node| !node.is_default);
     Ok(described.map(|node| node.config))
 }
 
-/// The node among this user's processes, or else the one that the variables say will start.
+/// The node among this user's processes, or else the one that the variables say will start. This process
+/// takes on a running node's environment and working directory, so that it finds the node's credentials.
 fn local_node(arguments: &[OsString]) -> Result<Option<KafkaConfig>, CliError> {
     let own: docker::Settings = super::environment().collect();
     let Some(mut node) = running_nodes::find()?.into_iter().next() else {
         return node_of_variables(&own);
     };
-    // A start script may have exported variables, and the node's credentials may depend on them. If the node
-    // has any that differ from this process's, the command starts anew with them. `restart_with` replaces the
-    // process, and returns only if that fails.
+    // If the node has variables that differ from this process's, such as those of a start script, the command
+    // starts anew with them. `restart_with` replaces the process, and returns only if that fails.
     node.environment
         .retain(|name, value| !name.is_empty() && own.get(name) != Some(&*value));
     if !node.environment.is_empty() {
@@ -137,13 +141,17 @@ fn check_any(
             ProcessRole::Controller => runtime.block_on(check_controller(&node)),
         };
         let checked = checked.and_then(|()| runtime.block_on(check_node_itself(&node, question)));
-        let Err(error) = checked else { return Ok(()) };
-        failures.push(format!("{address}: {}", error.0));
+        match checked {
+            Ok(()) => return Ok(()),
+            Err(CliError(reason)) => failures.push(format!("{address}: {reason}")),
+        }
     }
     Err(CliError(failures.join("; ")))
 }
 
-/// Chooses a listener without security, or else the one for which the node itself has credentials.
+/// Chooses a broker listener without security, or else the listener for which the node itself has
+/// credentials: the inter-broker listener of a broker, or the controller listener of any other node. Returns
+/// the role that answers there, the listener's name, and its address.
 pub(super) fn own_listener(config: &KafkaConfig) -> Result<(ProcessRole, &str, Address), CliError> {
     let (role, name, advertised) = match config.is_broker() {
         true => (
@@ -163,12 +171,14 @@ pub(super) fn own_listener(config: &KafkaConfig) -> Result<(ProcessRole, &str, A
     let Some(listener) = plain.or(config.listeners.iter().find(|each| each.listener_name == name)) else {
         refuse!("the node has no listener {name}");
     };
-    // Certificates and Kerberos principals are made out to the advertised name.
+    // A secured listener is asked by its advertised host, because certificates and Kerberos principals are
+    // made out to that.
     let is_secured = listener.security_protocol != SecurityProtocol::Plaintext;
-    let advertised = advertised
-        .iter()
-        .find(|each| is_secured && each.listener_name == name);
-    let host = match advertised.unwrap_or(listener).host.as_str() {
+    let endpoint = match advertised.iter().find(|each| each.listener_name == name) {
+        Some(advertised) if is_secured => advertised,
+        _ => listener,
+    };
+    let host = match endpoint.host.as_str() {
         "" | "0.0.0.0" | "::" => "localhost",
         host => host,
     };
@@ -188,19 +198,21 @@ async fn check_broker(node: &Cluster) -> Result<(), CliError> {
 }
 
 async fn check_controller(node: &Cluster) -> Result<(), CliError> {
-    // A refusal is judged further down, once it is known that this is a controller's port.
-    let described = match node.registrations(false).await {
+    // This sends DescribeCluster. A refusal is judged further down, once it is known that this is a
+    // controller's port.
+    let wants_fenced = false;
+    let described = match node.registrations(wants_fenced).await {
         Ok(registrations) => Ok(registrations),
         Err(ClusterError::Api(refusal)) => Err(refusal.code),
         Err(ClusterError::Unsupported { .. }) => refuse!("the node does not serve DescribeCluster"),
         Err(error) => return Err(error.into()),
     };
     let versions = node.handshake(Route::Any).await?;
-    if !versions
+    let is_controller = versions
         .api_keys
         .iter()
-        .any(|api| api.api_key == ApiKey::Vote.code())
-    {
+        .any(|api| api.api_key == ApiKey::Vote.code());
+    if !is_controller {
         refuse!("this is a broker's port; give a controller's port, or use --bootstrap-server");
     }
     let has_quorum = match described {
@@ -209,7 +221,8 @@ async fn check_controller(node: &Cluster) -> Result<(), CliError> {
         Err(ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed) => {
             versions.finalized_features_epoch > 0
         }
-        _ => described.is_ok_and(|registrations| registrations.controller_id.is_some()),
+        Err(_) => false,
+        Ok(registrations) => registrations.controller_id.is_some(),
     };
     if !has_quorum {
         refuse!("the controller answers, but knows no active controller");
@@ -227,7 +240,8 @@ async fn check_node_itself(node: &Cluster, question: HealthQuestion) -> Result<(
             "the node does not say whether it is ready; for Apache Kafka or an earlier release, use \
              `kavka check --wait-in-sync`"
         ),
-        answer => answer.unwrap_or(Ok(())).map_err(CliError),
+        None => Ok(()),
+        Some(verdict) => verdict.map_err(CliError),
     }
 }
 
@@ -239,7 +253,7 @@ fn if_served<T>(result: ClusterResult<T>) -> ClusterResult<Option<T>> {
     }
 }
 
-/// The caller puts the address in front.
+/// Words a request that got no response. It leaves the address out, because `check_any` puts that in front.
 fn no_response(_: &Address, error: &ClientError) -> String {
     match error {
         ClientError::Connect { source, .. } => source.to_string(),

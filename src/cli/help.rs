@@ -4,6 +4,9 @@ use super::commands;
 
 pub(super) const VERSION: &str = concat!("kavka ", env!("CARGO_PKG_VERSION"), " (Apache Kafka 4.4)");
 
+/// A command is suggested only if its [`likeness`] with the typed word lies above this.
+const LIKENESS_THRESHOLD: f64 = 0.8;
+
 const OPENING: &str = "\
 kavka: an Apache Kafka cluster without the JVM
 
@@ -16,6 +19,7 @@ kavka help COMMAND
 kavka --version
 ";
 
+/// The headings of the overview, each with the names of its commands.
 const SUBJECTS: [(&str, &str); 8] = [
     (
         "Topics and records",
@@ -82,14 +86,19 @@ pub(super) fn similar_command(word: &str) -> Option<&'static str> {
     }
     let word = word.to_lowercase();
     let word = word.trim_start_matches("kafka-").trim_end_matches(".sh");
-    // The similarity lies between 0 and 1, so an exact match beats all others.
-    let likeness = |name: &str| match (word, name) {
-        _ if word == name => 2.0,
+    let best = command_names().max_by(|left, right| likeness(word, left).total_cmp(&likeness(word, right)));
+    best.filter(|name| likeness(word, name) > LIKENESS_THRESHOLD)
+}
+
+/// The likeness of different words lies between 0 and 1. An exact match gets 2, so that it beats all others.
+fn likeness(word: &str, command: &str) -> f64 {
+    if word == command {
+        return 2.0;
+    }
+    match (word, command) {
         ("consume" | "consumer", "console-consumer") | ("produce" | "producer", "console-producer") => 1.0,
-        _ => strsim::jaro_winkler(word, name),
-    };
-    let best = command_names().max_by(|left, right| likeness(left).total_cmp(&likeness(right)));
-    best.filter(|name| likeness(name) > 0.8)
+        _ => strsim::jaro_winkler(word, command),
+    }
 }
 
 #[cfg(test)]

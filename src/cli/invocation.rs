@@ -51,16 +51,20 @@ impl Process<'_> {
         let Some(script) = name.strip_prefix("kafka-") else {
             return self.as_kavka(arguments);
         };
-        // The binary itself may have been given a name such as `kafka-node`. That is no link to a script.
+        // The binary itself may have been given a name such as `kafka-node`, and then acts as `kavka`. A name
+        // that ends in `.sh` always stands for a script, even on a copy of the binary. So an unknown script
+        // is refused, and does not start a node.
         let is_renamed = self.program.file_name() == self.executable.file_name() && !script.ends_with(".sh");
         let script = script.strip_suffix(".sh").unwrap_or(script);
-        match commands::script_names().any(|name| name == script) {
-            true => self.command(script, Manner::Stock, arguments),
-            false if is_renamed => self.as_kavka(arguments),
-            false => Invocation::Refusal(format!(
+        if commands::script_names().any(|name| name == script) {
+            self.command(script, Manner::Stock, arguments)
+        } else if is_renamed {
+            self.as_kavka(arguments)
+        } else {
+            Invocation::Refusal(format!(
                 "{name} is a link to kavka, which has no such script of Apache Kafka. `kavka --help` lists \
                  its commands."
-            )),
+            ))
         }
     }
 
@@ -74,28 +78,39 @@ impl Process<'_> {
         }
         match commands::named(first) {
             // A basic command wins over a file of its name. Any other command yields to a node's file.
-            Some(Entry::Basic(_)) if wants_help(&arguments) => return help_for(first),
-            Some(Entry::Basic(command)) => return Invocation::Basic(command, rest),
-            Some(_) if !self.names_node_file(&arguments) => return self.command(first, Manner::Kavka, rest),
-            _ => {}
-        }
-        let is_file = self.working_directory.join(first).exists();
-        match first {
-            _ if wants_help(&arguments) => help_for(if is_file { "" } else { first }),
-            "--version" | "-V" => Invocation::Print(format!("{}\n", help::VERSION), 0),
-            _ if first.starts_with('-') => match command_after_flags(&arguments) {
-                Some(name) => {
-                    Invocation::Refusal(format!("Flags follow the command: begin with `kavka {name}`."))
-                }
-                None => Invocation::Node(arguments),
-            },
-            _ if is_file || !help::looks_like_a_command(first) => Invocation::Node(arguments),
-            _ => no_such_command(first),
+            Some(Entry::Basic(_)) if wants_help(&arguments) => help_for(first),
+            Some(Entry::Basic(command)) => Invocation::Basic(command, rest),
+            Some(_) if !self.names_node_file(&arguments) => self.command(first, Manner::Kavka, rest),
+            _ => self.without_command(arguments),
         }
     }
 
-    /// True for `kavka cluster` if `cluster` is a node's properties file. That line started a node before
-    /// there was a tool of this name, and must go on doing so.
+    /// The line is meant for a node, unless it asks for help or the version, or has a mistaken command.
+    fn without_command(&self, arguments: Vec<OsString>) -> Invocation {
+        let first = arguments
+            .first()
+            .and_then(|word| word.to_str())
+            .unwrap_or_default();
+        let is_file = self.working_directory.join(first).exists();
+        if wants_help(&arguments) {
+            // The empty name gets the overview.
+            return help_for(if is_file { "" } else { first });
+        }
+        if first == "--version" || first == "-V" {
+            return Invocation::Print(format!("{}\n", help::VERSION), 0);
+        }
+        if first.starts_with('-') {
+            if let Some(name) = command_after_flags(&arguments) {
+                return Invocation::Refusal(format!("Flags follow the command: begin with `kavka {name}`."));
+            }
+        } else if !is_file && help::looks_like_a_command(first) {
+            return no_such_command(first);
+        }
+        Invocation::Node(arguments)
+    }
+
+    /// True for `kavka cluster` if `cluster` is a node's properties file, which is known by `process.roles`.
+    /// That line started a node before there was a tool of this name, and must go on doing so.
     fn names_node_file(&self, arguments: &[OsString]) -> bool {
         let Ok(parsed) = start::parse_arguments(arguments) else {
             return false;
@@ -111,6 +126,16 @@ impl Process<'_> {
         if let Some(tool) = commands::tool_named(name) {
             return Invocation::Tool(tool, manner, arguments);
         }
+        self.launcher(name, manner, arguments)
+    }
+
+    /// `server-start` runs the node's class, and `run-class` the class that its first word names. The
+    /// launcher's own flags come before all other words. `daemon_name` is set if they include `-daemon`.
+    ///
+    /// This method answers a line that has no other words, or that begins by asking `kavka` for help. With no
+    /// words, a stock script prints its usage and fails, as Kafka's does. `kavka server-start` goes on,
+    /// because a node of `kavka` needs no file. `class_invocation` judges all remaining lines.
+    fn launcher(&self, name: &str, manner: Manner, arguments: Vec<OsString>) -> Invocation {
         let (daemon_name, arguments) = without_launcher_flags(arguments);
         let mut words = arguments.into_iter();
         let is_node = name == "server-start";
@@ -131,6 +156,7 @@ impl Process<'_> {
             true => NODE_CLASS.to_owned(),
             false => words.next().unwrap_or_default().to_string_lossy().into_owned(),
         };
+        // Only a node or a tool goes into the background. Help and refusals are printed at once.
         match (class_invocation(&class, manner, words.as_slice()), daemon_name) {
             (Invocation::Node(_) | Invocation::Tool(..), Some(name)) => Invocation::Daemon(Daemon {
                 name,
@@ -143,7 +169,12 @@ impl Process<'_> {
     }
 }
 
-/// What `kafka-run-class.sh` does with this main class: it runs a tool or a node.
+/// What `kafka-run-class.sh` does with this main class: it runs a tool or a node. For a node, `--help` and a
+/// missing file depend on the manner:
+///
+/// - `Manner::Kavka` prints the help with exit code 0, and starts a node without a file, as plain `kavka`
+///   does.
+/// - `Manner::Stock` starts no node in either case, like Kafka's script. It prints the help as a refusal.
 fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invocation {
     if class != NODE_CLASS {
         return match commands::tool_with_class(class) {
@@ -154,29 +185,33 @@ fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invo
             )),
         };
     }
+    // `-override` counts as `--override`.
     let with_two_dashes = |word: &OsString| match word.to_str() {
         Some(flag) if flag == "-override" || flag.starts_with("-override=") => format!("-{flag}").into(),
         _ => word.clone(),
     };
     let arguments: Vec<OsString> = arguments.iter().map(with_two_dashes).collect();
     let lacks_file = start::parse_arguments(&arguments).is_ok_and(|parsed| parsed.file.is_none());
-    match manner {
-        Manner::Kavka if wants_help(&arguments) => help_for("server-start"),
-        _ if arguments.iter().any(|word| word == "--version") => {
-            Invocation::Print(format!("{KAFKA_VERSION}\n"), 0)
-        }
-        // In `kafka-server-start.sh $FILE`, an empty variable must not start a new cluster in the working
-        // directory.
-        Manner::Stock if lacks_file || wants_help(&arguments) => {
-            Invocation::Refusal(help::text("server-start"))
-        }
-        _ => Invocation::Node(arguments),
+    if manner == Manner::Kavka && wants_help(&arguments) {
+        return help_for("server-start");
     }
+    if arguments.iter().any(|word| word == "--version") {
+        return Invocation::Print(format!("{KAFKA_VERSION}\n"), 0);
+    }
+    // In `kafka-server-start.sh $FILE`, an empty variable must not start a new cluster in the working
+    // directory.
+    if manner == Manner::Stock && (lacks_file || wants_help(&arguments)) {
+        return Invocation::Refusal(help::text("server-start"));
+    }
+    Invocation::Node(arguments)
 }
 
-/// The first command in a line that cannot be meant for a node.
+/// Finds a command that was typed after its flags. Returns `None` if the line is valid for a node, because a
+/// word with a command's name is then a file or a value.
 fn command_after_flags(arguments: &[OsString]) -> Option<&'static str> {
-    start::parse_arguments(arguments).err()?;
+    if start::parse_arguments(arguments).is_ok() {
+        return None;
+    }
     let command = |word: &OsString| help::command_names().find(|name| word == name);
     arguments.iter().find_map(command)
 }
@@ -185,6 +220,7 @@ fn wants_help(arguments: &[OsString]) -> bool {
     arguments.iter().any(|flag| flag == "--help" || flag == "-h")
 }
 
+/// A misspelled command gets a suggestion, and any other unknown name gets the overview.
 fn help_for(name: &str) -> Invocation {
     match help::similar_command(name) {
         Some(similar) if similar != name => no_such_command(name),
@@ -193,10 +229,12 @@ fn help_for(name: &str) -> Invocation {
 }
 
 fn no_such_command(word: &str) -> Invocation {
-    let advice = match help::similar_command(word) {
-        _ if word == "version" => "Did you mean `kavka --version`?".to_owned(),
-        Some(similar) => format!("Did you mean `kavka {similar}`?"),
-        None => "`kavka --help` lists the commands.".to_owned(),
+    let advice = if word == "version" {
+        "Did you mean `kavka --version`?".to_owned()
+    } else if let Some(similar) = help::similar_command(word) {
+        format!("Did you mean `kavka {similar}`?")
+    } else {
+        "`kavka --help` lists the commands.".to_owned()
     };
     let word = word.escape_debug();
     Invocation::Refusal(format!("`{word}` is neither a command nor a file. {advice}"))

@@ -15,16 +15,14 @@ pub(super) fn check_image_defaults(
     config: &KafkaConfig,
     unformatted: &[PathBuf],
 ) -> Result<(), CliError> {
-    let is_passed_over = |dir: &&Path| {
-        let mut own = config.log_dirs.iter().chain([&config.metadata_log_dir]);
-        !own.any(|own| own == dir) && disk.exists(&dir.join(META_PROPERTIES_NAME))
-    };
-    if unformatted.iter().any(|dir| dir == Path::new(DATA_DIR))
-        && let Some(dir) = OFFICIAL_IMAGE_DIRS
-            .map(Path::new)
-            .into_iter()
-            .find(is_passed_over)
-    {
+    if !unformatted.iter().any(|dir| dir == Path::new(DATA_DIR)) {
+        return Ok(());
+    }
+    for dir in OFFICIAL_IMAGE_DIRS.map(Path::new) {
+        let is_in_use = config.log_dirs.iter().any(|own| own == dir) || config.metadata_log_dir == dir;
+        if is_in_use || !disk.exists(&dir.join(META_PROPERTIES_NAME)) {
+            continue;
+        }
         let dir = dir.display();
         refuse!(
             "Log directory {DATA_DIR} is not formatted, but {dir} holds a node's data, as the apache/kafka \

@@ -77,7 +77,7 @@ impl CliError {
 
 /// Like [`run`], but a `program` such as `/usr/bin/kafka-topics.sh` runs the stock tool of that name.
 pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    // If Java's property names another `krb5.conf`, this replaces the process by one that uses that file.
+    // If the options for Java name another `krb5.conf`, this replaces the process by one that uses that file.
     crate::security::sasl::gssapi::restart_with_java_krb5_conf();
     crate::config::secrets::set_reader(crate::security::kubernetes::read_secret);
     let process = Process {
@@ -92,13 +92,18 @@ pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> Exit
         Invocation::Basic(command, arguments) => command.run(&arguments),
         Invocation::Refusal(text) => Err(CliError::new(text.trim_end())),
         Invocation::Print(text, code) => match std::io::stdout().write_all(text.as_bytes()) {
+            // A reader that has left early, such as `head`, is no failure.
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
             _ => return ExitCode::from(code),
         },
     };
-    let exit_code = ExitCode::from(u8::from(result.is_err()));
+    let exit_code = if result.is_ok() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    };
     // This writes the queued log lines, and then the error.
-    log_output::finish(result.err().map(|error| error.0));
+    log_output::finish(result.err().map(|CliError(message)| message));
     exit_code
 }
 

@@ -28,46 +28,67 @@ pub(super) fn without_file(overrides: &[(String, String)]) -> BTreeMap<String, S
         .is_none_or(|roles| roles.contains("controller"));
     let has_default_controller = is_controller && !node.contains_key("controller.listener.names");
     if let Some(listeners) = node.get_mut("listeners") {
-        // Both mean every interface, but only the empty host can be advertised (as the machine's name).
-        let entries = split_list(&listeners.replace("://0.0.0.0:", "://:"));
-        if listeners.contains("://0.0.0.0:") {
-            defaults.insert("advertised.listeners".to_owned(), entries.join(","));
-        }
-        // The node bootstraps from its own controller listener, and gets the default one if it has none.
-        let mut endpoints = entries.iter().filter_map(|entry| entry.split_once("://"));
-        match endpoints.find(|(name, _)| name.eq_ignore_ascii_case("CONTROLLER")) {
-            Some((_, address)) => {
-                let host = if address.starts_with(':') { "localhost" } else { "" };
-                defaults.insert(
-                    "controller.quorum.bootstrap.servers".to_owned(),
-                    format!("{host}{address}"),
-                );
-            }
-            None if has_default_controller => listeners.push_str(",CONTROLLER://localhost:9093"),
-            None => {}
+        adapt_to_listeners(&mut defaults, listeners);
+        if has_default_controller && controller_address(listeners).is_none() {
+            listeners.push_str(",CONTROLLER://localhost:9093");
         }
     }
     defaults.extend(node);
     defaults
 }
 
+/// Makes the node advertise the given `listeners` if it must, and bootstrap from its own controller listener.
+fn adapt_to_listeners(defaults: &mut BTreeMap<String, String>, listeners: &str) {
+    if listeners.contains("://0.0.0.0:") {
+        defaults.insert(
+            "advertised.listeners".to_owned(),
+            advertisable(listeners).join(","),
+        );
+    }
+    if let Some(address) = controller_address(listeners) {
+        let lacks_host = address.starts_with(':');
+        let server = if lacks_host {
+            format!("localhost{address}")
+        } else {
+            address
+        };
+        defaults.insert("controller.quorum.bootstrap.servers".to_owned(), server);
+    }
+}
+
+/// The entries of `listeners`, with the empty host in place of 0.0.0.0. Both mean every interface, but only
+/// the empty host can be advertised (as the machine's name).
+fn advertisable(listeners: &str) -> Vec<String> {
+    split_list(&listeners.replace("://0.0.0.0:", "://:"))
+}
+
+/// The `host:port` of the listener CONTROLLER.
+fn controller_address(listeners: &str) -> Option<String> {
+    let entries = advertisable(listeners);
+    let mut endpoints = entries.iter().filter_map(|entry| entry.split_once("://"));
+    let (_, address) = endpoints.find(|(name, _)| name.eq_ignore_ascii_case("CONTROLLER"))?;
+    Some(address.to_owned())
+}
+
 /// Sets `log.dirs` to `default` unless `log.dirs` or `log.dir` names a directory.
 ///
-/// Earlier releases ignored `log.dir` here. If they left data in `default`, it must not vanish in silence.
+/// Earlier releases ignored `log.dir` here, and may have left data in `default`. So `default` wins over
+/// `log.dir` if it alone holds data.
 pub(super) fn set_default_log_dir(node: &mut BTreeMap<String, String>, default: &str) {
     let is_formatted = |dir: &str| Path::new(dir).join(META_PROPERTIES_NAME).exists();
-    match node.get("log.dir") {
-        _ if node.contains_key("log.dirs") => return,
-        // `log.dir` applies, because `default` holds no data or is the same directory.
-        Some(dirs) if !is_formatted(default) || Path::new(dirs) == Path::new(default) => return,
-        Some(dirs) if split_list(dirs).iter().any(|dir| is_formatted(dir)) => {
+    if node.contains_key("log.dirs") {
+        return;
+    }
+    if let Some(dirs) = node.get("log.dir") {
+        let has_data_elsewhere = is_formatted(default) && Path::new(dirs) != Path::new(default);
+        if !has_data_elsewhere {
+            return;
+        }
+        if split_list(dirs).iter().any(|dir| is_formatted(dir)) {
             tracing::warn!("Both {default} and log.dir={dirs} hold a node's data. log.dir is used.");
             return;
         }
-        Some(dirs) => {
-            tracing::warn!("The node's data is in {default}, so the empty log.dir={dirs} is not used.")
-        }
-        None => {}
+        tracing::warn!("The node's data is in {default}, so the empty log.dir={dirs} is not used.");
     }
     node.insert("log.dirs".to_owned(), default.to_owned());
 }

@@ -1,6 +1,6 @@
 //! Finds the nodes among this machine's processes, for `server-stop` and `health --local`.
 //!
-//! It must never take a tool for a node, or return a node of another user or container.
+//! The search must never take a tool for a node, or return a node of another user or container.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -27,7 +27,7 @@ const NOWHERE: &str = "/dev/null";
 
 pub(super) struct RunningNode {
     pub(super) pid: Pid,
-    /// They are read from its file as that is now.
+    /// These are read from the node's file now, so they may differ from those that the node started with.
     pub(super) properties: Result<BTreeMap<String, String>, CliError>,
     pub(super) environment: BTreeMap<String, String>,
     pub(super) working_directory: Option<PathBuf>,
@@ -36,8 +36,9 @@ pub(super) struct RunningNode {
 pub(super) fn find() -> io::Result<Vec<RunningNode>> {
     let own_executable = std::env::current_exe()?;
     let is_kavka = |program: &Path| {
-        let is_link = !platform::is_linux() && NODE_PROGRAMS.iter().any(|name| program.ends_with(name));
-        program == own_executable || program.ends_with("kavka") || is_link
+        let has_script_name =
+            !platform::is_linux() && NODE_PROGRAMS.iter().any(|name| program.ends_with(name));
+        program == own_executable || program.ends_with("kavka") || has_script_name
     };
     let processes = platform::other_processes(&is_kavka)?;
     Ok(processes.into_iter().filter_map(as_node).collect())
@@ -61,8 +62,8 @@ fn as_node(other: OtherProcess) -> Option<RunningNode> {
     let has_log_thread = other.thread_names.iter().any(|name| name == "kavka-stdout");
     let properties = match process.invocation(words.collect()) {
         Invocation::Node(arguments) => node_properties(process.working_directory, arguments),
-        // The command line of a node whose properties file was removed since parses like a mistyped command.
-        // Its thread shows that it is a node.
+        // If a node's properties file was removed after the start, its command line parses like a mistyped
+        // command. The log thread shows that the process is a node all the same.
         Invocation::Refusal(_) if has_log_thread => Err(CliError::new("its file is gone")),
         Invocation::Basic(command, arguments) if command.name == docker::COMMAND.name => {
             docker::described_properties(environment.clone(), &arguments, process.working_directory)

@@ -46,6 +46,20 @@ fn flags(command: Command) -> Command {
 fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
     logging::init();
     jvm_options::check()?;
+    let settings = settings_of(flags)?;
+    let machine = rustix::system::uname();
+    let registry = LoneRegistry::open(&settings, &machine.nodename().to_string_lossy())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let connections_max = http::program_connections_max(descriptors::raise_soft_limit());
+    let served = runtime.block_on(registry.serve(connections_max));
+    runtime.shutdown_background();
+    Ok(served?)
+}
+
+/// The file, or else the variables, or else the defaults. The other flags override these.
+fn settings_of(flags: &Flags) -> Result<Settings, CliError> {
     let mut settings = match flags.last_path("file") {
         Some(path) => properties::read(&path)?,
         None => of_variables(super::environment()),
@@ -59,6 +73,7 @@ fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
     }
     if let Some(path) = flags.last_path("command-config") {
         for (key, text) in properties::read(&path)? {
+            // The keys for the registry's client begin with `kafkastore.`. Config providers serve all keys.
             let prefix = if key.starts_with(crate::config::providers::KEY) {
                 ""
             } else {
@@ -71,21 +86,12 @@ fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
         ("bootstrap-server", "kafkastore.bootstrap.servers"),
         ("listen", "listeners"),
     ] {
-        settings.extend(
-            flags
-                .has(flag)
-                .then(|| (key.to_owned(), flags.texts(flag).join(","))),
-        );
+        if flags.has(flag) {
+            settings.insert(key.to_owned(), flags.texts(flag).join(","));
+        }
     }
     settings.extend(start::overrides(flags)?);
-    let registry = LoneRegistry::open(&settings, &rustix::system::uname().nodename().to_string_lossy())?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let served =
-        runtime.block_on(registry.serve(http::program_connections_max(descriptors::raise_soft_limit())));
-    runtime.shutdown_background();
-    Ok(served?)
+    Ok(settings)
 }
 
 /// In a variable's name, one underscore stands for a dot, two for an underscore and three for a dash.

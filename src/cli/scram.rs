@@ -60,6 +60,7 @@ fn components(text: &str) -> Result<BTreeMap<String, String>, CliError> {
     text.split(',')
         .map(|component| {
             let (key, value) = component.split_once('=').ok_or_else(|| {
+                // The component may be the end of a password that has a comma.
                 let shown = if text.contains("password=") {
                     "[hidden]; a password cannot have a comma"
                 } else {
@@ -73,6 +74,7 @@ fn components(text: &str) -> Result<BTreeMap<String, String>, CliError> {
         .collect()
 }
 
+/// Takes the components that it knows out of `components`, so that only unknown ones are left.
 fn record(
     mechanism: ScramMechanism,
     components: &mut BTreeMap<String, String>,
@@ -89,23 +91,7 @@ fn record(
         ),
         None => None,
     };
-    let iterations = match components.remove("iterations") {
-        Some(text) => text
-            .parse()
-            .map_err(|_| CliError::new(format!("Failed to parse iterations count: {text}")))?,
-        None => MIN_ITERATIONS,
-    };
-    for (is_outside, bound) in [
-        (iterations < MIN_ITERATIONS, format!(">= {MIN_ITERATIONS}")),
-        (iterations > MAX_ITERATIONS, format!("<= {MAX_ITERATIONS}")),
-    ] {
-        if is_outside {
-            refuse!(
-                "The 'iterations' value must be {bound} for add-scram using {}",
-                mechanism.name().replace('-', "_")
-            );
-        }
-    }
+    let iterations = iterations(mechanism, components.remove("iterations"))?;
     let (password, salted_password) = (components.remove("password"), components.remove("saltedpassword"));
     let (salt, salted_password) = match (password, salted_password, salt) {
         (Some(password), _, salt) => {
@@ -129,6 +115,23 @@ fn record(
     };
     let credential = mechanism.credential(&salted_password, &salt, iterations);
     Ok(credential.into_record(StrBytes::from_string(name), mechanism))
+}
+
+fn iterations(mechanism: ScramMechanism, text: Option<String>) -> Result<i32, CliError> {
+    let Some(text) = text else {
+        return Ok(MIN_ITERATIONS);
+    };
+    let iterations: i32 = text
+        .parse()
+        .map_err(|_| CliError::new(format!("Failed to parse iterations count: {text}")))?;
+    let mechanism = mechanism.name().replace('-', "_");
+    if iterations < MIN_ITERATIONS {
+        refuse!("The 'iterations' value must be >= {MIN_ITERATIONS} for add-scram using {mechanism}");
+    }
+    if iterations > MAX_ITERATIONS {
+        refuse!("The 'iterations' value must be <= {MAX_ITERATIONS} for add-scram using {mechanism}");
+    }
+    Ok(iterations)
 }
 
 /// The salt is a number in base 36, like the salts that Kafka generates.

@@ -24,6 +24,8 @@ use crate::telemetry::logging;
 use crate::tools::shell::Flags;
 use crate::tools::shell::flags::value;
 
+const REGISTRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct StartArguments {
     pub(super) file: Option<PathBuf>,
@@ -34,7 +36,10 @@ pub(super) fn run(arguments: &[OsString]) -> Result<(), CliError> {
     let arguments = parse_arguments(arguments)?;
     let file = arguments.file.as_deref();
     logging::init();
-    let launch = file.map_or(Launch::WithoutFile, |_| Launch::WithFile);
+    let launch = match file {
+        Some(_) => Launch::WithFile,
+        None => Launch::WithoutFile,
+    };
     run_node(
         node_config::load(file, &arguments.overrides)?,
         launch,
@@ -59,24 +64,30 @@ pub(super) fn run_node(
         tracing::warn!("{warning}");
     }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
-    // Only a node without a file has a console by default. Its port is bound before anything is formatted.
-    let console = NodeConsole::open(&config, matches!(launch, Launch::WithoutFile))?;
+    let has_console_by_default = matches!(launch, Launch::WithoutFile);
+    // The console's port is bound first, so that a start that fails here has formatted nothing.
+    let console = NodeConsole::open(&config, has_console_by_default)?;
     let registry = NodeRegistry::open(&config)?;
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
-    let has_console = console.is_some();
-    let own_registry = registry.as_ref().map(NodeRegistry::for_console);
-    let console = console.map(|console| console.start(own_registry));
-    let mut observers = Vec::from_iter(console.transpose()?);
+    // Measuring requests costs time, and only the console's graphs need it.
+    let measures_requests = console.is_some();
+    // The console and the schema registry run beside the node, as its observers.
+    let mut observers = Vec::new();
+    if let Some(console) = console {
+        let own_registry = registry.as_ref().map(NodeRegistry::for_console);
+        observers.push(console.start(own_registry)?);
+    }
     if let Some(registry) = registry {
-        let connector = Connector::new("", Duration::from_secs(5));
+        // The registry replaces the empty client id with its own.
+        let connector = Connector::new("", REGISTRY_CONNECT_TIMEOUT);
         let connector = own_connector(&config, &config.inter_broker_listener_name, connector)?;
         observers.push(registry.start(
             connector,
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
-    crate::server::run_observed(config, observers, has_console, progress).map_err(CliError::new)
+    crate::server::run_observed(config, observers, measures_requests, progress).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

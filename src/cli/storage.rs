@@ -113,8 +113,10 @@ pub(super) fn run(command: &str, flags: &Flags, out: &mut dyn Write) -> Result<(
         "random-uuid" => Ok(writeln!(out, "{}", random_uuid())?),
         "version-mapping" => {
             let release = flags.texts("release-version").last();
-            // This only refuses an unknown release.
-            release.map(|text| parse_release(text)).transpose()?;
+            if let Some(release) = release {
+                // This only refuses an unknown release.
+                parse_release(release)?;
+            }
             Ok(version_mapping(release.map(String::as_str), out)?)
         }
         "feature-dependencies" => Ok(feature_dependencies(&features(flags)?, out)?),
@@ -131,6 +133,7 @@ fn features(flags: &Flags) -> Result<Vec<(String, i16)>, CliError> {
 /// Reads the [`format_flags`].
 pub(super) fn format_options(flags: &Flags) -> Result<FormatOptions, CliError> {
     let mut options = FormatOptions::default();
+    // Each release must be valid, and the last one counts.
     for release in flags.texts("release-version") {
         options.release_version = Some(parse_release(release)?);
     }
@@ -177,11 +180,9 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
     if options.cluster_id.is_empty() {
         refuse!("argument --cluster-id/-t is required");
     }
-    // Kafka takes any text for an id, and a cluster may already have such a one.
-    if options
-        .cluster_id
-        .contains(|letter: char| !letter.is_ascii_graphic() || "\"'".contains(letter))
-    {
+    // An unusual id gets only a warning, because Kafka takes any text, and a cluster may already have it.
+    let is_unusual = |letter: char| !letter.is_ascii_graphic() || matches!(letter, '"' | '\'');
+    if options.cluster_id.contains(is_unusual) {
         crate::io::print_error(&format!(
             "Warning: The cluster id {:?} has a blank, a quote or another unusual character. All nodes need \
              just the same id.",
@@ -208,38 +209,66 @@ pub(super) struct StorageInfo {
     pub(super) problems: Vec<String>,
 }
 
+impl StorageInfo {
+    /// Reads a directory's `meta.properties`. The first directory that is formatted sets `first`, and the
+    /// later ones must agree with its ids.
+    fn read_ids(&mut self, disk: &dyn Disk, dir: &Path) {
+        let Self { first, problems, .. } = self;
+        let path = dir.join(META_PROPERTIES_NAME);
+        let Ok(bytes) = disk.read(&path) else {
+            problems.push(format!("{} is not formatted.", dir.display()));
+            return;
+        };
+        match (
+            MetaProperties::parse(&String::from_utf8_lossy(&bytes)),
+            first.as_ref(),
+        ) {
+            (Err(reason), _) => problems.push(format!("Error loading {}: {reason}", path.display())),
+            (Ok(properties), None) => *first = Some(properties),
+            (Ok(properties), Some(first)) if properties.cluster_id != first.cluster_id => {
+                problems.push("Mismatched cluster IDs between storage directories.".to_owned());
+            }
+            (Ok(properties), Some(first)) if properties.node_id != first.node_id => {
+                problems.push("Mismatched node IDs between storage directories.".to_owned());
+            }
+            _ => {}
+        }
+    }
+}
+
 pub(super) fn info_for(flags: &Flags) -> Result<StorageInfo, CliError> {
     Ok(inspect(&SystemDisk::new(), &load_config(flags)?))
 }
 
 fn inspect(disk: &dyn Disk, config: &KafkaConfig) -> StorageInfo {
-    let mut problems: Vec<String> = Vec::new();
-    let mut found: Vec<PathBuf> = Vec::new();
-    let mut first: Option<MetaProperties> = None;
+    let mut storage = StorageInfo {
+        found: Vec::new(),
+        first: None,
+        problems: Vec::new(),
+    };
     let dirs = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     for dir in dirs.cloned().collect_by_insert::<BTreeSet<_>>() {
         match disk.list(&dir) {
-            Ok(_) => found.push(dir.clone()),
-            Err(_) if disk.exists(&dir) => problems.push(format!("{} is not a directory", dir.display())),
-            Err(_) => problems.push(format!("{} does not exist", dir.display())),
-        }
-        if found.last() == Some(&dir) {
-            check_directory(disk, &dir, &mut first, &mut problems);
+            Ok(_) => {
+                storage.read_ids(disk, &dir);
+                storage.found.push(dir);
+            }
+            Err(_) if disk.exists(&dir) => {
+                let problem = format!("{} is not a directory", dir.display());
+                storage.problems.push(problem);
+            }
+            Err(_) => storage.problems.push(format!("{} does not exist", dir.display())),
         }
     }
-    if let Some(metadata) = &first
+    if let Some(metadata) = &storage.first
         && metadata.node_id != config.node_id
     {
-        problems.push(format!(
+        storage.problems.push(format!(
             "Stored node id {} doesn't match the configured node id {}.",
             metadata.node_id, config.node_id
         ));
     }
-    StorageInfo {
-        found,
-        first,
-        problems,
-    }
+    storage
 }
 
 fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<(), CliError> {
@@ -274,33 +303,6 @@ fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<()
     writeln!(out)?;
     // The problems are printed already, so the error only sets the exit code.
     Err(CliError::new(""))
-}
-
-fn check_directory(
-    disk: &dyn Disk,
-    dir: &Path,
-    first: &mut Option<MetaProperties>,
-    problems: &mut Vec<String>,
-) {
-    let path = dir.join(META_PROPERTIES_NAME);
-    let Ok(bytes) = disk.read(&path) else {
-        problems.push(format!("{} is not formatted.", dir.display()));
-        return;
-    };
-    match (
-        MetaProperties::parse(&String::from_utf8_lossy(&bytes)),
-        first.as_ref(),
-    ) {
-        (Err(reason), _) => problems.push(format!("Error loading {}: {reason}", path.display())),
-        (Ok(properties), None) => *first = Some(properties),
-        (Ok(properties), Some(first)) if properties.cluster_id != first.cluster_id => {
-            problems.push("Mismatched cluster IDs between storage directories.".to_owned());
-        }
-        (Ok(properties), Some(first)) if properties.node_id != first.node_id => {
-            problems.push("Mismatched node IDs between storage directories.".to_owned());
-        }
-        _ => {}
-    }
 }
 
 #[cfg(test)]

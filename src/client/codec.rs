@@ -26,7 +26,7 @@ pub fn encode_request<R: Request>(
     correlation_id: i32,
     client_id: Option<StrBytes>,
 ) -> Result<Bytes, ClientError> {
-    // A frame that grows would copy the records of a produce request a second time.
+    // A produce request gets its full size at once, because a frame that grows would copy the records again.
     let records_bytes = match R::KEY == ApiKey::Produce.code() {
         true => request.compute_size(version).unwrap_or_default(),
         false => 0,
@@ -78,10 +78,16 @@ pub(super) fn choose_version(key: i16, max_version: i16, served: &[ApiVersion]) 
     let own = ApiKey::from_code(key)
         .ok_or_else(|| ClientError::invalid_request("its API key is unknown"))?
         .info();
-    let max_version = max_version.min(own.max_version - i16::from(own.latest_version_unstable));
-    served
-        .iter()
-        .find(|api| api.api_key == key)
-        .and_then(|api| (own.min_version.max(api.min_version)..=max_version.min(api.max_version)).next_back())
-        .ok_or(ClientError::UnsupportedVersion { api: own.name })
+    let own_stable_max = match own.latest_version_unstable {
+        true => own.max_version - 1,
+        false => own.max_version,
+    };
+    if let Some(theirs) = served.iter().find(|api| api.api_key == key) {
+        let lowest = own.min_version.max(theirs.min_version);
+        let highest = max_version.min(own_stable_max).min(theirs.max_version);
+        if lowest <= highest {
+            return Ok(highest);
+        }
+    }
+    Err(ClientError::UnsupportedVersion { api: own.name })
 }

@@ -1,7 +1,7 @@
-//! One socket to another node, with the API versions that this node serves.
+//! One socket to another node, with the API versions that the other node serves.
 //!
 //! After an error or a cancelled call the stream may stand in the middle of a frame, so the owner must drop
-//! it.
+//! the connection. The exception is a cancelled `read_frame`, which can be repeated.
 
 use std::io;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ const READ_BYTES_MIN: usize = 4096;
 const READ_BYTES_MAX: usize = 16 << 20;
 /// Version 4 (Kafka 3.9) is the first that lists features whose lowest level is 0. Older nodes get version 3.
 const API_VERSIONS_VERSIONS: [i16; 2] = [4, 3];
+/// From this version on, the request can name the cluster and the broker that the client expects (KIP-1242).
 const FIRST_API_VERSIONS_VERSION_WITH_IDS: i16 = 5;
 
 #[derive(Debug)]
@@ -36,7 +37,8 @@ pub(super) struct Connection {
     /// The host name by which the node was reached, which is watched in case it moves to another address. It
     /// is `None` for a numeric address, and once the node has confirmed its cluster id and broker id.
     dialed: Option<DialedName>,
-    /// Its memory is used again once the caller has dropped the previous response.
+    /// The bytes that have arrived and are not yet returned as a frame. Responses are slices of this buffer,
+    /// so its memory is used again once the caller has dropped the previous one.
     received: BytesMut,
     correlation_id: i32,
     traffic: Option<Arc<Traffic>>,
@@ -58,6 +60,7 @@ impl Connection {
         connector: &Connector,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
+        // `Stream::open` takes a future that yields only the socket, so `connect` leaves the name here.
         let mut dialed = None;
         let opening = Stream::open(address, connect(address, connector, &mut dialed));
         let stream = tokio::time::timeout(timeout, opening)
@@ -92,18 +95,19 @@ impl Connection {
 
     async fn ask_for_api_versions(&mut self) -> Result<ApiVersionsResponse, ClientError> {
         let request = codec::api_versions_request();
+        let correlation_id = 0;
         for version in API_VERSIONS_VERSIONS {
-            let frame = codec::encode_request(&request, version, 0, Some(self.client_id.clone()))?;
+            let frame =
+                codec::encode_request(&request, version, correlation_id, Some(self.client_id.clone()))?;
             self.write_frame(frame).await?;
+            // If the port speaks another protocol, its first bytes must not be taken for a frame's size.
             self.receive(SIZE_PREFIX_BYTES).await?;
             if let Some(protocol) = OtherProtocol::of_first_answer(&self.received) {
                 return Err(self.disconnected(io::Error::other(protocol)));
             }
             let response = self.read_frame().await?;
-            // A refusal is encoded in version 0 (KIP-511). In each version, the error code follows the four
-            // bytes of the correlation id.
-            if response.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
-                return codec::decode_response::<ApiVersionsRequest>(response, version, 0);
+            if !refuses_version(&response) {
+                return codec::decode_response::<ApiVersionsRequest>(response, version, correlation_id);
             }
         }
         Err(ClientError::UnsupportedVersion { api: "ApiVersions" })
@@ -112,35 +116,49 @@ impl Connection {
     /// Completes a new connection. It fails if a broker other than the expected one has got the address
     /// (KIP-1242). This must follow the login, because a broker checks no ids before it.
     pub(super) async fn confirm(&mut self, connector: &Connector) -> Result<(), ClientError> {
+        let has_right_ids = self.ask_whether_ids_are_right(connector).await?;
+        // A host name may have several addresses, and the next connection tries this one first.
+        if let Some(dialed) = &self.dialed {
+            dialed.confirm();
+        }
+        // The expected broker answers here, so the name needs no more watching.
+        if has_right_ids {
+            self.dialed = None;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the other node confirms the connector's cluster id and broker id, and fails if it
+    /// denies them. Returns false if that stays open, as when the connector lacks an id or the node is older.
+    async fn ask_whether_ids_are_right(&mut self, connector: &Connector) -> Result<bool, ClientError> {
+        let (Some(cluster_id), Some(node_id)) = (&connector.cluster_id, connector.broker_id) else {
+            return Ok(false);
+        };
         let checks_ids = self.api_versions.api_keys.iter().any(|api| {
             api.api_key == ApiKey::ApiVersions.code()
                 && api.max_version >= FIRST_API_VERSIONS_VERSION_WITH_IDS
         });
-        let mut has_right_ids = false;
-        if let (Some(cluster_id), Some(node_id), true) =
-            (&connector.cluster_id, connector.broker_id, checks_ids)
-        {
-            let mut request = codec::api_versions_request();
-            (request.cluster_id, request.node_id) = (Some(cluster_id.clone()), node_id);
-            let code = ErrorCode::from_code(self.send(i16::MAX, |_| request).await?.error_code);
-            if code == ErrorCode::RebootstrapRequired {
-                return Err(ClientError::Connect {
-                    address: self.address.clone(),
-                    source: io::Error::other(format!("another node than broker {node_id} answers there")),
-                });
-            }
-            has_right_ids = !code.is_error();
+        if !checks_ids {
+            return Ok(false);
         }
-        // A host name may have several addresses, and the next connection tries this one first. If the ids
-        // were right, the name needs no more watching.
-        self.dialed.iter().for_each(DialedName::confirm);
-        self.dialed.take_if(|_| has_right_ids);
-        Ok(())
+        let mut request = codec::api_versions_request();
+        request.cluster_id = Some(cluster_id.clone());
+        request.node_id = node_id;
+        let code = ErrorCode::from_code(self.send(i16::MAX, |_| request).await?.error_code);
+        if code == ErrorCode::RebootstrapRequired {
+            return Err(ClientError::Connect {
+                address: self.address.clone(),
+                source: io::Error::other(format!("another node than broker {node_id} answers there")),
+            });
+        }
+        Ok(!code.is_error())
     }
 
     /// Makes the next connection to this host name try the present address last.
     pub(super) fn distrust_address(&self) {
-        self.dialed.iter().for_each(DialedName::distrust);
+        if let Some(dialed) = &self.dialed {
+            dialed.distrust();
+        }
     }
 
     /// `build` gets the highest version up to `max_version` that both sides know.
@@ -172,7 +190,7 @@ impl Connection {
         })
     }
 
-    /// Like `encode`, in the memory of `buffer` if the last request that used it is gone.
+    /// Like `encode`, but writes into `buffer`, whose memory is used again if its last frame was dropped.
     pub(super) fn encode_in<'a, R: Request + 'a>(
         &mut self,
         buffer: &mut BytesMut,
@@ -232,10 +250,12 @@ impl Connection {
     /// Reads until the buffer holds at least `size` bytes.
     async fn receive(&mut self, size: usize) -> Result<(), ClientError> {
         while self.received.len() < size {
-            // An empty buffer is rewound, so that a large response does not have to be moved later. Asking
-            // for more than the room that is left makes it return to the start of its memory.
+            // An empty buffer is rewound, so that a large response does not have to be moved later.
             if self.received.is_empty() {
-                let _ = self.received.try_reclaim(self.received.capacity() + 1);
+                // `BytesMut` returns to the start of its memory only if it is asked for more room than is
+                // left behind its position.
+                let more_than_is_left = self.received.capacity() + 1;
+                let _ = self.received.try_reclaim(more_than_is_left);
                 self.received.reserve(READ_BYTES_MIN);
             }
             self.received
@@ -262,8 +282,8 @@ impl Connection {
     }
 
     /// True if the SASL session is about to end, or if the host name now leads to another address.
-    /// Controllers and older brokers do not check ids, so only the latter shows that an outdated address has
-    /// led to the wrong node.
+    /// Controllers and older brokers do not check ids, so with them a moved name is the only sign that this
+    /// connection may have reached the wrong node.
     pub(super) fn needs_renewal(&self) -> bool {
         self.is_session_ending() || self.dialed.as_ref().is_some_and(DialedName::has_moved)
     }
@@ -274,6 +294,7 @@ impl Connection {
 
     fn disconnected(&self, mut source: io::Error) -> ClientError {
         // A node that reads a request only after the session has ended closes the connection, but is alive.
+        // So the error loses its kind, from which callers would conclude that the node is gone.
         if self.is_session_ending() {
             source = io::Error::other(format!("{source}; the SASL session may have expired"));
         }
@@ -284,8 +305,16 @@ impl Connection {
     }
 }
 
-/// The error's kind is dropped, because a reset would say that the node is gone, and one that breaks a
-/// handshake off is alive. `is_refusal` means that TLS itself said no, and not just the network.
+/// True if a response to ApiVersions has the error UNSUPPORTED_VERSION. Such a response is encoded in version
+/// 0 (KIP-511), so it is not decoded. In each version, the error code follows the four bytes of the
+/// correlation id.
+fn refuses_version(response: &[u8]) -> bool {
+    response.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes())
+}
+
+/// Keeps only the error's text. From a kind such as `ConnectionReset`, callers would conclude that the node
+/// is gone, but one that breaks a handshake off is alive. `is_refusal` means that TLS itself said no, and not
+/// just the network.
 fn handshake_failed(error: impl ToString, is_refusal: bool) -> io::Error {
     io::Error::other(HandshakeFailed {
         reason: error.to_string(),
@@ -298,12 +327,13 @@ async fn connect(
     connector: &Connector,
     dialed: &mut Option<DialedName>,
 ) -> io::Result<Socket> {
-    let stream;
-    (stream, *dialed) = dial(address, connector.receive_buffer_bytes).await?;
-    // With SASL and without TLS, the credentials go to whoever has this address now.
-    if let (Some(dialed), Some(_), None) = (&dialed, &connector.sasl, &connector.tls) {
-        // So this fails if the address may no longer be that of the host name.
-        dialed.check_is_current()?;
+    let (stream, name) = dial(address, connector.receive_buffer_bytes).await?;
+    *dialed = name;
+    // With SASL and without TLS, the credentials go to whoever has this address now. So the address must
+    // still be that of the host name.
+    let sends_credentials_openly = connector.sasl.is_some() && connector.tls.is_none();
+    if sends_credentials_openly && let Some(name) = dialed.as_ref() {
+        name.check_is_current()?;
     }
     let mut socket = Socket::from(stream);
     if let Some(tls) = &connector.tls {

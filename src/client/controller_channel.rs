@@ -1,7 +1,7 @@
 //! The one door to the active controller.
 //!
-//! Raft says which node that is. If it is this node, the request goes to the router without a socket: a
-//! single node must work even if it cannot reach the address that it advertises.
+//! Raft says which node that is. If it is this node, the request goes to its own request router without a
+//! socket: a single node must work even if it cannot reach the address that it advertises.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use super::{Address, ClientError, Connector, Peer, codec};
 use crate::protocol::messages::api_versions_response::ApiVersion;
 use crate::protocol::{ApiKey, Request};
 
-/// Each request in flight has a connection to itself. Further callers wait for their turn.
+/// Each request in flight has a connection to itself. Further callers wait for a permit.
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
 
 /// The leader of the metadata quorum.
@@ -57,14 +57,15 @@ struct ControllerRoute {
 #[derive(Debug)]
 struct ConnectionPool {
     idle: Mutex<Vec<Peer>>,
-    turns: Semaphore,
+    /// Each request in flight holds one.
+    permits: Semaphore,
 }
 
 impl Default for ConnectionPool {
     fn default() -> Self {
         Self {
             idle: Mutex::default(),
-            turns: Semaphore::new(REQUESTS_IN_FLIGHT_MAX),
+            permits: Semaphore::new(REQUESTS_IN_FLIGHT_MAX),
         }
     }
 }
@@ -93,7 +94,8 @@ impl ControllerChannel {
         }
     }
 
-    /// The router is built after the services that hold a channel, so it is set afterwards, for all of them.
+    /// The local controller is built after the services that hold a channel, so it is set afterwards. All
+    /// channels that derive from this one share it.
     pub fn set_local_controller(&self, local: Weak<dyn LocalController>) {
         let _ = self.route.local.set(local);
     }
@@ -120,6 +122,7 @@ impl ControllerChannel {
     }
 
     /// Cuts the versions `min` to `max` of an API down to those that the active controller is known to serve.
+    /// Returns `None` if none is left, and all of them while that controller's versions are unknown.
     pub fn common_versions(&self, key: ApiKey, min: i16, max: i16) -> Option<(i16, i16)> {
         let active_id = self.route.active.borrow().as_ref().map(|node| node.id);
         match &*self.route.remote_apis.lock() {
@@ -140,7 +143,7 @@ impl ControllerChannel {
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
         let deadline = Instant::now() + timeout;
-        let _turn = timeout_at(deadline, self.connections.turns.acquire())
+        let _permit = timeout_at(deadline, self.connections.permits.acquire())
             .await
             .map_err(|_| ClientError::TimedOut)?;
         let node = timeout_at(deadline, self.next_controller(None))
@@ -163,8 +166,8 @@ impl ControllerChannel {
         Ok(response)
     }
 
-    /// Waits until the controller closes the idle connection, by which a broker's heartbeats notice its end
-    /// early. Without a connection it waits for ever.
+    /// Waits until the controller closes an idle connection. A broker waits for this between heartbeats, so
+    /// that it notices early when the controller is gone. Without a connection it waits for ever.
     pub async fn closed(&self) {
         let mut borrowed = BorrowedPeer {
             peer: self.connections.idle.lock().pop(),
@@ -189,6 +192,7 @@ impl ControllerChannel {
             .and_then(|node| node.clone());
         match next {
             Some(node) => node,
+            // Raft has dropped the sender, so no controller will ever come.
             None => std::future::pending().await,
         }
     }
@@ -201,8 +205,9 @@ impl ControllerChannel {
             .and_then(Weak::upgrade)
             .ok_or(ClientError::NoController)?;
         let version = codec::choose_version(R::KEY, i16::MAX, local.api_versions())?;
-        let request = codec::encode_request(&build(version), version, 0, None)?;
-        codec::decode_response::<R>(local.exchange(request).await?, version, 0)
+        let (correlation_id, client_id) = (0, None);
+        let request = codec::encode_request(&build(version), version, correlation_id, client_id)?;
+        codec::decode_response::<R>(local.exchange(request).await?, version, correlation_id)
     }
 
     async fn send_remote<R: Request>(
@@ -214,6 +219,7 @@ impl ControllerChannel {
     ) -> Result<R::Response, ClientError> {
         let idle = {
             let mut idle = self.connections.idle.lock();
+            // Connections to former controllers are closed.
             idle.retain(|peer| peer.address() == address);
             idle.pop()
         };

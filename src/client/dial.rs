@@ -50,6 +50,8 @@ impl DialedName {
     }
 }
 
+/// Returns the result of the first attempt that ends. A host that is an IP address gives no `DialedName`.
+/// Attempts go on for as long as the host is silent, so the caller needs a timeout.
 pub(super) async fn dial(
     address: &Address,
     receive_buffer_bytes: Option<u32>,
@@ -68,20 +70,19 @@ async fn dial_once(
     receive_buffer_bytes: Option<u32>,
 ) -> io::Result<(TcpStream, Option<DialedName>)> {
     if let Ok(ip) = address.host.parse() {
-        return Ok((
-            connect(
-                SocketAddr::new(ip, address.port),
-                address.port,
-                receive_buffer_bytes,
-            )
-            .await?,
-            None,
-        ));
+        let stream = connect(
+            SocketAddr::new(ip, address.port),
+            address.port,
+            receive_buffer_bytes,
+        )
+        .await?;
+        return Ok((stream, None));
     }
     let (stream, dialed) = dial_name(HostName::of(&address.host), address.port, receive_buffer_bytes).await?;
     Ok((stream, Some(dialed)))
 }
 
+/// Tries the addresses of a name in their order, and returns the first connection that is made.
 async fn dial_name(
     name: Arc<HostName>,
     port: u16,
@@ -109,12 +110,16 @@ async fn dial_name(
             }
             // Of several failures, a refusal is the one to report: it says that the process is gone, while an
             // address without a route says nothing.
-            Some(_) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
-            Some((_, Err(error))) => failure = error,
+            Some((_, Err(error))) => {
+                if failure.kind() != io::ErrorKind::ConnectionRefused {
+                    failure = error;
+                }
+            }
         }
     }
 }
 
+/// `port` replaces the one in `address`, because the addresses of a name are kept without a port.
 pub(super) async fn connect(
     mut address: SocketAddr,
     port: u16,

@@ -38,17 +38,18 @@ pub enum ClientError {
     InvalidResponse { reason: String },
 }
 
-/// A [`ClientError`], and why the login has failed, which that public type has only as text.
+/// A [`ClientError`] with the cause of a failed login. `ClientError::Login` has that cause only as text.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
 pub(crate) struct PeerError {
     pub(crate) error: ClientError,
+    /// `None` unless `error` is a failed login.
     pub(crate) login: Option<LoginFailure>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LoginFailure {
-    /// The node has judged the credentials.
+    /// The node has rejected the credentials.
     Refused,
     /// This says nothing about the credentials.
     ConnectionBroke,
@@ -81,7 +82,8 @@ pub(super) enum OtherProtocol {
 }
 
 impl OtherProtocol {
-    /// As the size of a response, each of these beginnings would announce hundreds of megabytes.
+    /// A Kafka response begins with its size. Read as a size, the bytes matched here would announce hundreds
+    /// of megabytes, so they are taken for another protocol.
     pub(super) fn of_first_answer(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [b'H', b'T', b'T', b'P', ..] => Some(Self::Http),
@@ -100,18 +102,20 @@ impl ClientError {
 
     /// True if the connection ended during the handshake of TLS, as it does at a plaintext listener.
     pub(crate) fn is_broken_handshake(&self) -> bool {
-        !self.is_tls_refusal()
-            && matches!(self, Self::Connect { source, .. }
-                if source.get_ref().is_some_and(|error| error.is::<HandshakeFailed>()))
+        self.handshake_failure()
+            .is_some_and(|failure| !failure.is_refusal)
     }
 
     /// True if one side has refused the other's certificate, version of TLS or ciphers.
     pub(crate) fn is_tls_refusal(&self) -> bool {
+        self.handshake_failure().is_some_and(|failure| failure.is_refusal)
+    }
+
+    fn handshake_failure(&self) -> Option<&HandshakeFailed> {
         let Self::Connect { source, .. } = self else {
-            return false;
+            return None;
         };
-        let failure = source.get_ref().and_then(|error| error.downcast_ref());
-        failure.is_some_and(|failure: &HandshakeFailed| failure.is_refusal)
+        source.get_ref()?.downcast_ref()
     }
 
     /// True if the other host refused, reset or closed the connection, as it does when the process has died.

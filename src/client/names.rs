@@ -1,5 +1,5 @@
-//! Remembers the addresses of host names, so that a slow or silent name server stops nothing that could go
-//! on.
+//! Remembers the addresses of host names, so that connections can still be made while the name server is slow
+//! or silent.
 //!
 //! A look-up has a thread of its own, because the C library blocks and cannot be cancelled. It outlives the
 //! request that started it, and the next attempt gets its answer. A failure never replaces an answer.
@@ -35,7 +35,7 @@ pub(crate) fn look_up_ahead(host: &str) {
         return;
     }
     if host.parse::<IpAddr>().is_err() {
-        HostName::of(host).refresh_if_older_than(Duration::ZERO);
+        HostName::of(host).refresh();
     }
 }
 
@@ -52,13 +52,23 @@ struct NameState {
     last_failure: String,
     has_last_look_up_failed: bool,
     /// When the latest look-up began.
-    asked: Option<Instant>,
-    is_asking: bool,
+    look_up_began: Option<Instant>,
+    is_looking_up: bool,
     finished_look_ups: u64,
 }
 
+impl NameState {
+    /// When to stop waiting for the latest look-up. Without addresses to fall back on, there is no limit.
+    fn wait_deadline(&self) -> Option<Instant> {
+        if self.addresses.is_empty() {
+            return None;
+        }
+        Some(self.look_up_began? + FRESH_ANSWER_WAIT)
+    }
+}
+
 impl HostName {
-    /// The name as the system's resolver knows it.
+    /// Returns the process-wide entry for this host. A new entry uses the system's resolver.
     pub(super) fn of(host: &str) -> Arc<Self> {
         let mut names = NAMES.lock();
         if let Some(name) = names.get(host) {
@@ -80,22 +90,18 @@ impl HostName {
         })
     }
 
-    /// Asks the name server, but waits for it only briefly if an earlier answer is known.
+    /// Asks the name server, but waits for it only briefly if an earlier answer is known. Fails if no address
+    /// is known then. Otherwise the caller takes the addresses one by one from `first_except`.
     pub(super) async fn resolve(self: &Arc<Self>) -> io::Result<()> {
         let mut state = self.state.subscribe();
         let finished = state.borrow().finished_look_ups;
-        self.refresh_if_older_than(Duration::ZERO);
-        // With addresses to fall back on, the wait is limited, counted from when the look-up began.
-        let limited_since = {
-            let state = state.borrow();
-            state.asked.filter(|_| !state.addresses.is_empty())
-        };
+        self.refresh();
+        let deadline = state.borrow().wait_deadline();
         let answered = async { drop(state.wait_for(|state| state.finished_look_ups > finished).await) };
-        match limited_since {
-            Some(asked) => timeout_at(asked + FRESH_ANSWER_WAIT, answered)
-                .await
-                .unwrap_or(()),
-            None => answered.await,
+        if let Some(deadline) = deadline {
+            let _ = timeout_at(deadline, answered).await;
+        } else {
+            answered.await;
         }
         let state = self.state.borrow();
         match state.addresses.is_empty() {
@@ -104,12 +110,18 @@ impl HostName {
         }
     }
 
+    fn refresh(self: &Arc<Self>) {
+        self.refresh_if_older_than(Duration::ZERO);
+    }
+
     /// Starts a look-up in the background. At most one runs for each name.
     pub(super) fn refresh_if_older_than(self: &Arc<Self>, age: Duration) {
         let is_due = self.state.send_if_modified(|state| {
-            let is_due = !state.is_asking && state.asked.is_none_or(|asked| asked.elapsed() >= age);
+            let is_old = state.look_up_began.is_none_or(|began| began.elapsed() >= age);
+            let is_due = is_old && !state.is_looking_up;
             if is_due {
-                (state.is_asking, state.asked) = (true, Some(Instant::now()));
+                state.is_looking_up = true;
+                state.look_up_began = Some(Instant::now());
             }
             is_due
         });
@@ -127,10 +139,12 @@ impl HostName {
 
     fn finish_look_up(&self, answer: io::Result<Vec<SocketAddr>>) {
         self.state.send_modify(|state| {
-            state.has_last_look_up_failed = answer.as_ref().map_or(true, Vec::is_empty);
+            let has_addresses = answer.as_ref().is_ok_and(|found| !found.is_empty());
+            state.has_last_look_up_failed = !has_addresses;
             match answer {
-                Ok(mut found) if !found.is_empty() => {
-                    // What connections have learnt about the order outlives the answer.
+                Ok(mut found) if has_addresses => {
+                    // Known addresses keep the order that `try_first` and `try_last` gave them. New ones
+                    // follow them.
                     let rank =
                         |address: &SocketAddr| state.addresses.iter().position(|known| known == address);
                     found.stable_sort_by_key(|address| rank(address).unwrap_or(usize::MAX));
@@ -139,7 +153,7 @@ impl HostName {
                 Ok(_) => state.last_failure = "the name has no address".to_owned(),
                 Err(error) => state.last_failure = error.to_string(),
             }
-            state.is_asking = false;
+            state.is_looking_up = false;
             state.finished_look_ups += 1;
         });
     }
@@ -169,11 +183,12 @@ impl HostName {
             .send_modify(|state| state.addresses.stable_sort_by_key(|each| *each == address));
     }
 
-    /// True if the name now leads elsewhere. An answer without any address of this family does not show
-    /// that, because the two families are asked for separately and one query may have failed.
+    /// True if the name no longer leads to `address`. IPv4 and IPv6 addresses are asked for separately, and
+    /// one of the two queries may have failed. So only an answer with an address of the same family counts.
     pub(super) fn has_left(&self, address: SocketAddr) -> bool {
         let addresses = &self.state.borrow().addresses;
-        !addresses.contains(&address) && addresses.iter().any(|each| each.is_ipv4() == address.is_ipv4())
+        let has_same_family = addresses.iter().any(|each| each.is_ipv4() == address.is_ipv4());
+        has_same_family && !addresses.contains(&address)
     }
 }
 

@@ -138,6 +138,9 @@ pub struct Peer {
 /// anew into each of the hundreds of places that send a request.
 struct OpenCall {
     connection: Box<Connection>,
+    /// The connection that `connection` replaces, because its SASL session is about to end or its host name
+    /// has moved.
+    ///
     /// The old connection stays open until the new one has carried a request, because a controller suspects a
     /// broker whose last heartbeat came on a connection that has closed.
     _expiring: Option<Box<Connection>>,
@@ -196,9 +199,12 @@ impl Peer {
         Ok(response)
     }
 
-    /// Like [`Self::send_up_to`], for a caller that sends much the same request again and again. That stays
-    /// the caller's, as does the `buffer` for its bytes. `decode` gets the response's frame, and the version
-    /// and the correlation id that it must have. On an open connection this allocates nothing.
+    /// Like [`Self::send_up_to`], for a caller that sends much the same request again and again. On an open
+    /// connection this allocates nothing, because the caller keeps the request and the `buffer` for its
+    /// bytes.
+    ///
+    /// `prepare` gets the version and lends the request. `decode` gets the response's frame, the version, and
+    /// the correlation id that the response must have.
     pub(crate) async fn send_again<'a, R: Request + 'a, T>(
         &mut self,
         (max_version, timeout): (i16, Duration),
@@ -207,8 +213,10 @@ impl Peer {
         decode: impl FnOnce(Bytes, i16, i32) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let deadline = Instant::now() + timeout;
-        let open = self.connection.take_if(|it| !it.needs_renewal());
-        let (mut connection, _expiring) = match open.filter(|it| it.is_usable()) {
+        // `begin_call` allocates, so it runs only if a new connection is needed. A connection that needs
+        // renewal is left in place for it.
+        let current = self.connection.take_if(|connection| !connection.needs_renewal());
+        let (mut connection, _expiring) = match current.filter(|connection| connection.is_usable()) {
             Some(connection) => (connection, None),
             None => {
                 let call = self.begin_call(timeout).await.map_err(|failure| failure.error)?;
@@ -226,7 +234,6 @@ impl Peer {
     fn begin_call(&mut self, timeout: Duration) -> BoxFuture<'_, Result<OpenCall, PeerError>> {
         Box::pin(async move {
             let began = Instant::now();
-            // A connection is replaced if its SASL session is about to end, or its host name has moved.
             let expiring = self.connection.take_if(|connection| connection.needs_renewal());
             let connection = tokio::time::timeout(timeout, self.take_connection()).await;
             Ok(OpenCall {
@@ -262,7 +269,9 @@ impl Peer {
 
     /// Makes the next connection try another address of the host first, if it has several.
     pub(crate) fn distrust_address(&self) {
-        self.connection.iter().for_each(|it| it.distrust_address());
+        if let Some(connection) = &self.connection {
+            connection.distrust_address();
+        }
     }
 
     /// Waits until the other node closes the idle connection. Without a connection it waits for ever.
@@ -274,8 +283,9 @@ impl Peer {
         self.connection = None;
     }
 
+    /// Moves the present connection out if it is usable, and otherwise makes a new one.
     async fn take_connection(&mut self) -> Result<Box<Connection>, PeerError> {
-        if let Some(connection) = self.connection.take().filter(|it| it.is_usable()) {
+        if let Some(connection) = self.connection.take().filter(|connection| connection.is_usable()) {
             return Ok(connection);
         }
         Box::pin(self.connect()).await.map(Box::new)
@@ -283,13 +293,7 @@ impl Peer {
 
     async fn connect(&mut self) -> Result<Connection, PeerError> {
         let opened = Connection::open(&self.address, &self.connector, self.connect_timeout).await;
-        let (first, max) = (self.connector.connect_timeout, self.connector.connect_timeout_max);
-        self.connect_timeout = match &opened {
-            Err(ClientError::Connect { source, .. }) if source.kind() == std::io::ErrorKind::TimedOut => {
-                self.connect_timeout.saturating_mul(2).min(max).max(first)
-            }
-            _ => first,
-        };
+        self.connect_timeout = self.connect_timeout_after(&opened);
         let mut connection = opened?;
         if let Some(client) = &self.connector.sasl {
             connection.renewal = sasl::log_in(&mut connection, &self.address, &client.load_full()).await?;
@@ -297,6 +301,17 @@ impl Peer {
         // This fails if a broker other than the expected one has answered.
         connection.confirm(&self.connector).await?;
         Ok(connection)
+    }
+
+    /// The time to connect doubles after an attempt that has used it up. Any other outcome resets it.
+    fn connect_timeout_after(&self, attempt: &Result<Connection, ClientError>) -> Duration {
+        let (initial, max) = (self.connector.connect_timeout, self.connector.connect_timeout_max);
+        match attempt {
+            Err(ClientError::Connect { source, .. }) if source.kind() == std::io::ErrorKind::TimedOut => {
+                self.connect_timeout.saturating_mul(2).min(max).max(initial)
+            }
+            _ => initial,
+        }
     }
 }
 

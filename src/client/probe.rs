@@ -46,8 +46,8 @@ impl Connector {
             match probe_socket(socket_address).await {
                 accepted @ Probe::Accepted(_) => return accepted,
                 // A refusal never replaces another outcome.
-                probe if outcome.is_none() || probe != Probe::Refused => outcome = Some(probe),
-                _ => {}
+                Probe::Refused if outcome.is_some() => {}
+                probe => outcome = Some(probe),
             }
         }
         outcome.unwrap_or(Probe::Unknown)
@@ -55,7 +55,9 @@ impl Connector {
 }
 
 async fn probe_socket(address: SocketAddr) -> Probe {
-    let Ok(connected) = timeout(CONNECT_TIMEOUT, connect(address, address.port(), None)).await else {
+    let receive_buffer_bytes = None;
+    let connecting = connect(address, address.port(), receive_buffer_bytes);
+    let Ok(connected) = timeout(CONNECT_TIMEOUT, connecting).await else {
         return Probe::Silent;
     };
     match connected {

@@ -14,6 +14,7 @@ use crate::security::sasl::SaslClient;
 use crate::security::sasl::mechanism::SaslError;
 use crate::telemetry::log_limiter::LogLimiter;
 
+const ANY_VERSION: i16 = i16::MAX;
 /// A connection is replaced after this part of its session.
 const RENEWAL_PERCENT: u32 = 80;
 /// Callers retry a failed login many times a second, and most of them do so quietly.
@@ -64,46 +65,46 @@ pub(super) async fn log_in(
         })
 }
 
+async fn agree_on_mechanism(connection: &mut Connection, client: &SaslClient) -> Result<(), LoginError> {
+    let handshake = SaslHandshakeRequest::default().with_mechanism(client.mechanism_name.clone().into());
+    let response = connection.send(ANY_VERSION, |_| handshake).await?;
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None => Ok(()),
+        ErrorCode::IllegalSaslState => Err(LoginError::NoSasl),
+        _ => {
+            let offered = response.mechanisms.iter().map(ToString::to_string).collect();
+            Err(LoginError::OtherMechanisms(offered))
+        }
+    }
+}
+
 async fn exchange_tokens(
     connection: &mut Connection,
     host: &str,
     client: &SaslClient,
 ) -> Result<Option<Instant>, LoginError> {
-    let handshake = SaslHandshakeRequest::default().with_mechanism(client.mechanism_name.clone().into());
-    let response = connection.send(i16::MAX, |_| handshake).await?;
-    match ErrorCode::from_code(response.error_code) {
-        ErrorCode::None => {}
-        ErrorCode::IllegalSaslState => return Err(LoginError::NoSasl),
-        _ => {
-            return Err(LoginError::OtherMechanisms(
-                response.mechanisms.iter().map(ToString::to_string).collect(),
-            ));
-        }
-    }
+    agree_on_mechanism(connection, client).await?;
     let mut exchange = client.mechanism.start(host);
     let (mut challenge, mut renewal) = (Bytes::new(), None);
     loop {
+        // A step may block, so `exchange` moves to another thread for it, and comes back with the next token.
         let token;
         (token, exchange) = tokio::task::spawn_blocking(move || {
             (exchange.step(&challenge, SystemClock::new().now_ms()), exchange)
         })
         .await?;
         let Some(token) = token? else {
+            // The login is complete.
             return Ok(renewal);
         };
         // The session cannot have begun before this moment.
         let sent = Instant::now();
         let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
-        let response = connection.send(i16::MAX, |_| request).await?;
+        let response = connection.send(ANY_VERSION, |_| request).await?;
         let code = ErrorCode::from_code(response.error_code);
         if code.is_error() {
-            return Err(LoginError::Refused(
-                response
-                    .error_message
-                    .as_deref()
-                    .unwrap_or(code.message())
-                    .to_owned(),
-            ));
+            let reason = response.error_message.as_deref().unwrap_or(code.message());
+            return Err(LoginError::Refused(reason.to_owned()));
         }
         if response.session_lifetime_ms > 0 {
             let lifetime = Duration::from_millis(response.session_lifetime_ms.unsigned_abs());

@@ -5,6 +5,9 @@
 //!
 //! A *client of the controllers* (`uses_controllers`) has their addresses as its bootstrap, and not those of
 //! brokers (KIP-919).
+//!
+//! The *first contact* lasts until any node has described the cluster. It has a timeout of its own. Later,
+//! the `delay_reporter` of the settings tells the user about requests that are slow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +26,15 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ApiKey, ErrorCode, Request};
 
+const ANY_VERSION: i16 = i16::MAX;
 /// If a node has not accepted a connection after this time, the next address is tried alongside it.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
 /// The user is told of a first contact that takes longer. Each attempt at it gets at least this time.
 const SLOW_CONTACT: Duration = Duration::from_secs(2);
-/// A user who was just created may be unknown for a moment. More attempts could lock an account.
+/// The first contact repeats a refused login once, after this pause, because a user who was just created may
+/// be unknown for a moment. More attempts could lock an account.
 const SECOND_LOGIN_DELAY: Duration = Duration::from_millis(200);
+/// Makes DescribeCluster list the controllers.
 pub(super) const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 /// Says why a request to this address got no response.
@@ -71,8 +77,8 @@ impl Cluster {
         }
     }
 
-    /// A client that sends each call to this address, whatever its route, and only once. It shows how one
-    /// node stands and what that node believes, so it teaches this client nothing about the cluster.
+    /// A client that sends each call to this address, whatever its route, and does not retry. It serves to
+    /// ask one node for its own view, so the brokers in that node's metadata are not remembered.
     pub(crate) fn only_at(&self, address: Address) -> Self {
         Self {
             only_address: Some(address),
@@ -106,7 +112,8 @@ impl Cluster {
         }
     }
 
-    /// The value for the `timeout_ms` of a request. It lets the node's answer arrive before we give up.
+    /// The value for the `timeout_ms` of a request. It is 90% of our own timeout, so that the node's answer
+    /// arrives before we give up.
     pub(crate) fn timeout_ms(&self) -> i32 {
         let timeout = self.settings.request_timeout.min(self.settings.call_timeout);
         i32::try_from((timeout * 9 / 10).as_millis()).unwrap_or(i32::MAX)
@@ -116,7 +123,8 @@ impl Cluster {
         Retry::new(self.settings.call_timeout, self.settings.delay_reporter.clone())
     }
 
-    /// For a loop that retries without a [`Retry`]. Its attempts have been failing for at least `waited`.
+    /// Tells the delay reporter that attempts have been failing for at least `waited`. A [`Retry`] does this
+    /// by itself, so only loops without one call it.
     pub(crate) fn note_delay(&self, waited: Duration, cause: &str) {
         if let Some(reporter) = &self.settings.delay_reporter {
             reporter.note(waited, cause);
@@ -129,11 +137,14 @@ impl Cluster {
         self
     }
 
-    /// A slow first contact has its own report.
+    /// Returns a guard that reports the node as slow unless it is dropped soon. `api` is `None` while
+    /// connecting. There is no guard during the first contact, which reports its own slowness.
     fn watch_silence(&self, address: &Address, api: Option<ApiKey>) -> Option<SilenceWatch> {
         let reporter = self.settings.delay_reporter.as_ref()?;
-        let has_had_contact = self.nodes.lock().has_had_contact;
-        has_had_contact.then(|| reporter.watch(address, api))
+        if !self.nodes.lock().has_had_contact {
+            return None;
+        }
+        Some(reporter.watch(address, api))
     }
 
     /// Sends the request that `build` makes for the highest version that both sides know, and returns what
@@ -145,7 +156,7 @@ impl Cluster {
         build: impl Fn(i16) -> R,
         read: impl Fn(R::Response) -> ClusterResult<T>,
     ) -> ClusterResult<T> {
-        self.call_up_to(i16::MAX, route, build, read).await
+        self.call_up_to(ANY_VERSION, route, build, read).await
     }
 
     pub(crate) async fn call_up_to<R: Request, T>(
@@ -240,14 +251,8 @@ impl Cluster {
             return self.connect_to(address.clone()).await;
         }
         let id = match route {
-            Route::Any if !self.settings.uses_controllers => return self.connect_to_any().await,
-            Route::Any => {
-                if self.nodes.lock().active_controller.is_none() {
-                    self.discover().await?;
-                }
-                let active = self.nodes.lock().active_controller;
-                active.ok_or(ClientError::NoController)?
-            }
+            Route::Any if self.settings.uses_controllers => self.find_active_controller().await?,
+            Route::Any => return self.connect_to_any().await,
             Route::Node(id) => id,
             Route::Coordinator(kind, key) => {
                 let coordinator = self.find_coordinator(kind, key).await?;
@@ -262,24 +267,36 @@ impl Cluster {
         self.connect_to(address.ok_or_else(missing)?).await
     }
 
+    async fn find_active_controller(&self) -> ClusterResult<i32> {
+        if self.nodes.lock().active_controller.is_none() {
+            self.discover().await?;
+        }
+        let active = self.nodes.lock().active_controller;
+        active.ok_or_else(|| ClientError::NoController.into())
+    }
+
     /// Waits until a node answers, since a script may start a tool before its node.
     pub(crate) fn make_first_contact(&self) -> BoxFuture<'_, ClusterResult<()>> {
         Box::pin(self.wait_for_first_answer())
     }
 
+    /// Repeats `discover` until it succeeds, until it fails in a way that waiting cannot cure, or until
+    /// `first_contact_timeout` has passed. A slow contact is reported through `on_slow_contact`.
     async fn wait_for_first_answer(&self) -> ClusterResult<()> {
         if self.nodes.lock().has_had_contact {
             return Ok(());
         }
-        let mut retry = Retry::new(self.settings.first_contact_timeout, None);
+        let delay_reporter = None;
+        let mut retry = Retry::new(self.settings.first_contact_timeout, delay_reporter);
         let mut on_slow_contact = self.settings.on_slow_contact;
         let mut has_tried_login = false;
         loop {
             let attempt = tokio::time::timeout(retry.time_left().max(SLOW_CONTACT), self.discover()).await;
-            let failure = match attempt.unwrap_or_else(|_| Err(self.silence())) {
+            let failure = match attempt.unwrap_or_else(|_| Err(self.no_answer_from_bootstrap())) {
                 Ok(_) => return Ok(()),
                 // A refused login is tried once more.
-                Err(ClusterError::Login(..)) if !std::mem::replace(&mut has_tried_login, true) => {
+                Err(ClusterError::Login(..)) if !has_tried_login => {
+                    has_tried_login = true;
                     tokio::time::sleep(SECOND_LOGIN_DELAY).await;
                     continue;
                 }
@@ -294,19 +311,24 @@ impl Cluster {
             if !self.has_resolvable_bootstrap().await {
                 return Err(ClusterError::Invalid(failure.to_string()));
             }
-            let failure = match self.settings.no_contact_advice {
-                Some(advice) => ClusterError::Unanswered(format!("{failure}. {advice}")),
-                None => failure,
-            };
+            let failure = self.with_no_contact_advice(failure);
+            // A slow contact is reported only once, and not if the wait is about to end anyway.
             let is_slow = retry.elapsed() >= SLOW_CONTACT && retry.time_left() >= SLOW_CONTACT;
-            if let Some(report) = on_slow_contact.take_if(|_| is_slow) {
+            if is_slow && let Some(report) = on_slow_contact.take() {
                 report(&failure.to_string());
             }
             retry.pause(&failure).await?;
         }
     }
 
-    fn silence(&self) -> ClusterError {
+    fn with_no_contact_advice(&self, failure: ClusterError) -> ClusterError {
+        match self.settings.no_contact_advice {
+            Some(advice) => ClusterError::Unanswered(format!("{failure}. {advice}")),
+            None => failure,
+        }
+    }
+
+    fn no_answer_from_bootstrap(&self) -> ClusterError {
         let addresses: Vec<String> = self.settings.bootstrap.iter().map(Address::to_string).collect();
         ClusterError::Unanswered(format!("no answer came from {}", addresses.join(", ")))
     }
@@ -332,7 +354,7 @@ impl Cluster {
             return Ok(metadata);
         }
         if metadata.brokers.is_empty() {
-            // This node may be the only one that thinks so, so the next attempt asks the others first.
+            // The other nodes may know some brokers, so the next attempt asks them first.
             self.nodes.lock().demote_preferred();
             let reason = "no broker is registered and unfenced";
             return Err(ClusterError::Unanswered(reason.to_owned()));
@@ -346,16 +368,26 @@ impl Cluster {
     /// Makes one attempt to learn the nodes.
     async fn discover(&self) -> ClusterResult<Vec<Node>> {
         let peer = self.connect_to_any().await?;
-        if !self.settings.uses_controllers {
-            let request = |_| metadata_request(Some(&[]), false);
-            let response = self.exchange(peer, i16::MAX, request).await?;
-            return Ok(self.remember(Metadata::of(response)?)?.brokers);
+        match self.settings.uses_controllers {
+            true => self.discover_controllers(peer).await,
+            false => self.discover_brokers(peer).await,
         }
+    }
+
+    async fn discover_brokers(&self, peer: Peer) -> ClusterResult<Vec<Node>> {
+        let creates_topics = false;
+        let request = |_| metadata_request(Some(&[]), creates_topics);
+        let response = self.exchange(peer, ANY_VERSION, request).await?;
+        Ok(self.remember(Metadata::of(response)?)?.brokers)
+    }
+
+    async fn discover_controllers(&self, peer: Peer) -> ClusterResult<Vec<Node>> {
         let request = |_| DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT_TYPE);
-        let response = self.exchange(peer, i16::MAX, request).await?;
+        let response = self.exchange(peer, ANY_VERSION, request).await?;
         check(response.error_code, response.error_message.as_ref())?;
         let controllers = response.brokers.iter();
-        let controllers = controllers.map(|it| Node::new(it.broker_id, &it.host, it.port, it.rack.as_ref()));
+        let controllers =
+            controllers.map(|node| Node::new(node.broker_id, &node.host, node.port, node.rack.as_ref()));
         let controllers = controllers.collect::<ClusterResult<Vec<Node>>>()?;
         let mut nodes = self.nodes.lock();
         nodes.replace(&controllers);
@@ -373,7 +405,7 @@ impl Cluster {
             .with_key_type(kind as i8)
             .with_coordinator_keys(vec![text(key)]);
         let peer = self.connect_to_any().await?;
-        let response = self.exchange(peer, i16::MAX, |_| request).await?;
+        let response = self.exchange(peer, ANY_VERSION, |_| request).await?;
         let found = response.coordinators.first();
         let found = found.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         check(found.error_code, found.error_message.as_ref())?;
@@ -388,19 +420,23 @@ impl Cluster {
         let mut candidates = self.nodes.lock().candidates(&self.settings.bootstrap).into_iter();
         let (mut attempts, mut failures) = (FuturesUnordered::new(), Vec::new());
         loop {
-            attempts.extend(candidates.next().map(|address| self.connect_to(address)));
-            match tokio::time::timeout(NEXT_CANDIDATE_DELAY, attempts.next()).await {
-                Ok(Some(Ok(peer))) => {
+            if let Some(address) = candidates.next() {
+                attempts.push(self.connect_to(address));
+            }
+            let Ok(finished) = tokio::time::timeout(NEXT_CANDIDATE_DELAY, attempts.next()).await else {
+                continue;
+            };
+            match finished {
+                Some(Ok(peer)) => {
                     self.nodes.lock().preferred = Some(peer.address().clone());
                     return Ok(peer);
                 }
-                // Something else may listen at one address of several.
-                Ok(Some(Err(error @ (ClusterError::Unanswered(_) | ClusterError::Invalid(_))))) => {
+                // This address is silent, or something other than Kafka listens there. The others may work.
+                Some(Err(error @ (ClusterError::Unanswered(_) | ClusterError::Invalid(_)))) => {
                     failures.push(error);
                 }
-                Ok(Some(Err(error))) => return Err(error),
-                Ok(None) => return Err(joined(&failures)),
-                Err(_) => {}
+                Some(Err(error)) => return Err(error),
+                None => return Err(joined(&failures)),
             }
         }
     }
@@ -415,10 +451,11 @@ impl Cluster {
         let mut peer = self.peer_at(address);
         match peer.open(self.settings.request_timeout).await {
             Ok(()) => Ok(peer),
-            Err(error) => Err(self.failed(peer.address(), error)),
+            Err(error) => Err(self.note_failure(peer.address(), error)),
         }
     }
 
+    /// Sends one request. After a response, the connection is kept for later calls.
     pub(super) async fn exchange<R: Request>(
         &self,
         mut peer: Peer,
@@ -427,41 +464,59 @@ impl Cluster {
     ) -> ClusterResult<R::Response> {
         let _watch = self.watch_silence(peer.address(), ApiKey::from_code(R::KEY));
         let response = peer.call(max_version, self.settings.request_timeout, build).await;
-        let response = response.map_err(|error| self.failed(peer.address(), error))?;
+        let response = response.map_err(|error| self.note_failure(peer.address(), error))?;
         self.nodes.lock().keep_idle(peer);
         Ok(response)
     }
 
     /// Words the error for the user. After a retriable one, it also forgets what it knew of that address.
-    fn failed(&self, address: &Address, failure: PeerError) -> ClusterError {
-        let error = &failure.error;
+    fn note_failure(&self, address: &Address, failure: PeerError) -> ClusterError {
         let mut nodes = self.nodes.lock();
-        if error.is_retriable() {
+        if failure.error.is_retriable() {
             nodes.forget(address);
         }
-        if let Some(wording) = self.wording {
-            return match error {
-                ClientError::UnsupportedVersion { .. } => failure.into(),
-                _ if error.is_retriable() => ClusterError::Unanswered(wording(address, error)),
-                _ => ClusterError::Invalid(wording(address, error)),
-            };
-        }
-        match error {
-            ClientError::TimedOut => ClusterError::Unanswered(format!("no answer came from {address}")),
-            _ if error.is_other_protocol() => failure.into(),
-            // A listener with another security protocol closes the connection without a word.
-            ClientError::Disconnected { .. } if !nodes.has_had_contact => ClusterError::Unanswered(format!(
-                "{error}; if that listener uses TLS or SASL, give its security.protocol with --command-config"
-            )),
-            _ if error.is_broken_handshake() && !nodes.has_had_contact => ClusterError::Unanswered(format!(
-                "{error}; if that listener does not use TLS, change security.protocol"
-            )),
-            _ => failure.into(),
+        match self.wording {
+            Some(wording) => in_callers_words(wording, address, failure),
+            None => in_default_words(address, failure, nodes.has_had_contact),
         }
     }
 }
 
-/// The failure of an attempt at each address. Another attempt makes sense if one of them gave no answer.
+fn in_callers_words(wording: Wording, address: &Address, failure: PeerError) -> ClusterError {
+    let error = &failure.error;
+    if matches!(error, ClientError::UnsupportedVersion { .. }) {
+        failure.into()
+    } else if error.is_retriable() {
+        ClusterError::Unanswered(wording(address, error))
+    } else {
+        ClusterError::Invalid(wording(address, error))
+    }
+}
+
+fn in_default_words(address: &Address, failure: PeerError, has_had_contact: bool) -> ClusterError {
+    let error = &failure.error;
+    if matches!(error, ClientError::TimedOut) {
+        return ClusterError::Unanswered(format!("no answer came from {address}"));
+    }
+    if has_had_contact || error.is_other_protocol() {
+        return failure.into();
+    }
+    // No node has answered yet, so `security.protocol` may be wrong. A listener with another security
+    // protocol closes the connection without a word.
+    if matches!(error, ClientError::Disconnected { .. }) {
+        ClusterError::Unanswered(format!(
+            "{error}; if that listener uses TLS or SASL, give its security.protocol with --command-config"
+        ))
+    } else if error.is_broken_handshake() {
+        ClusterError::Unanswered(format!(
+            "{error}; if that listener does not use TLS, change security.protocol"
+        ))
+    } else {
+        failure.into()
+    }
+}
+
+/// Makes one error of the failures at all addresses. It is worth a retry if one of the failures is.
 fn joined(failures: &[ClusterError]) -> ClusterError {
     let reasons: Vec<String> = failures.iter().map(ToString::to_string).collect();
     match failures.iter().any(ClusterError::is_misrouted) {

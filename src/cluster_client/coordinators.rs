@@ -25,13 +25,15 @@ impl Cluster {
         build: impl Fn(i16, Vec<GroupId>) -> R,
         read: impl Fn(R::Response, &Node) -> ByGroup<T>,
     ) -> ByGroup<T> {
-        // `open` holds the groups without a final answer. Each attempt looks up their coordinators anew.
+        // `open` holds the groups without a final answer. Each attempt looks up their coordinators anew. If a
+        // look-up fails or the time runs out, all groups that are still open get that error.
         let mut open: BTreeSet<&str> = groups.iter().map(String::as_str).collect_by_insert();
         let (mut results, mut retry) = (ByGroup::new(), self.retry());
         let last_failure = 'attempts: loop {
             let mut failure = None;
-            for some in Vec::from_iter(open.iter().copied()).chunks(GROUPS_PER_ROUND) {
-                let answers = match self.ask_coordinators(max_version, some, &build, &read).await {
+            let to_ask: Vec<&str> = open.iter().copied().collect();
+            for chunk in to_ask.chunks(GROUPS_PER_ROUND) {
+                let answers = match self.ask_coordinators(max_version, chunk, &build, &read).await {
                     Ok(answers) => answers,
                     Err(error) => break 'attempts error,
                 };
@@ -71,6 +73,7 @@ impl Cluster {
         take_group(&mut results.await, group)
     }
 
+    /// One attempt: looks up the coordinators of `groups`, and asks them all at once.
     async fn ask_coordinators<R: Request, T>(
         &self,
         max_version: i16,
@@ -81,22 +84,32 @@ impl Cluster {
         let keys = || groups.iter().map(|group| text(group)).collect();
         let request = |_| FindCoordinatorRequest::default().with_coordinator_keys(keys());
         let mut found = coordinators_of(&self.call(Route::Any, request, Ok).await?);
-        let (mut answers, mut by_node) = (ByGroup::new(), BTreeMap::<i32, (Node, Vec<&str>)>::new());
-        for group in groups {
+        let mut answers = ByGroup::new();
+        // Each coordinator with its groups, by node id.
+        let mut by_node = BTreeMap::<i32, (Node, Vec<&str>)>::new();
+        for &group in groups {
             match take_group(&mut found, group) {
-                Ok(node) => by_node.entry(node.id).or_insert((node, Vec::new())).1.push(group),
-                Err(error) => drop(answers.insert((*group).to_owned(), Err(error))),
+                Ok(node) => {
+                    let (_, its_groups) = by_node.entry(node.id).or_insert((node, Vec::new()));
+                    its_groups.push(group);
+                }
+                Err(error) => {
+                    answers.insert(group.to_owned(), Err(error));
+                }
             }
         }
         let requests = by_node.values().map(|(node, groups)| {
             let ids = groups.iter().map(|group| GroupId(text(group))).collect();
             self.send_once(max_version, Route::Node(node.id), |version| build(version, ids))
         });
-        for ((node, groups), response) in by_node.values().zip(join_all(requests).await) {
+        let responses = join_all(requests).await;
+        for ((node, groups), response) in by_node.values().zip(responses) {
             let mut results = response.map(|response| read(response, node));
             for group in groups {
-                let results = results.as_mut().map_err(|error| error.clone());
-                let answer = results.and_then(|results| take_group(results, group));
+                let answer = match &mut results {
+                    Ok(results) => take_group(results, group),
+                    Err(error) => Err(error.clone()),
+                };
                 answers.insert((*group).to_owned(), answer);
             }
         }

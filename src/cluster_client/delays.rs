@@ -14,9 +14,10 @@ use crate::client::Address;
 use crate::protocol::ApiKey;
 
 pub(super) const SLOW: Duration = Duration::from_secs(5);
-/// A cause that stays away for longer has passed. The pauses between retries are shorter.
+/// A cause that is not yet reported is forgotten if no attempt fails with it for this long. The pauses
+/// between retries are shorter.
 const CALM: Duration = Duration::from_secs(3);
-/// A cause is reported again if it returns after this time.
+/// The same for a cause that was reported. If it returns later, it is reported again.
 const MEMORY: Duration = Duration::from_secs(60);
 /// A broker that fails a thousand partitions must not fill the screen.
 const CAUSES_MAX: usize = 10;
@@ -58,13 +59,14 @@ impl DelayReporter {
 
     /// Notes that attempts have been failing for `waited`, and why the latest one has.
     pub(super) fn note(&self, waited: Duration, cause: &str) {
-        if is_due(&mut self.causes.lock(), Instant::now(), waited, cause) {
+        let must_report = add_failure(&mut self.causes.lock(), Instant::now(), waited, cause);
+        if must_report {
             (self.report)(cause);
         }
     }
 
-    /// Reports a node that is slow to answer a request, or without `api` to accept a connection. The
-    /// attempt itself fails only after `request.timeout.ms`.
+    /// Reports the node as silent unless the result is dropped within `SLOW`, because the attempt itself
+    /// fails only after `request.timeout.ms`. `api` is the awaited request, or `None` while connecting.
     pub(super) fn watch(&self, address: &Address, api: Option<ApiKey>) -> SilenceWatch {
         let (reporter, address) = (self.clone(), address.clone());
         let task = tokio::spawn(async move {
@@ -87,9 +89,13 @@ fn silence(address: &Address, api: Option<ApiKey>) -> String {
 }
 
 /// Adds a failure to `causes`. Returns true if its cause is to be reported now.
-fn is_due(causes: &mut Vec<Cause>, now: Instant, waited: Duration, text: &str) -> bool {
+fn add_failure(causes: &mut Vec<Cause>, now: Instant, waited: Duration, text: &str) -> bool {
     let began = now.checked_sub(waited).unwrap_or(now);
-    causes.retain(|cause| began <= cause.last_seen + if cause.is_reported { MEMORY } else { CALM });
+    // The quiet time of a cause ends at `began`, not at `now`, so one long attempt does not count as quiet.
+    causes.retain(|cause| {
+        let kept_for = if cause.is_reported { MEMORY } else { CALM };
+        began <= cause.last_seen + kept_for
+    });
     if causes.len() < CAUSES_MAX && causes.iter().all(|cause| cause.text != text) {
         causes.push(Cause {
             text: text.to_owned(),
@@ -102,7 +108,9 @@ fn is_due(causes: &mut Vec<Cause>, now: Instant, waited: Duration, text: &str) -
         return false;
     };
     (cause.since, cause.last_seen) = (cause.since.min(began), now);
-    now >= cause.since + SLOW && !std::mem::replace(&mut cause.is_reported, true)
+    let must_report = now >= cause.since + SLOW && !cause.is_reported;
+    cause.is_reported |= must_report;
+    must_report
 }
 
 #[cfg(test)]
@@ -113,7 +121,7 @@ mod delays_test {
     fn reports(seconds: impl IntoIterator<Item = u64>, waited: Duration) -> Vec<u64> {
         let (mut causes, start) = (Vec::new(), Instant::now() + MEMORY);
         let is_reported =
-            |second: &u64| is_due(&mut causes, start + Duration::from_secs(*second), waited, "down");
+            |second: &u64| add_failure(&mut causes, start + Duration::from_secs(*second), waited, "down");
         seconds.into_iter().filter(is_reported).collect()
     }
 
@@ -128,7 +136,7 @@ mod delays_test {
     #[test]
     fn the_number_of_reports_has_a_bound() {
         let (mut causes, now) = (Vec::new(), Instant::now() + MEMORY);
-        let reported = (0..100).filter(|number| is_due(&mut causes, now, SLOW, &format!("{number}")));
+        let reported = (0..100).filter(|number| add_failure(&mut causes, now, SLOW, &format!("{number}")));
         assert_eq!(reported.count(), CAUSES_MAX);
     }
 }

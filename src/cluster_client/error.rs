@@ -9,7 +9,7 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 pub(crate) type ClusterResult<T> = Result<T, ClusterError>;
 
-/// The text is what Java's `getMessage` returns, wherever a node has sent the error.
+/// For an error that a node has sent, the text is what Java's `getMessage` returns.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ClusterError {
     /// A node has answered with an error code.
@@ -86,13 +86,15 @@ impl ClusterError {
         )
     }
 
-    /// What the error means if it does not pass. Kafka's own texts for these codes speak of a brief change of
-    /// leaders, or give no cause.
+    /// The text for an error that has outlasted its retries. It replaces the default messages of a few codes,
+    /// which speak of a brief change of leaders, or give no cause.
     pub(super) fn lasting_cause(&self) -> String {
         let (text, code) = (self.to_string(), self.code());
+        if text != code.message() {
+            // The error has a cause of its own.
+            return text;
+        }
         let cause = match code {
-            // The node has given a cause of its own.
-            _ if text != code.message() => return text,
             ErrorCode::LeaderNotAvailable => "The partition has no leader.",
             ErrorCode::OffsetNotAvailable => {
                 "The leader cannot look up the offset, as when it cannot read a remote segment, or has just \
@@ -117,11 +119,11 @@ impl ClusterError {
     }
 
     pub(crate) fn java_class(&self) -> String {
+        if self.code() == ErrorCode::InvalidRecord {
+            return "org.apache.kafka.common.InvalidRecordException".to_owned();
+        }
         let name = match self {
             Self::Invalid(_) => return "org.apache.kafka.common.KafkaException".to_owned(),
-            _ if self.code() == ErrorCode::InvalidRecord => {
-                return "org.apache.kafka.common.InvalidRecordException".to_owned();
-            }
             Self::Tls(_) => "SslAuthenticationException".to_owned(),
             _ => exception_name(self.code()),
         };
@@ -129,6 +131,7 @@ impl ClusterError {
     }
 }
 
+/// Most exceptions are named as their code, followed by `Exception`. The arms list those that are not.
 fn exception_name(code: ErrorCode) -> String {
     let name = format!("{code:?}");
     let stem = match code {
@@ -190,6 +193,7 @@ impl From<ClientError> for ClusterError {
         match error {
             ClientError::Login { .. } => Self::Login(message, LoginFailure::Other),
             ClientError::UnsupportedVersion { api } => Self::Unsupported { api },
+            // Waiting mends neither of the next two, so they come before the look at `is_retriable`.
             _ if error.is_tls_refusal() => Self::Tls(message),
             _ if error.is_other_protocol() => Self::Invalid(message),
             _ if error.is_retriable() => Self::Unanswered(message),

@@ -12,9 +12,22 @@ use crate::stable_sort::CollectByInsert;
 
 pub(crate) type ByPartition<T> = BTreeMap<TopicPartition, ClusterResult<T>>;
 
+struct LeaderReply<Response> {
+    /// False if there was no connection, so that the request cannot have taken effect.
+    was_sent: bool,
+    response: ClusterResult<Response>,
+}
+
+/// Why some partitions need another attempt.
+struct RetryReason<'a> {
+    partition: Option<&'a TopicPartition>,
+    error: ClusterError,
+}
+
 impl Cluster {
     /// Each leader gets the request that `build` makes of its partitions, and `read` splits its response.
     /// Each of `partitions` has an entry in the result. One that does not exist fails at once.
+    /// The first argument of `build` is the request's version.
     pub(crate) async fn call_leaders<R: Request, T>(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -45,48 +58,22 @@ impl Cluster {
             topics.dedup();
             let metadata = match self.metadata(Some(&topics)).await {
                 Ok(metadata) => metadata,
+                // The whole call fails only if no answer would be lost by that.
                 Err(error) if results.is_empty() => return Err(error),
                 Err(error) => break error,
             };
-            let by_leader = by_leader(&metadata, &open, &mut results);
-            let (mut failed, mut failure) = (None, ClusterError::from(ErrorCode::LeaderNotAvailable));
-            let build = &build;
-            // Each gives whether the request was sent, and the response. `i16::MAX` allows any version.
-            let requests = by_leader.iter().map(|(leader, led)| async move {
-                let peer = match self.connect(Route::Node(*leader)).await {
-                    Ok(peer) => peer,
-                    Err(error) => return (false, Err(error)),
-                };
-                (
-                    true,
-                    self.exchange(peer, i16::MAX, |version| build(version, led)).await,
-                )
-            });
-            for (led, (was_sent, response)) in by_leader.values().zip(join_all(requests).await) {
-                let repeats = if was_sent {
-                    may_repeat
-                } else {
-                    ErrorCode::is_retriable
-                };
-                let mut answers = response.map(&read);
-                for partition in led {
-                    let answer = match &mut answers {
-                        Ok(answers) => answers
-                            .remove(partition)
-                            .unwrap_or_else(|| Err(ClusterError::left_out(partition))),
-                        Err(error) => Err(error.clone()),
-                    };
-                    match answer {
-                        Err(error) if repeats(error.code()) => (failed, failure) = (Some(partition), error),
-                        answer => drop(results.insert(partition.clone(), answer)),
-                    }
-                }
-            }
+            let by_leader = group_by_leader(&metadata, &open, &mut results);
+            let requests = by_leader
+                .iter()
+                .map(|(leader, led)| self.send_to_leader(*leader, led, &build));
+            let replies = join_all(requests).await;
+            let reason = store_final_answers(&by_leader, replies, may_repeat, &read, &mut results);
             open.retain(|partition| !results.contains_key(partition));
             if open.is_empty() {
                 return Ok(results);
             }
-            if let Err(timeout) = retry.pause_for(failed.or(open.first()), &failure).await {
+            let failed_partition = reason.partition.or(open.first());
+            if let Err(timeout) = retry.pause_for(failed_partition, &reason.error).await {
                 break timeout;
             }
         };
@@ -96,10 +83,85 @@ impl Cluster {
         );
         Ok(results)
     }
+
+    async fn send_to_leader<R: Request>(
+        &self,
+        leader: i32,
+        led: &[TopicPartition],
+        build: &impl Fn(i16, &[TopicPartition]) -> R,
+    ) -> LeaderReply<R::Response> {
+        let peer = match self.connect(Route::Node(leader)).await {
+            Ok(peer) => peer,
+            Err(error) => {
+                return LeaderReply {
+                    was_sent: false,
+                    response: Err(error),
+                };
+            }
+        };
+        let max_version = i16::MAX;
+        let response = self
+            .exchange(peer, max_version, |version| build(version, led))
+            .await;
+        LeaderReply {
+            was_sent: true,
+            response,
+        }
+    }
 }
 
-/// Leaves out the partitions that have no leader now. Those that can have none get their error in `results`.
-fn by_leader<T>(
+/// Puts each answer into `results`, except for the errors after which the request is repeated. Returns the
+/// last of those errors. `replies` has the order of `by_leader`.
+fn store_final_answers<'a, Response, T>(
+    by_leader: &'a BTreeMap<i32, Vec<TopicPartition>>,
+    replies: Vec<LeaderReply<Response>>,
+    may_repeat: fn(ErrorCode) -> bool,
+    read: &impl Fn(Response) -> ByPartition<T>,
+    results: &mut ByPartition<T>,
+) -> RetryReason<'a> {
+    // Unless a request fails, the partitions that stay open are those without a leader.
+    let mut reason = RetryReason {
+        partition: None,
+        error: ClusterError::from(ErrorCode::LeaderNotAvailable),
+    };
+    for (led, reply) in by_leader.values().zip(replies) {
+        let repeats = if reply.was_sent {
+            may_repeat
+        } else {
+            ErrorCode::is_retriable
+        };
+        let mut answers = reply.response.map(read);
+        for partition in led {
+            match take_answer(&mut answers, partition) {
+                Err(error) if repeats(error.code()) => {
+                    reason.partition = Some(partition);
+                    reason.error = error;
+                }
+                answer => {
+                    results.insert(partition.clone(), answer);
+                }
+            }
+        }
+    }
+    reason
+}
+
+/// If the whole request has failed, its error is the answer for each partition.
+fn take_answer<T>(
+    answers: &mut ClusterResult<ByPartition<T>>,
+    partition: &TopicPartition,
+) -> ClusterResult<T> {
+    match answers {
+        Ok(answers) => answers
+            .remove(partition)
+            .unwrap_or_else(|| Err(ClusterError::left_out(partition))),
+        Err(error) => Err(error.clone()),
+    }
+}
+
+/// Leaves out the partitions that have no leader now. A partition whose look-up has failed for another
+/// reason, such as an unknown topic, gets its error in `results`.
+fn group_by_leader<T>(
     metadata: &Metadata,
     open: &BTreeSet<TopicPartition>,
     results: &mut ByPartition<T>,
@@ -110,7 +172,9 @@ fn by_leader<T>(
             Ok(Some(leader)) => by_leader.entry(leader).or_default().push(partition.clone()),
             Ok(None) => {}
             Err(error) if error.code() == ErrorCode::LeaderNotAvailable => {}
-            Err(error) => drop(results.insert(partition.clone(), Err(not_found(partition, error)))),
+            Err(error) => {
+                results.insert(partition.clone(), Err(not_found(partition, error)));
+            }
         }
     }
     by_leader

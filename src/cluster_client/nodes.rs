@@ -9,16 +9,17 @@ use crate::stable_sort::StableSort;
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
 /// `close_spare_connections` leaves this many for each node.
 const IDLE_PEERS_AFTER_BURST_MAX: usize = 2;
+/// When this many coordinators are cached, all are forgotten, which bounds the memory of the cache.
 const COORDINATORS_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     addresses: BTreeMap<i32, Address>,
-    /// Only a client of the controllers knows it.
+    /// Known only to a client that was given `bootstrap.controllers`.
     pub(super) active_controller: Option<i32>,
     /// A client stays with one node while it answers, so that it does not see metadata go back in time.
     pub(super) preferred: Option<Address>,
-    /// The nodes that knew no brokers, in the order in which they last said so.
+    /// The nodes whose metadata listed no brokers, the latest one last. They are asked after all others.
     demoted: Vec<Address>,
     pub(super) has_had_contact: bool,
     coordinators: HashMap<(CoordinatorKind, String), Node>,
@@ -38,12 +39,10 @@ impl Nodes {
     /// The addresses to ask about the cluster, the most promising first.
     pub(super) fn candidates(&self, bootstrap: &[Address]) -> Vec<Address> {
         let mut candidates = Vec::new();
-        for address in self
-            .preferred
-            .iter()
-            .chain(self.addresses.values())
-            .chain(bootstrap)
-        {
+        if let Some(preferred) = &self.preferred {
+            candidates.push(preferred.clone());
+        }
+        for address in self.addresses.values().chain(bootstrap) {
             if !candidates.contains(address) {
                 candidates.push(address.clone());
             }
@@ -53,7 +52,7 @@ impl Nodes {
         candidates
     }
 
-    /// Makes the node that was just asked the last of the candidates.
+    /// Makes the preferred node the last of the candidates, after its metadata has listed no brokers.
     pub(super) fn demote_preferred(&mut self) {
         if let Some(address) = self.preferred.take() {
             self.demoted.retain(|each| *each != address);

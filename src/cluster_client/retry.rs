@@ -38,7 +38,8 @@ impl Retry {
         self.timeout.saturating_sub(self.elapsed())
     }
 
-    /// Makes attempts until one succeeds, or fails with an error that does not pass with time.
+    /// Makes attempts until one succeeds or the time is up. `may_pass` says which errors may go away with
+    /// time. Any other error ends the attempts.
     pub(crate) async fn repeat<T, F: Future<Output = ClusterResult<T>>>(
         mut self,
         may_pass: fn(&ClusterError) -> bool,
@@ -65,17 +66,17 @@ impl Retry {
     ) -> BoxFuture<'a, ClusterResult<()>> {
         Box::pin(async move {
             tokio::time::sleep(self.backoff.next_delay().min(self.time_left())).await;
-            match failure {
-                _ if !self.time_left().is_zero() => {
-                    if let Some(reporter) = &self.reporter {
-                        let subject = partition.map_or_else(String::new, |failed| format!("{failed}: "));
-                        reporter.note(self.elapsed(), &(subject + &failure.lasting_cause()));
-                    }
-                    Ok(())
-                }
-                ClusterError::TimedOut(_) => Err(failure.clone()),
-                _ => Err(ClusterError::TimedOut(failure.lasting_cause())),
+            if self.time_left().is_zero() {
+                return Err(match failure {
+                    ClusterError::TimedOut(_) => failure.clone(),
+                    _ => ClusterError::TimedOut(failure.lasting_cause()),
+                });
             }
+            if let Some(reporter) = &self.reporter {
+                let subject = partition.map_or_else(String::new, |failed| format!("{failed}: "));
+                reporter.note(self.elapsed(), &(subject + &failure.lasting_cause()));
+            }
+            Ok(())
         })
     }
 }

@@ -12,7 +12,8 @@ use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol
 use crate::security::sasl::SaslClient;
 use crate::security::tls::TlsClient;
 
-/// The keys that name Java classes, each with the beginning of the names that are built in or have no effect.
+/// The keys that name Java classes, which kavka cannot run. A class is accepted only if its name begins with
+/// the prefix beside its key: such a class is built in, or has no effect. `None` accepts no class.
 const CLASS_KEYS: [(&str, Option<&str>); 4] = [
     ("interceptor.classes", None),
     (
@@ -25,8 +26,8 @@ const CLASS_KEYS: [(&str, Option<&str>); 4] = [
         Some("org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"),
     ),
 ];
-/// Like `CLASS_KEYS`, but checked only with SASL. Kafka's own classes pass here, and are left to the
-/// mechanism.
+/// Like `CLASS_KEYS`, but checked only with SASL. Any class of Kafka's own security package passes this
+/// check. The SASL mechanism then decides whether it supports the class.
 const SASL_CLASS_KEYS: [(&str, Option<&str>); 3] = [
     ("sasl.client.callback.handler.class", Some(SECURITY_PACKAGE)),
     ("sasl.login.callback.handler.class", Some(SECURITY_PACKAGE)),
@@ -149,24 +150,26 @@ impl ClientSettings {
         if protocol.uses_tls() {
             connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
         }
+        let mut login = None;
         if protocol.uses_sasl() {
             refuse_foreign_classes(properties, &SASL_CLASS_KEYS)?;
+            let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
+            let client = SaslClient::new(&settings, mechanism)
+                .map_err(|error| ConfigError::rule(format!("with sasl.mechanism={mechanism}: {error}")))?;
+            login = Some(client);
         }
-        let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
-        let login = protocol.uses_sasl().then(|| {
-            SaslClient::new(&settings, mechanism)
-                .map_err(|error| ConfigError::rule(format!("with sasl.mechanism={mechanism}: {error}")))
-        });
-        Ok(connector.with_sasl(login.transpose()?))
+        Ok(connector.with_sasl(login))
     }
 }
 
 fn refuse_foreign_classes(properties: &Properties, keys: &[(&str, Option<&str>)]) -> Result<(), ConfigError> {
-    for (key, known) in keys {
-        let is_foreign = |class: &&str| !class.is_empty() && !known.is_some_and(|it| class.starts_with(it));
-        let mut classes = properties.text(key).unwrap_or_default().split(',').map(str::trim);
-        if let Some(class) = classes.find(is_foreign) {
-            return Err(ConfigError::invalid(key, class, "kavka cannot run Java classes"));
+    for (key, accepted_prefix) in keys {
+        for class in properties.text(key).unwrap_or_default().split(',').map(str::trim) {
+            let is_accepted =
+                class.is_empty() || accepted_prefix.is_some_and(|prefix| class.starts_with(prefix));
+            if !is_accepted {
+                return Err(ConfigError::invalid(key, class, "kavka cannot run Java classes"));
+            }
         }
     }
     Ok(())
@@ -179,8 +182,8 @@ fn addresses(key: &str, list: &str) -> Result<Vec<Address>, ConfigError> {
     for entry in list.split([',', ' ']).filter(|entry| !entry.is_empty()) {
         let entry = entry.split_once("://").map_or(entry, |(_, address)| address);
         // Scripts write `:9092` for this machine.
-        let host = if entry.starts_with(':') { "localhost" } else { "" };
-        let (host, port) = parse_host_port(&format!("{host}{entry}")).ok_or_else(invalid)?;
+        let missing_host = if entry.starts_with(':') { "localhost" } else { "" };
+        let (host, port) = parse_host_port(&format!("{missing_host}{entry}")).ok_or_else(invalid)?;
         addresses.push(Address::new(host, port));
     }
     match addresses.is_empty() {

@@ -1,7 +1,7 @@
 //! Waits until the brokers show a change of metadata.
 //!
 //! A Java tool takes a second to start, so a script never sees a broker that has not yet applied what the
-//! previous tool changed. A tool that starts in milliseconds would.
+//! previous tool changed. kavka's tools start in milliseconds, so they must wait before they exit.
 
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ impl Cluster {
     async fn wait_for_nodes(&self) -> ClusterResult<()> {
         let nodes = self.nodes().await?;
         let committed = match self.describe_committed_quorum().await {
+            // The high watermark is the offset after the last committed record.
             Ok(quorum) => quorum.partition.high_watermark.saturating_sub(1),
             // Without the high watermark, the offset of the quickest node stands for what is committed.
             Err(_) => {

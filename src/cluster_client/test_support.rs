@@ -9,7 +9,7 @@ use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::messages::api_versions_response::ApiVersion;
 use crate::protocol::{ApiKey, Encodable, HeaderVersion};
 
-/// The highest version that it serves of any request.
+/// The highest version that the fake node serves of any request.
 const VERSION: i16 = 8;
 
 /// A request that waits for its response.
@@ -34,8 +34,8 @@ impl Asked {
     }
 }
 
-/// It answers ApiVersions by itself. `answer` gets the number of each other request on its connection, and
-/// closes the connection with `None`.
+/// Starts a node that answers ApiVersions by itself. For each other request, `answer` gets the request's
+/// number on its connection, and returns the response, or `None` to close the connection.
 pub(super) async fn fake_node<R>(answer: fn(usize) -> Option<R>) -> Address
 where
     R: Encodable + HeaderVersion + Send + 'static,
@@ -57,6 +57,8 @@ pub(super) async fn fake_node_of_many_apis(
     address
 }
 
+/// Answers requests until the connection ends. It always returns `None`: the `Option` only lets `?` close the
+/// connection after an I/O error, a request that is not in `SERVED`, or an `answer` of `None`.
 async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut>) -> Option<()> {
     let (port, mut number) = (stream.local_addr().ok()?.port(), 0);
     loop {
@@ -78,7 +80,7 @@ async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut
             answer(&asked)?
         };
         let mut response = BytesMut::new();
-        response.put_u32(body.len() as u32 + 4);
+        response.put_u32((size_of_val(&correlation_id) + body.len()) as u32);
         response.put_i32(correlation_id);
         response.put(body);
         stream.write_all(&response).await.ok()?;

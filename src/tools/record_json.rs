@@ -17,7 +17,7 @@ use crate::config::value::java_double;
 #[path = "../protocol/codegen/schema.rs"]
 mod schema;
 
-use schema::{MessageSchema, SchemaField, Struct, Type};
+use schema::{MessageSchema, SchemaField, Struct, Type, Versions};
 
 static RECORDS: &str = include_str!("../protocol/schemas/records.schema");
 
@@ -165,14 +165,19 @@ pub(crate) fn decode_prefix(
     version: i16,
     reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
-    if version < message.versions.min || version > message.versions.max {
+    if !includes(message.versions, version) {
         return Err(DecodeError::Version {
             name: message.name.clone(),
             version,
         });
     }
-    let is_flexible = version >= message.flexible.min && version <= message.flexible.max;
-    read_struct(message, &message.structs[0], version, is_flexible, reader)
+    let is_flexible = includes(message.flexible, version);
+    let top_level = &message.structs[0];
+    read_struct(message, top_level, version, is_flexible, reader)
+}
+
+fn includes(versions: Versions, version: i16) -> bool {
+    (versions.min..=versions.max).contains(&version)
 }
 
 pub(crate) struct FieldReader<'a> {
@@ -207,16 +212,31 @@ impl<'a> FieldReader<'a> {
         Err(DecodeError::Length(i64::from(value)))
     }
 
-    /// The length of a string, bytes or array; `None` is null. Outside of flexible versions, that of a string
-    /// has two bytes (`is_short`), and the others have four.
-    fn length(&mut self, is_flexible: bool, is_short: bool) -> Result<Option<usize>, DecodeError> {
-        let length = if is_flexible {
-            i64::from(self.unsigned_varint()?) - 1
-        } else if is_short {
-            i64::from(self.i16()?)
-        } else {
-            i64::from(i32::from_be_bytes(self.array()?))
-        };
+    /// The length of a string; `None` is null.
+    fn string_length(&mut self, is_flexible: bool) -> Result<Option<usize>, DecodeError> {
+        if is_flexible {
+            return self.compact_length();
+        }
+        let length = self.i16()?;
+        self.checked_length(i64::from(length))
+    }
+
+    /// The length of bytes or of an array; `None` is null.
+    fn length(&mut self, is_flexible: bool) -> Result<Option<usize>, DecodeError> {
+        if is_flexible {
+            return self.compact_length();
+        }
+        let length = i32::from_be_bytes(self.array()?);
+        self.checked_length(i64::from(length))
+    }
+
+    /// A flexible version stores the length plus one, so that 0 can stand for null.
+    fn compact_length(&mut self) -> Result<Option<usize>, DecodeError> {
+        let length = i64::from(self.unsigned_varint()?) - 1;
+        self.checked_length(length)
+    }
+
+    fn checked_length(&self, length: i64) -> Result<Option<usize>, DecodeError> {
         match length {
             -1 => Ok(None),
             length if length < -1 || length > self.rest.len() as i64 => Err(DecodeError::Length(length)),
@@ -233,14 +253,15 @@ fn read_struct(
     reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
     let mut values: Vec<Option<Json>> = vec![None; definition.fields.len()];
-    let exists = |field: &SchemaField| version >= field.versions.min && version <= field.versions.max;
+    let exists = |field: &SchemaField| includes(field.versions, version);
     for (index, field) in definition.fields.iter().enumerate() {
         if field.tag.is_none() && exists(field) {
             values[index] = Some(read_field(message, field, version, is_flexible, reader)?);
         }
     }
     if is_flexible {
-        for _ in 0..reader.unsigned_varint()? {
+        let tagged_count = reader.unsigned_varint()?;
+        for _ in 0..tagged_count {
             let tag = reader.unsigned_varint()?;
             let size = reader.unsigned_varint()? as usize;
             let mut tagged = FieldReader {
@@ -268,8 +289,8 @@ fn read_field(
     is_flexible: bool,
     reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
-    let is_nullable = version >= field.nullable.min && version <= field.nullable.max;
-    if let (Type::Struct(_), true) = (&field.kind, is_nullable) {
+    let is_nullable = includes(field.nullable, version);
+    if is_nullable && matches!(field.kind, Type::Struct(_)) {
         // Null is a byte of -1, but in a tagged field a varint of 0.
         let is_null = match field.tag {
             Some(_) => reader.unsigned_varint()? == 0,
@@ -299,7 +320,7 @@ fn read_value(
             None => Ok(Json::Null),
         },
         Type::Array(element) => {
-            let Some(length) = reader.length(is_flexible, false)? else {
+            let Some(length) = reader.length(is_flexible)? else {
                 return Ok(Json::Null);
             };
             (0..length)
@@ -321,7 +342,7 @@ fn read_primitive(name: &str, is_flexible: bool, reader: &mut FieldReader<'_>) -
         "int64" => Json::Number(i64::from_be_bytes(reader.array()?)),
         "float64" => Json::Double(f64::from_be_bytes(reader.array()?)),
         "uuid" => Json::Text(directory_id_text(uuid::Uuid::from_bytes(reader.array()?))),
-        "string" => match reader.length(is_flexible, true)? {
+        "string" => match reader.string_length(is_flexible)? {
             Some(length) => {
                 let text = std::str::from_utf8(reader.take(length)?).map_err(|_| DecodeError::Utf8)?;
                 Json::Text(text.to_owned())
@@ -329,7 +350,7 @@ fn read_primitive(name: &str, is_flexible: bool, reader: &mut FieldReader<'_>) -
             None => Json::Null,
         },
         // "bytes" and "records"
-        _ => match reader.length(is_flexible, false)? {
+        _ => match reader.length(is_flexible)? {
             Some(length) => Json::Bytes(reader.take(length)?.to_vec()),
             None => Json::Null,
         },
@@ -363,6 +384,13 @@ pub(crate) fn name_transaction_status(json: &mut Json) {
     }
 }
 
+/// Decodes a message that begins with its version.
+fn decode_versioned(schema_name: &str, bytes: &[u8]) -> Option<Json> {
+    let mut reader = FieldReader { rest: bytes };
+    let version = reader.i16().ok()?;
+    decode_prefix(by_name(schema_name)?, version, &mut reader).ok()
+}
+
 /// Decodes the subscriptions and assignments of a group's members. Those that do not decode stay bytes.
 pub(crate) fn decode_members(json: &mut Json) {
     if json.get_mut("protocolType") != Some(&mut Json::Text("consumer".to_owned())) {
@@ -376,16 +404,10 @@ pub(crate) fn decode_members(json: &mut Json) {
             ("subscription", "ConsumerProtocolSubscription"),
             ("assignment", "ConsumerProtocolAssignment"),
         ] {
-            let Some(value) = member.get_mut(field) else {
-                continue;
-            };
-            let Json::Bytes(bytes) = &*value else { continue };
-            let mut reader = FieldReader { rest: bytes };
-            let decoded = reader
-                .i16()
-                .ok()
-                .and_then(|version| decode_prefix(by_name(schema)?, version, &mut reader).ok());
-            if let Some(decoded) = decoded {
+            if let Some(value) = member.get_mut(field)
+                && let Json::Bytes(bytes) = &*value
+                && let Some(decoded) = decode_versioned(schema, bytes)
+            {
                 *value = decoded;
             }
         }

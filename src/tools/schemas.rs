@@ -30,9 +30,12 @@ const TOOL: Tool = Tool {
 
 pub(super) const URL: &str = "schema.registry.url";
 pub(super) const DEFAULT_URL: &str = "http://localhost:8081";
-/// Serializers take each of their keys with this prefix too, and those of TLS only with it.
+/// In a serializer's properties, `LOGIN` may have this prefix, and the registry's `ssl.` keys must have it.
 const PREFIX: &str = "schema.registry.";
 const LOGIN: &str = "basic.auth.user.info";
+/// Error codes of the registry's API.
+const SUBJECT_SOFTLY_DELETED: u32 = 40404;
+const VERSION_SOFTLY_DELETED: u32 = 40406;
 
 fn flags(command: Command) -> Command {
     let connection = [
@@ -104,7 +107,7 @@ fn flags(command: Command) -> Command {
 impl From<RegistryCallError> for ToolError {
     fn from(error: RegistryCallError) -> Self {
         Self::Failed(match &error {
-            // With https, the cause is more likely a certificate.
+            // This advice is only for http, because with https the cause is more likely a certificate.
             RegistryCallError::Unreachable { url, .. } if url.starts_with("http:") => format!(
                 "{error} A node serves one with kavka.schema.registry.listener=localhost:8081, and --url \
                  names another."
@@ -114,7 +117,8 @@ impl From<RegistryCallError> for ToolError {
                  --command-config. It says: {error}"
             ),
             RegistryCallError::Refused {
-                code: 40404 | 40406, ..
+                code: SUBJECT_SOFTLY_DELETED | VERSION_SOFTLY_DELETED,
+                ..
             } => format!("{error} The flag for that is --permanent."),
             _ => error.to_string(),
         })
@@ -138,6 +142,7 @@ fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
         Some(path) => files::read_properties(path)?,
         None => BTreeMap::new(),
     };
+    // Replaces the variables of config providers in the values of all keys.
     let properties = Properties(ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?);
     let url = url_of(call.flags.text("url")?, &properties);
     client_of(url.as_deref().unwrap_or(DEFAULT_URL), &properties)
@@ -182,7 +187,7 @@ async fn list(call: &Call, registry: &RegistryClient) -> ToolResult {
 
 /// Only the schema goes to stdout, so that it can be saved and registered again.
 async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
-    let (place, id, schema) = match call.flags.number::<u32>("id")? {
+    let (subject_and_version, id, schema) = match call.flags.number::<u32>("id")? {
         Some(id) => (None, id, registry.schema_with_id(id).await?),
         None => {
             let number = match call.flags.text("version")? {
@@ -194,7 +199,7 @@ async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
         }
     };
     if !call.out.is_json() {
-        let version = place
+        let version = subject_and_version
             .as_ref()
             .map(|(subject, version)| format!("{subject}, version {version}, "));
         call.out.note(&format!(
@@ -206,7 +211,7 @@ async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
             call.out.note(&format!("refers to {reference}"));
         }
     }
-    let (subject, version) = place.unzip();
+    let (subject, version) = subject_and_version.unzip();
     let document = json!({
         "subject": subject,
         "version": version,
@@ -266,11 +271,8 @@ async fn check(call: &Call, registry: &RegistryClient) -> ToolResult {
         .check(subject, &schema, call.flags.has("normalize"))
         .await?;
     // A mistyped subject would otherwise pass in silence.
-    if registry
-        .versions(subject)
-        .await
-        .is_err_and(|error| error.is_missing_subject())
-    {
+    let versions = registry.versions(subject).await;
+    if versions.is_err_and(|error| error.is_missing_subject()) {
         call.out
             .note(&format!("{subject} has no versions, so nothing was compared."));
     }
@@ -308,7 +310,8 @@ async fn delete(call: &Call, registry: &RegistryClient) -> ToolResult {
 }
 
 async fn level(call: &Call, registry: &RegistryClient) -> ToolResult {
-    // One word is a level only in capitals, so that a look at a subject named `full` changes nothing.
+    // A single word counts as a level only in capitals: `level FULL` sets the level of the registry, but
+    // `level full` shows that of the subject `full`, and changes nothing.
     let (subject, wanted) = match (call.flags.text("subject")?, call.flags.text("level")?) {
         (Some(word), None) if Level::NAMES.contains(&word) => (None, Some(word)),
         words => words,
@@ -320,9 +323,9 @@ async fn level(call: &Call, registry: &RegistryClient) -> ToolResult {
         }
         None => ("is", registry.level(subject).await?),
     };
-    if subject.is_some_and(|word| Level::NAMES.contains(&word.to_ascii_uppercase().as_str()))
-        && wanted.is_none()
-    {
+    let looks_like_level =
+        subject.is_some_and(|word| Level::NAMES.contains(&word.to_ascii_uppercase().as_str()));
+    if looks_like_level && wanted.is_none() {
         call.out
             .note("To set the level of the registry, write it in capitals.");
     }

@@ -1,4 +1,5 @@
-//! What a run must leave to the next one if it is killed, and its form as JSON. Pure.
+//! What a run of `kavka balance` or `kavka drain` must leave to the next one if it is killed, and its form as
+//! JSON. Pure.
 //!
 //! An entry is saved before its change is sent, so it names what we *may* have done.
 
@@ -47,7 +48,8 @@ impl Journal {
         self.throttles.is_empty() && self.cordons.is_empty() && self.started.is_empty()
     }
 
-    /// A move that somebody has given another target is no longer ours.
+    /// Forgets the moves that have ended. A move that somebody has given another target is no longer ours,
+    /// and is forgotten too.
     pub(super) fn forget_finished(&mut self, layout: &Layout) {
         self.started.retain(|name, target| {
             layout
@@ -95,7 +97,9 @@ impl Journal {
             let name = TopicPartition::new(it.get("topic")?.as_str()?, number(it.get("partition")?)?);
             Some((name, list(it, "replicas", number)?))
         };
-        document.get("version").filter(|version| **version == VERSION)?;
+        if *document.get("version")? != VERSION {
+            return None;
+        }
         Some(Self {
             throttles: list(document, "throttles", throttle)?,
             cordons: list(document, "cordons", cordon)?,
@@ -104,6 +108,7 @@ impl Journal {
     }
 }
 
+/// Reads each item of the array `object[key]`. Returns `None` if the array is missing or an item is invalid.
 fn list<T, C: FromIterator<T>>(object: &Value, key: &str, read: impl Fn(&Value) -> Option<T>) -> Option<C> {
     object.get(key)?.as_array()?.iter().map(read).collect()
 }

@@ -12,8 +12,8 @@
 //! replica only when the new one is in sync; nothing here shortens that.
 //!
 //! A *need* is the rate, or the list of replicas, that the running moves require in one throttle config. A
-//! *claim* is the journal's note of our part in such a config, and of its value without us. Others may change
-//! it too.
+//! *claim* is the journal's note of our part in such a config, and of the value that the config would have
+//! without us. Claims are needed because others may change the same config.
 
 pub(super) mod journal;
 pub(super) mod progress;
@@ -23,7 +23,7 @@ mod throttle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use journal::{Configs, Journal, Key, Owner};
+use journal::{Claim, Configs, Journal, Key, Owner};
 use progress::{Meter, Progress};
 use schedule::Schedule;
 use throttle::Needs;
@@ -52,7 +52,7 @@ pub(super) enum Stop {
 pub(super) trait Site {
     /// Reads the brokers and partitions. The result shows every change that was made before the call.
     async fn look(&self) -> ToolResult<Layout>;
-    /// It asks for less than a look, and so can succeed where that fails.
+    /// This asks for less than a look, and so can succeed where that fails.
     async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
     /// The replicas that are in sync and online at this moment, of the partitions that have a leader.
     async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>>;
@@ -95,6 +95,21 @@ pub(super) struct Tally {
     pub(super) refusals: Refusals,
 }
 
+/// Our last change of a config. A broker that lags still shows the value from `before`.
+struct LastWrite {
+    before: Option<String>,
+    after: Option<String>,
+}
+
+/// A config that is being brought in line with its need.
+struct ConfigUpdate {
+    key: Key,
+    /// Its value before the update.
+    before: Option<String>,
+    /// Our claim once the update has succeeded.
+    claim: Claim,
+}
+
 pub(super) struct Executor<'a, S> {
     site: &'a S,
     journal: Journal,
@@ -102,8 +117,7 @@ pub(super) struct Executor<'a, S> {
     saved: Journal,
     /// The needs that this run has written to the cluster, and not yet taken out again.
     met: Needs,
-    /// The values before and after our last change of each config. A broker that lags still shows the first.
-    last_writes: BTreeMap<Key, [Option<String>; 2]>,
+    last_writes: BTreeMap<Key, LastWrite>,
     pub(super) tally: Tally,
 }
 
@@ -126,13 +140,14 @@ impl<'a, S: Site> Executor<'a, S> {
             .iter()
             .filter(|it| !self.tally.refusals.contains_key(&it.partition));
         let mut schedule = Schedule::new(wanted.collect(), pace.moves_per_broker);
-        let (mut meter, mut is_first) = (Meter::new(pace.bytes_per_second), true);
+        let (mut meter, mut is_first_look) = (Meter::new(pace.bytes_per_second), true);
         loop {
             let layout = self.site.look().await?;
             self.journal.forget_finished(&layout);
             let running = schedule::awaited(&layout, &self.journal, drain);
-            if std::mem::take(&mut is_first) {
+            if is_first_look {
                 self.tally.awaited += running.len();
+                is_first_look = false;
             }
             let starting = match self.site.stop() {
                 None => schedule.take_next(&layout, !running.is_empty()),
@@ -142,21 +157,7 @@ impl<'a, S: Site> Executor<'a, S> {
             if running.is_empty() && starting.is_empty() {
                 return Ok(());
             }
-            // The new moves enter the journal, and `set_throttles` saves it before they start.
-            for change in starting.iter().filter(|change| !change.moves.is_empty()) {
-                self.journal
-                    .started
-                    .insert(change.partition.clone(), change.after.clone());
-            }
-            let needs = pace
-                .bytes_per_second
-                .map(|rate| throttle::configs(&layout, &self.journal, rate))
-                .unwrap_or_default();
-            let failures = self.set_throttles(&layout.live_brokers(), &needs).await?;
-            // A config that cannot be restored holds no move back. The end of the run reports it.
-            if let Some(failure) = needs.keys().find_map(|(owner, _)| failures.get(owner)) {
-                fail!("{failure}");
-            }
+            self.prepare(&layout, &starting, pace).await?;
             self.start(&starting).await?;
             let waiting = starting.iter().copied().chain(schedule.waiting());
             let progress = meter.measure(self.site.elapsed(), &layout, &running, waiting);
@@ -164,8 +165,29 @@ impl<'a, S: Site> Executor<'a, S> {
         }
     }
 
+    /// Saves the starting moves in the journal, and sets the throttles that they and the running ones need.
+    async fn prepare(&mut self, layout: &Layout, starting: &[&Change], pace: Pace) -> ToolResult {
+        for change in starting.iter().filter(|change| !change.moves.is_empty()) {
+            self.journal
+                .started
+                .insert(change.partition.clone(), change.after.clone());
+        }
+        let needs = match pace.bytes_per_second {
+            Some(rate) => throttle::configs(layout, &self.journal, rate),
+            None => Needs::new(),
+        };
+        // This also saves the journal.
+        let failures = self.set_throttles(&layout.live_brokers(), &needs).await?;
+        // Only a throttle that cannot be set stops the run. One that cannot be removed is reported later.
+        if let Some(failure) = needs.keys().find_map(|(owner, _)| failures.get(owner)) {
+            fail!("{failure}");
+        }
+        Ok(())
+    }
+
     async fn start(&mut self, changes: &[&Change]) -> ToolResult {
-        // A broker remembers the directory for a replica that it does not have yet.
+        // The directories are chosen before the reassignment. A broker remembers the directory for a replica
+        // that it does not have yet.
         let mut paths = BTreeMap::<i32, BTreeMap<_, _>>::new();
         for change in changes {
             for to in change.moves.iter().map(|it| &it.to) {
@@ -201,59 +223,93 @@ impl<'a, S: Site> Executor<'a, S> {
     /// Meets these needs, and takes our part out of all other configs. A broker that is down has to wait,
     /// since only it accepts changes of its configs.
     async fn set_throttles(&mut self, live: &BTreeSet<i32>, needs: &Needs) -> ToolResult<Failures> {
-        // First, read each config that has a new need, or our part in it and no need any more.
-        let is_due = |key: &&Key| {
-            !matches!(key.0, Owner::Broker(id) if !live.contains(&id))
-                && needs.get(*key).is_none_or(|it| self.met.get(*key) != Some(it))
-        };
-        let keys = needs.keys().chain(self.journal.throttles.keys());
-        let due = Vec::from_iter(BTreeSet::from_iter(keys.filter(is_due).cloned()));
+        let due = self.due_configs(live, needs);
         let (mut shown, mut failures) = self.site.read_configs(&due).await;
-        let (mut writes, mut outcomes, nothing) = (Configs::new(), Vec::new(), BTreeSet::new());
-        for key in due.into_iter().filter(|key| !failures.contains_key(&key.0)) {
+        let (mut writes, mut updates) = (Configs::new(), Vec::new());
+        for key in due.into_iter().filter(|(owner, _)| !failures.contains_key(owner)) {
             self.met.remove(&key);
             // A config that is left out belongs to a topic that was deleted.
             let Some(shown) = shown.remove(&key) else {
                 self.journal.throttles.remove(&key);
                 continue;
             };
-            // If a broker still shows the value from before our last write, that write counts.
-            let current = match self.last_writes.get(&key) {
-                Some([before, after]) if *before == shown => after.clone(),
-                _ => shown.clone(),
-            };
-            let claim = self.journal.throttles.entry(key.clone()).or_default();
-            let needed = needs.get(&key).unwrap_or(&nothing);
-            let (value, next) = throttle::next(&key.0, current.as_deref(), claim, needed);
-            // Until the cluster has answered, the config may have either value, so the claim must cover both.
-            claim.earlier.clone_from(&next.earlier);
-            claim.ours.extend(next.ours.iter().cloned());
-            if value != current || value != shown {
-                writes.insert(key.clone(), value);
-            }
-            outcomes.push((key, current, next));
+            updates.push(self.begin_update(key, shown, needs, &mut writes));
         }
         self.save()?;
         // The journal now covers both the old and the new values, so the cluster may be changed.
         if !writes.is_empty() {
             failures.extend(self.site.write_configs(&writes).await);
         }
-        // Last, narrow each claim to the new value, unless its write has failed.
-        for (key, before, claim) in outcomes {
-            match writes.remove(&key) {
-                Some(_) if failures.contains_key(&key.0) => continue,
-                Some(after) => drop(self.last_writes.insert(key.clone(), [before, after])),
-                None => {}
+        for ConfigUpdate { key, before, claim } in updates {
+            if let Some(after) = writes.remove(&key) {
+                let (owner, _) = &key;
+                // After a failed write the config may have either value, so its claim stays wide.
+                if failures.contains_key(owner) {
+                    continue;
+                }
+                self.last_writes.insert(key.clone(), LastWrite { before, after });
             }
-            if let Some(needed) = needs.get(&key) {
-                self.met.insert(key.clone(), needed.clone());
-                self.journal.throttles.insert(key, claim);
-            } else {
-                self.journal.throttles.remove(&key);
-            }
+            self.finish_update(key, claim, needs);
         }
         self.save()?;
         Ok(failures)
+    }
+
+    /// The configs that have a new need, or our part in them and no need any more. Those of brokers that are
+    /// down are left out.
+    fn due_configs(&self, live: &BTreeSet<i32>, needs: &Needs) -> Vec<Key> {
+        let mut due = BTreeSet::new();
+        for key in needs.keys().chain(self.journal.throttles.keys()) {
+            let is_down = matches!(key, (Owner::Broker(id), _) if !live.contains(id));
+            let is_met = needs.get(key).is_some_and(|need| self.met.get(key) == Some(need));
+            if !is_down && !is_met {
+                due.insert(key.clone());
+            }
+        }
+        Vec::from_iter(due)
+    }
+
+    /// Works out the config's new value, and adds it to `writes` unless the cluster has it already. `shown`
+    /// is the value that was just read.
+    fn begin_update(
+        &mut self,
+        key: Key,
+        shown: Option<String>,
+        needs: &Needs,
+        writes: &mut Configs,
+    ) -> ConfigUpdate {
+        // If a broker still shows the value from before our last write, that write counts.
+        let current = match self.last_writes.get(&key) {
+            Some(write) if write.before == shown => write.after.clone(),
+            _ => shown.clone(),
+        };
+        let (owner, _) = &key;
+        let claim = self.journal.throttles.entry(key.clone()).or_default();
+        let nothing = BTreeSet::new();
+        let needed = needs.get(&key).unwrap_or(&nothing);
+        let (value, next_claim) = throttle::next(owner, current.as_deref(), claim, needed);
+        // Until the cluster has answered, the config may have either value, so the claim is widened to both.
+        claim.earlier.clone_from(&next_claim.earlier);
+        claim.ours.extend(next_claim.ours.iter().cloned());
+        // It is not certain which of `current` and `shown` the cluster has, so both must match to skip.
+        if value != current || value != shown {
+            writes.insert(key.clone(), value);
+        }
+        ConfigUpdate {
+            key,
+            before: current,
+            claim: next_claim,
+        }
+    }
+
+    /// The config has its new value, so the claim is narrowed to that, or dropped if there is no need.
+    fn finish_update(&mut self, key: Key, claim: Claim, needs: &Needs) {
+        if let Some(needed) = needs.get(&key) {
+            self.met.insert(key.clone(), needed.clone());
+            self.journal.throttles.insert(key, claim);
+        } else {
+            self.journal.throttles.remove(&key);
+        }
     }
 
     /// The directories of a broker that we have cordoned.
@@ -282,7 +338,7 @@ impl<'a, S: Site> Executor<'a, S> {
             self.save()?;
             return Ok(&self.journal);
         }
-        // Whatever keeps us from seeing the moves must not keep the throttles in place.
+        // The throttles must be removed even if the look fails. That needs only the live brokers.
         let live = match self.site.look().await {
             Ok(layout) => {
                 self.journal.forget_finished(&layout);
@@ -309,12 +365,15 @@ impl<'a, S: Site> Executor<'a, S> {
                 .extend(self.site.choose_log_dirs(*broker, paths).await?);
         }
         for some in reverts.reassignments.chunks(PARTITIONS_PER_REQUEST) {
-            // The look may have waited long for a silent broker, which has left the ISR meanwhile.
+            // The ISRs are read again. The look may have waited long for a silent broker, and that broker may
+            // have left the ISRs meanwhile.
             let in_sync = self.site.in_sync(some).await?;
             let mut targets = BTreeMap::new();
             for name in some {
-                let known = layout.partition(name).zip(in_sync.get(name));
-                if known.is_some_and(|(partition, isr)| schedule::has_old_copy(partition, isr)) {
+                if let Some(partition) = layout.partition(name)
+                    && let Some(isr) = in_sync.get(name)
+                    && schedule::has_old_copy(partition, isr)
+                {
                     targets.insert(name.clone(), None);
                 } else {
                     self.tally

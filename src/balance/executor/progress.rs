@@ -9,7 +9,7 @@ use crate::balance::planner::Change;
 use crate::common::TopicPartition;
 use crate::tools::shell::units::{bytes, duration, listed};
 
-/// A throttle lets bytes through in bursts, up to 11 seconds apart.
+/// The rate is averaged over this time, because a throttle lets bytes through in bursts, up to 11 s apart.
 const RATE_WINDOW: Duration = Duration::from_secs(30);
 const STALL: Duration = Duration::from_secs(45);
 
@@ -29,7 +29,7 @@ pub(super) struct Meter {
     throttle: Option<u64>,
     /// The most that was ever left to copy.
     total_bytes: u64,
-    /// When how many bytes were left, within the window.
+    /// The time and the bytes left of each measurement within `RATE_WINDOW`, oldest first.
     samples: VecDeque<(Duration, u64)>,
     watches: BTreeMap<TopicPartition, Watch>,
 }
@@ -60,91 +60,113 @@ impl Meter {
         waiting: impl Iterator<Item = &'a Change>,
     ) -> Progress {
         let mut progress = Progress::default();
-        for left in waiting
-            .map(Change::bytes_to_copy)
-            .chain(running.iter().map(|it| left_bytes(it)))
-        {
+        let left_of_running = running.iter().map(|partition| left_bytes(partition));
+        for left in waiting.map(Change::bytes_to_copy).chain(left_of_running) {
             progress.left_bytes = progress.left_bytes.saturating_add(left);
             progress.left_partitions += 1;
         }
         self.total_bytes = self.total_bytes.max(progress.left_bytes);
         progress.copied_bytes = self.total_bytes - progress.left_bytes;
-        // The rate is taken from the oldest sample within the window.
-        while self
-            .samples
-            .front()
-            .is_some_and(|(then, _)| *then + RATE_WINDOW < now)
-            && self.samples.len() > 1
-        {
-            self.samples.pop_front();
-        }
-        if let Some((then, left)) = self.samples.front().filter(|(then, _)| *then < now) {
-            let shrunk = left.saturating_sub(progress.left_bytes) as f64;
-            progress.bytes_per_second = (shrunk / (now - *then).as_secs_f64()) as u64;
-        }
+        progress.bytes_per_second = self.sample_rate(now, progress.left_bytes);
         if let Some(throttle) = self.throttle {
-            // The first fetches pass before a throttle bites, and say nothing about the rest.
-            let rate_max = throttle.saturating_mul(receiver_count(running).max(1) as u64);
+            // The first fetches pass before a throttle takes effect, so a higher rate will not last.
+            let rate_max = throttle.saturating_mul(throttle_count(running).max(1) as u64);
             progress.bytes_per_second = progress.bytes_per_second.min(rate_max);
         }
-        self.samples.push_back((now, progress.left_bytes));
-        // A move keeps its watch until it gets closer than ever before, so each stall is reported once.
+        progress.stalls = self.watch_for_stalls(now, layout, running);
+        progress
+    }
+
+    /// Adds a sample, and returns the bytes per second since the oldest sample within the window.
+    fn sample_rate(&mut self, now: Duration, left_now: u64) -> u64 {
+        let is_too_old = |(then, _): &(Duration, u64)| *then + RATE_WINDOW < now;
+        // The newest sample stays however old it is, so that there is one to compare with.
+        while self.samples.len() > 1 && self.samples.front().is_some_and(is_too_old) {
+            self.samples.pop_front();
+        }
+        let rate = match self.samples.front() {
+            Some(&(then, left_then)) if then < now => {
+                let shrunk = left_then.saturating_sub(left_now) as f64;
+                (shrunk / (now - then).as_secs_f64()) as u64
+            }
+            _ => 0,
+        };
+        self.samples.push_back((now, left_now));
+        rate
+    }
+
+    /// Updates the watches, and returns a line for each move that has newly stalled. A move keeps its watch
+    /// until it has fewer bytes left than ever before, so each stall is reported once.
+    fn watch_for_stalls(
+        &mut self,
+        now: Duration,
+        layout: &Layout,
+        running: &[&PartitionLayout],
+    ) -> Vec<String> {
         let earlier = std::mem::take(&mut self.watches);
+        let mut stalls = Vec::new();
         for partition in running {
-            let fresh = Watch {
-                least_left_bytes: left_bytes(partition),
-                since: now,
-                is_reported: false,
+            let left = left_bytes(partition);
+            let mut watch = match earlier.get(&partition.name) {
+                Some(watch) if watch.least_left_bytes <= left => *watch,
+                _ => Watch {
+                    least_left_bytes: left,
+                    since: now,
+                    is_reported: false,
+                },
             };
-            let stuck = earlier
-                .get(&partition.name)
-                .filter(|it| it.least_left_bytes <= fresh.least_left_bytes);
-            let mut watch = stuck.copied().unwrap_or(fresh);
-            if watch.since + STALL <= now && !std::mem::replace(&mut watch.is_reported, true) {
+            if watch.since + STALL <= now && !watch.is_reported {
+                watch.is_reported = true;
                 let (name, cause) = (&partition.name, stall_cause(layout, partition));
-                progress.stalls.push(format!(
+                stalls.push(format!(
                     "{name} has come no closer for {}: {cause}.",
                     duration(STALL)
                 ));
             }
             self.watches.insert(partition.name.clone(), watch);
         }
-        progress
+        stalls
     }
 }
 
 /// The number of throttles that the running moves pass. A broker has one for copies from other brokers, and
-/// one for copies between its own disks, which is the flag of the pairs.
-fn receiver_count(running: &[&PartitionLayout]) -> usize {
-    let mut receivers = BTreeSet::new();
+/// one for copies between its own disks.
+fn throttle_count(running: &[&PartitionLayout]) -> usize {
+    let (mut receiving, mut copying_between_disks) = (BTreeSet::<i32>::new(), BTreeSet::<i32>::new());
     for partition in running {
-        let between_disks = partition.replicas.iter().filter(|it| it.future.is_some());
-        receivers.extend(between_disks.map(|it| (it.broker, true)));
-        receivers.extend(partition.adding.iter().map(|id| (*id, false)));
+        receiving.extend(partition.adding.iter().copied());
+        let with_future = partition
+            .replicas
+            .iter()
+            .filter(|replica| replica.future.is_some());
+        copying_between_disks.extend(with_future.map(|replica| replica.broker));
     }
-    receivers.len()
+    receiving.len() + copying_between_disks.len()
 }
 
 /// What the future replicas, and the new replicas outside the ISR, still lack.
 fn left_bytes(partition: &PartitionLayout) -> u64 {
-    let copies = partition.replicas.iter().filter_map(|replica| {
+    let mut left = 0_u64;
+    for replica in &partition.replicas {
         let lags = partition.adding.contains(&replica.broker) && !partition.isr.contains(&replica.broker);
-        replica
-            .future
-            .map(|(_, bytes)| bytes)
-            .or(lags.then_some(replica.bytes))
-    });
-    copies
-        .map(|bytes| partition.bytes.saturating_sub(bytes))
-        .fold(0, u64::saturating_add)
+        let copied_bytes = match replica.future {
+            Some((_disk, bytes)) => bytes,
+            None if lags => replica.bytes,
+            None => continue,
+        };
+        left = left.saturating_add(partition.bytes.saturating_sub(copied_bytes));
+    }
+    left
 }
 
 fn stall_cause(layout: &Layout, partition: &PartitionLayout) -> String {
     let down = listed(partition.adding.iter().filter(|id| !layout.is_live(**id)));
-    match partition.leader {
-        None => "it has no leader".to_owned(),
-        _ if !down.is_empty() => format!("broker {down} is down. Start it, or use Ctrl-C twice and --cancel"),
-        _ => "it may be written to faster than it is copied. Use Ctrl-C twice, and run again with a higher --throttle".to_owned(),
+    if partition.leader.is_none() {
+        "it has no leader".to_owned()
+    } else if !down.is_empty() {
+        format!("broker {down} is down. Start it, or use Ctrl-C twice and --cancel")
+    } else {
+        "it may be written to faster than it is copied. Use Ctrl-C twice, and run again with a higher --throttle".to_owned()
     }
 }
 

@@ -12,9 +12,9 @@ use crate::balance::planner::{Change, Place};
 use crate::common::TopicPartition;
 use crate::stable_sort::CollectByInsert;
 
-/// A move of fewer bytes is over before the next look at the cluster, so several count as one. Such a move
-/// has the weight 1, and any other the weight `SMALL_MOVES_IN_ONE`.
+/// A move of fewer bytes is *small*: it is over before the next look at the cluster.
 const SMALL_BYTES: u64 = 1 << 20;
+/// This many small moves count as one move. So a small move has the *weight* 1, and any other this weight.
 const SMALL_MOVES_IN_ONE: usize = 16;
 
 pub(super) const NO_OLD_COPY: &str = "none of its old replicas is in sync, so reverting could lose records";
@@ -56,58 +56,71 @@ impl<'a> Schedule<'a> {
         self.waiting.iter().copied()
     }
 
-    /// Takes out the changes that may start now, and drops those that are out of date. Unless moves of ours
-    /// are running, one change starts however busy its brokers are, since the moves of others may never end.
+    /// Takes out the changes that may start now, and drops those that are out of date. If no move of ours
+    /// is running, one change starts however busy its brokers are, since the moves of others may never end.
     pub(super) fn take_next(&mut self, layout: &Layout, has_running_moves: bool) -> Vec<&'a Change> {
         let (mut usage, mut starting) = (Usage::of(layout), Vec::new());
-        self.waiting.retain(|change| {
-            let Some(partition) = layout
-                .partition(&change.partition)
-                .filter(|it| is_current(layout, it, change))
-            else {
-                return false;
+        for change in std::mem::take(&mut self.waiting) {
+            let partition = match layout.partition(&change.partition) {
+                Some(partition) if is_current(layout, partition, change) => partition,
+                _ => continue,
             };
-            let targets = || change.moves.iter().map(|it| &it.to);
-            let is_copied = change.moves.iter().any(|it| it.from.broker != it.to.broker);
-            // A new replica on another broker fetches from the leader, so the move weighs on that, too.
-            let source = partition.leader.filter(|_| is_copied);
-            let brokers: BTreeSet<i32> = targets().map(|to| to.broker).chain(source).collect_by_insert();
-            let weight = weight(partition);
+            let targets = || change.moves.iter().map(|planned| &planned.to);
+            let (brokers, weight) = (busy_brokers(partition, change), weight(partition));
             let is_free = |id: &i32| usage.weights.get(id).unwrap_or(&0) + weight <= self.weight_max;
-            let may_start = (brokers.iter().all(is_free) || (!has_running_moves && starting.is_empty()))
-                && starting.len() < PARTITIONS_PER_REQUEST
-                && targets().all(|to| usage.has_room(layout, to, partition.bytes));
-            if may_start {
+            let is_only_move = !has_running_moves && starting.is_empty();
+            let is_within_limits =
+                starting.len() < PARTITIONS_PER_REQUEST && (is_only_move || brokers.iter().all(is_free));
+            if is_within_limits && targets().all(|to| usage.has_room(layout, to, partition.bytes)) {
                 usage.add_weight(brokers, weight);
                 for to in targets() {
                     usage.add_arrival(to.broker, disk_at(layout, to), partition.bytes);
                 }
-                starting.push(*change);
+                starting.push(change);
+            } else {
+                self.waiting.push(change);
             }
-            !may_start
-        });
+        }
         starting
     }
 }
 
+/// The brokers on which the change would weigh: its targets, and the leader if a replica goes to another
+/// broker, because the new replica fetches from the leader.
+fn busy_brokers(partition: &PartitionLayout, change: &Change) -> BTreeSet<i32> {
+    let mut brokers: BTreeSet<i32> = change
+        .moves
+        .iter()
+        .map(|planned| planned.to.broker)
+        .collect_by_insert();
+    if change
+        .moves
+        .iter()
+        .any(|planned| planned.from.broker != planned.to.broker)
+    {
+        brokers.extend(partition.leader);
+    }
+    brokers
+}
+
 /// Whether the partition is still as the plan found it, and the target disks still take replicas.
 ///
-/// Without a leader nobody knows which replica has all records. A new target for a partition that is being
-/// moved would replace somebody's, and could remove a replica before its successor is in sync.
+/// The partition must have a leader, because otherwise nobody knows which replica has all records. It must
+/// not be moving, because a new target would replace that of the running move, and could remove a replica
+/// before its successor is in sync.
 fn is_current(layout: &Layout, partition: &PartitionLayout, change: &Change) -> bool {
     let is_open = |to: &Place| {
-        let disks = layout
-            .broker(to.broker)
-            .filter(|it| it.is_live)
-            .map(|it| &it.disks);
-        disks
-            .and_then(|disks| disks.get(disk_at(layout, to)))
-            .is_some_and(|disk| disk.is_open())
+        let Some(broker) = layout.broker(to.broker) else {
+            return false;
+        };
+        broker.is_live
+            && broker
+                .disks
+                .get(disk_at(layout, to))
+                .is_some_and(|disk| disk.is_open())
     };
-    partition.leader.is_some()
-        && !partition.is_moving()
-        && partition.brokers() == change.before
-        && change.moves.iter().all(|it| is_open(&it.to))
+    let is_as_planned = !partition.is_moving() && partition.brokers() == change.before;
+    partition.leader.is_some() && is_as_planned && change.moves.iter().all(|it| is_open(&it.to))
 }
 
 /// The position of the place's disk. A place names none if its broker has only one.
@@ -130,15 +143,20 @@ impl Usage {
     fn of(layout: &Layout) -> Self {
         let mut usage = Self::default();
         for partition in layout.partitions.iter().filter(|it| it.is_moving()) {
-            let mut brokers = BTreeSet::from_iter(partition.leader.filter(|_| partition.is_reassigning()));
+            let mut brokers = BTreeSet::<i32>::new();
+            if partition.is_reassigning() {
+                brokers.extend(partition.leader);
+            }
             for replica in &partition.replicas {
-                // Bytes arrive for a replica that is being added, or for a `future` copy on another disk.
+                // Bytes arrive for a `future` copy on another disk, or for a replica that is being added.
                 let is_new = partition.adding.contains(&replica.broker);
-                let copy = is_new.then_some((replica.disk.unwrap_or(0), replica.bytes));
-                if let Some((disk, bytes)) = replica.future.or(copy) {
-                    brokers.insert(replica.broker);
-                    usage.add_arrival(replica.broker, disk, partition.bytes.saturating_sub(bytes));
-                }
+                let (disk, copied_bytes) = match replica.future {
+                    Some(future) => future,
+                    None if is_new => (replica.disk.unwrap_or(0), replica.bytes),
+                    None => continue,
+                };
+                brokers.insert(replica.broker);
+                usage.add_arrival(replica.broker, disk, partition.bytes.saturating_sub(copied_bytes));
             }
             usage.add_weight(brokers, weight(partition));
         }
@@ -175,10 +193,14 @@ impl Usage {
 /// The running moves to wait for: ours, and those of others that can make progress and still have a replica
 /// on the brokers or disks that are being drained.
 pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) -> Vec<&'a PartitionLayout> {
-    let is_awaited = |it: &&PartitionLayout| {
-        let can_end = it.leader.is_some() && it.adding.iter().all(|id| layout.is_live(*id));
-        journal.started.contains_key(&it.name)
-            || (can_end && it.all_replicas().any(|it| drain.covers(layout, it)))
+    let is_awaited = |partition: &&PartitionLayout| {
+        let is_ours = journal.started.contains_key(&partition.name);
+        let can_end = partition.leader.is_some() && partition.adding.iter().all(|id| layout.is_live(*id));
+        is_ours
+            || (can_end
+                && partition
+                    .all_replicas()
+                    .any(|replica| drain.covers(layout, replica)))
     };
     layout
         .partitions
@@ -205,14 +227,14 @@ pub(super) fn reverts(layout: &Layout, journal: &Journal) -> Reverts {
             reverts.unsafe_ones.insert(name.clone(), NO_OLD_COPY.to_owned());
             continue;
         }
-        reverts
-            .reassignments
-            .extend(partition.is_reassigning().then(|| name.clone()));
+        if partition.is_reassigning() {
+            reverts.reassignments.push(name.clone());
+        }
         for replica in partition.replicas.iter().filter(|it| it.future.is_some()) {
-            let path = layout
-                .disk_of(replica)
-                .map(|disk| (name.clone(), disk.path.clone()));
-            reverts.log_dirs.entry(replica.broker).or_default().extend(path);
+            let paths = reverts.log_dirs.entry(replica.broker).or_default();
+            if let Some(disk) = layout.disk_of(replica) {
+                paths.insert(name.clone(), disk.path.clone());
+            }
         }
     }
     reverts

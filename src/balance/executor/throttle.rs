@@ -1,7 +1,8 @@
 //! The configs that throttle our moves. Pure.
 //!
-//! All traffic of a listed replica counts towards the rate, also that of a replica in sync. So a partition is
-//! listed only while it moves.
+//! A broker's configs give the rates, and a topic's configs list the replicas to throttle. All traffic of a
+//! listed replica counts towards the rate, even while it is in sync. So a partition is listed only while it
+//! moves.
 //!
 //! Others may set the same configs. So the journal, which outlives a killed run, keeps a `Claim` for each:
 //! `ours` is what we have put in, and `earlier` is the value that the config would have without us.
@@ -31,6 +32,7 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
         let present = partition.all_replicas().map(|replica| replica.broker);
         let old: Vec<i32> = present.filter(|id| !partition.adding.contains(id)).collect();
         let new: Vec<i32> = target.iter().copied().filter(|id| !old.contains(id)).collect();
+        // A move that adds no broker copies nothing between brokers.
         if new.is_empty() {
             continue;
         }
@@ -46,17 +48,13 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
         }
     }
     // While anything moves, each live broker gets the rates.
-    for broker in layout
-        .brokers
-        .iter()
-        .filter(|it| it.is_live && !journal.started.is_empty())
-    {
-        configs.extend(RATES.map(|it| {
-            (
-                (Owner::Broker(broker.id), it.to_owned()),
-                BTreeSet::from([bytes_per_second.to_string()]),
-            )
-        }));
+    if !journal.started.is_empty() {
+        for broker in layout.brokers.iter().filter(|broker| broker.is_live) {
+            for config in RATES {
+                let key = (Owner::Broker(broker.id), config.to_owned());
+                configs.insert(key, BTreeSet::from([bytes_per_second.to_string()]));
+            }
+        }
     }
     configs
 }
@@ -69,38 +67,52 @@ pub(super) fn next(
     claim: &Claim,
     needed: &BTreeSet<String>,
 ) -> (Option<String>, Claim) {
-    // A broker's config is one rate. Ours replaces it, and the earlier one returns when none is needed.
-    if let Owner::Broker(_) = owner {
-        let earlier = match current.is_some_and(|rate| claim.ours.contains(rate)) {
-            true => claim.earlier.clone(),
-            false => current.map(str::to_owned),
-        };
-        let ours = needed.clone();
-        return (
-            needed.first().cloned().or(earlier.clone()),
-            Claim { earlier, ours },
-        );
+    match owner {
+        Owner::Broker(_) => next_rate(current, claim, needed),
+        Owner::Topic(_) => next_list(current, claim, needed),
     }
-    // A topic's config is a list of `partition:broker` entries, in which ours stand beside those of others.
-    let theirs = &entries(current) - &claim.ours;
-    // A list keeps its spelling for as long as it has the same entries.
-    let spelt = |wanted: &BTreeSet<String>, like: Option<&str>| match entries(like) == *wanted {
-        true => like.map(str::to_owned),
-        false => (!wanted.is_empty()).then(|| Vec::from_iter(wanted.iter().cloned()).join(",")),
+}
+
+/// A broker's config is one rate. Ours replaces it, and the earlier one returns when none is needed.
+fn next_rate(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) -> (Option<String>, Claim) {
+    let is_ours = current.is_some_and(|rate| claim.ours.contains(rate));
+    let earlier = match is_ours {
+        true => claim.earlier.clone(),
+        false => current.map(str::to_owned),
     };
-    let earlier = match entries(current) == theirs {
+    let value = needed.first().cloned().or(earlier.clone());
+    let ours = needed.clone();
+    (value, Claim { earlier, ours })
+}
+
+/// A topic's config is a list of `partition:broker` entries, in which ours stand beside those of others.
+fn next_list(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) -> (Option<String>, Claim) {
+    let present = entries(current);
+    let theirs = &present - &claim.ours;
+    // Without us, the list would have only their entries.
+    let earlier = match present == theirs {
         true => current.map(str::to_owned),
-        false => spelt(&theirs, claim.earlier.as_deref()),
+        false => list_text(&theirs, claim.earlier.as_deref()),
     };
     // `*` throttles every replica already.
     let ours = match theirs.contains("*") {
         true => BTreeSet::new(),
         false => needed - &theirs,
     };
-    (
-        spelt(&(&theirs | &ours), earlier.as_deref()),
-        Claim { earlier, ours },
-    )
+    let value = list_text(&(&theirs | &ours), earlier.as_deref());
+    (value, Claim { earlier, ours })
+}
+
+/// The config's value for the `wanted` entries. If the text `known` has just these entries, it is kept as it
+/// is, so that a user's order and spaces survive.
+fn list_text(wanted: &BTreeSet<String>, known: Option<&str>) -> Option<String> {
+    if entries(known) == *wanted {
+        known.map(str::to_owned)
+    } else if wanted.is_empty() {
+        None
+    } else {
+        Some(Vec::from_iter(wanted.iter().cloned()).join(","))
+    }
 }
 
 fn entries(list: Option<&str>) -> BTreeSet<String> {

@@ -1,7 +1,8 @@
 //! The last goal: evens out preferred leaders by reordering replicas. Pure.
 //!
-//! A broker may share no partition with one that leads too few, so a leadership is passed along a chain of
-//! brokers, each of which gives one and takes one. When no chain is left, no better order exists.
+//! A broker that leads too many partitions, the *giver*, may share none with a broker that leads too few, the
+//! *taker*. So leaderships are passed along a chain from the giver to the taker, in which each broker in
+//! between takes one and gives one. When no chain is left, no better order exists.
 //!
 //! `state.slots` has the replicas of each partition, the preferred leader first. A broker is *open* if it may
 //! receive replicas, and a *hold* is a reason to leave a replica alone.
@@ -10,38 +11,35 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::state::{Slot, State};
 
-/// For each broker and each of its followers, the partitions that it could hand over. An entry is stale if
-/// the partition has another leader by now.
+/// `handovers[from][&to]` lists the partitions whose leadership the broker `from` could hand to the broker
+/// `to`. An entry is stale if the partition has another leader by now.
 type Handovers = Vec<BTreeMap<usize, Vec<usize>>>;
+
+/// An odd multiplier, 2^64 divided by the golden ratio, which scatters consecutive numbers.
+const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// One link of a chain: the broker `from` hands the leadership of the partition to `to`.
+#[derive(Clone, Copy)]
+struct ChainLink {
+    partition: usize,
+    from: usize,
+    to: usize,
+}
 
 pub(super) fn even_out(state: &mut State<'_>) {
     let mut counts: Vec<usize> = state.loads().iter().map(|load| load.leaders).collect();
-    let may_change = |it: &usize| {
-        state.slots[*it]
-            .iter()
-            .any(|slot| state.hold(*it, slot).is_none())
-    };
-    let mut partitions: Vec<usize> = (0..state.slots.len()).filter(may_change).collect();
-    // The order of a multiplicative hash takes leaderships from all topics alike. The lists are used from
-    // their ends, so partitions with a replica that moves anyway (`has_left`) are sorted last.
-    partitions.sort_by_cached_key(|it| {
-        let scattered = (*it as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (state.slots[*it].iter().any(Slot::has_left), scattered)
-    });
-    let mut handovers: Handovers = vec![BTreeMap::new(); state.brokers.len()];
-    for partition in partitions {
-        offer(state, &mut handovers, partition);
-    }
+    let mut handovers = first_handovers(state);
     let mut givers = state.open.clone();
-    while let Some(giver) = givers.iter().copied().max_by_key(|it| counts[*it]) {
+    while let Some(giver) = givers.iter().copied().max_by_key(|broker| counts[*broker]) {
         if !(state.has_time)() {
             return;
         }
         let Some(chain) = find_chain(state, &mut handovers, &counts, giver) else {
-            givers.retain(|it| *it != giver);
+            givers.retain(|broker| *broker != giver);
             continue;
         };
-        for (partition, from, to) in chain {
+        for ChainLink { partition, from, to } in chain {
+            // The new leader goes to the front, and the other replicas keep their order.
             let slots = &mut state.slots[partition];
             let position = slots.iter().position(|slot| slot.at.broker == to).unwrap_or(0);
             slots[..=position].rotate_right(1);
@@ -50,6 +48,27 @@ pub(super) fn even_out(state: &mut State<'_>) {
             offer(state, &mut handovers, partition);
         }
     }
+}
+
+/// Offers each partition that has a replica without a hold.
+fn first_handovers(state: &State<'_>) -> Handovers {
+    let may_change = |&partition: &usize| {
+        state.slots[partition]
+            .iter()
+            .any(|slot| state.hold(partition, slot).is_none())
+    };
+    let mut partitions: Vec<usize> = (0..state.slots.len()).filter(may_change).collect();
+    // Each list is used from its end, so the partitions that are reassigned anyway are sorted last. Otherwise
+    // the order is scattered, so that leaderships are taken from all topics alike.
+    partitions.sort_by_cached_key(|&partition| {
+        let is_reassigned = state.slots[partition].iter().any(Slot::has_left);
+        (is_reassigned, (partition as u64).wrapping_mul(SCATTER))
+    });
+    let mut handovers: Handovers = vec![BTreeMap::new(); state.brokers.len()];
+    for partition in partitions {
+        offer(state, &mut handovers, partition);
+    }
+    handovers
 }
 
 /// Notes that the partition's present leader could hand it to each of its followers on an open broker.
@@ -64,34 +83,37 @@ fn offer(state: &State<'_>, handovers: &mut Handovers, partition: usize) {
     }
 }
 
-/// Finds a shortest chain to a broker that leads at least two fewer. A link is a partition, its leader and
-/// its next leader.
+/// Finds a shortest chain to a broker that leads at least two fewer. On the way, it drops stale entries
+/// from `handovers`.
 fn find_chain(
     state: &State<'_>,
     handovers: &mut Handovers,
     counts: &[usize],
     giver: usize,
-) -> Option<Vec<(usize, usize, usize)>> {
+) -> Option<Vec<ChainLink>> {
     // A breadth-first search, which keeps for each broker the link by which it was reached.
-    let mut links = vec![None; counts.len()];
+    let mut links: Vec<Option<ChainLink>> = vec![None; counts.len()];
     let mut queue = VecDeque::from([giver]);
     while let Some(from) = queue.pop_front() {
-        let first_new = queue.len();
+        let is_stale = |partition: &usize| state.slots[*partition][0].at.broker != from;
+        let mut newly_reached: Vec<usize> = Vec::new();
         for (&to, partitions) in &mut handovers[from] {
-            // This drops stale entries from the end of the list.
-            while partitions
-                .pop_if(|it| state.slots[*it][0].at.broker != from)
-                .is_some()
-            {}
-            if let Some(partition) = partitions.last().filter(|_| to != giver && links[to].is_none()) {
-                links[to] = Some((*partition, from, to));
-                queue.push_back(to);
+            while partitions.last().is_some_and(is_stale) {
+                partitions.pop();
+            }
+            let is_reached = to == giver || links[to].is_some();
+            if !is_reached && let Some(&partition) = partitions.last() {
+                links[to] = Some(ChainLink { partition, from, to });
+                newly_reached.push(to);
             }
         }
-        let taker = queue.range(first_new..).min_by_key(|it| counts[**it]);
-        if let Some(taker) = taker.filter(|it| counts[**it] + 1 < counts[giver]) {
-            return Some(std::iter::successors(links[*taker], |(_, from, _)| links[*from]).collect());
+        if let Some(&taker) = newly_reached.iter().min_by_key(|broker| counts[**broker])
+            && counts[taker] + 1 < counts[giver]
+        {
+            // The links lead back from the taker to the giver, which has none.
+            return Some(std::iter::successors(links[taker], |link| links[link.from]).collect());
         }
+        queue.extend(newly_reached);
     }
     None
 }

@@ -11,9 +11,9 @@
 //! ```
 //!
 //! Each step improves one goal and harms no earlier one, so the steps come to an end. The plan is the
-//! difference between the first placement and the last, so a replica moves at most once. Whether a step
-//! exists depends on the placement alone and never on the way to it, so a second plan is empty. The way only
-//! decides which step is cheapest.
+//! difference between the first placement and the last, so a replica moves at most once. Whether a step is
+//! possible depends only on the present placement, so planning again after a plan finds nothing to do. The
+//! steps taken so far matter only for the choice among the possible steps: they decide which copies least.
 
 mod counts;
 mod disks;
@@ -132,22 +132,12 @@ pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -
     let mut state = State::new(layout, wishes);
     state.has_time = has_time;
     let (before, disks_before) = (state.loads(), state.disk_bytes());
-    // Bytes alone start a plan only beyond their thresholds (`Loose`). Once anything has moved, they are
-    // evened out to half of those (`Tight`), so that the next plan does not find one crossed again.
+    // Uneven bytes start a plan only if they are beyond their thresholds (`Loose`). Once anything has moved,
+    // the thresholds are halved (`Tight`), so that a little growth does not call for another plan at once.
     let mut strictness = Strictness::Loose;
     while has_time() {
-        let has_moved = [
-            placing::drain(&mut state),
-            placing::spread_over_racks(&mut state),
-            placing::relieve_full_disks(&mut state),
-            counts::even_out_topics(&mut state),
-            counts::even_out_brokers(&mut state),
-        ];
-        // Bytes and disks get a step only in a round in which no earlier goal has had one.
-        if !has_moved.contains(&true)
-            && !swaps::even_out_bytes(&mut state, strictness)
-            && !disks::even_out(&mut state, strictness)
-        {
+        let has_moved = improve(&mut state, strictness);
+        if !has_moved {
             break;
         }
         strictness = Strictness::Tight;
@@ -156,16 +146,33 @@ pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -
     has_time().then(|| Plan {
         changes: state.changes(),
         unmet: unmet::explain(&state),
-        loads: before
-            .into_iter()
-            .zip(state.loads())
-            .map(<[Load; 2]>::from)
-            .collect(),
+        loads: pairs(before, state.loads()),
         disk_bytes: zip(disks_before, state.disk_bytes())
-            .map(|(before, after)| zip(before, after).map(<[u64; 2]>::from).collect())
+            .map(|(before, after)| pairs(before, after))
             .collect(),
         refusal: unmet::too_few_brokers(&state),
     })
+}
+
+fn pairs<T>(before: Vec<T>, after: Vec<T>) -> Vec<[T; 2]> {
+    zip(before, after).map(<[T; 2]>::from).collect()
+}
+
+/// One round over all goals except `Leaders`, which moves no replica. Returns true if a replica has moved.
+fn improve(state: &mut State<'_>, strictness: Strictness) -> bool {
+    let mut has_moved = placing::drain(state);
+    has_moved |= placing::spread_over_racks(state);
+    has_moved |= placing::relieve_full_disks(state);
+    has_moved |= counts::even_out_topics(state);
+    has_moved |= counts::even_out_brokers(state);
+    // Bytes and disks get a step only in a round in which no earlier goal has had one.
+    if !has_moved {
+        has_moved = swaps::even_out_bytes(state, strictness);
+    }
+    if !has_moved {
+        has_moved = disks::even_out(state, strictness);
+    }
+    has_moved
 }
 
 #[cfg(test)]

@@ -17,67 +17,101 @@ use super::state::{Slot, Spot, State};
 use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
 use crate::stable_sort::{CollectByInsert, StableSort};
 
+// The least that a partition must gain in racks by a move.
+const ONE_MORE_RACK: i32 = 1;
+const NO_RACK_LOST: i32 = 0;
+
+/// How well a broker suits a drained replica. The lowest rank wins, and an earlier field weighs more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct DrainRank {
+    loses_rack: bool,
+    exceeds_fill_mark: bool,
+    changes_broker: bool,
+    rack_gain: Reverse<i32>,
+    crowding: Crowding,
+}
+
+/// How well one more replica of a partition on a broker suits the later goals. Lower is better, and an
+/// earlier field weighs more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Crowding {
+    replicas_of_topic: usize,
+    replicas: usize,
+    bytes: u64,
+}
+
 pub(super) fn drain(state: &mut State<'_>) -> bool {
     let is_due = |it: &usize| state.holds[*it].is_none() && state.slots[*it].iter().any(Slot::must_leave);
     let mut partitions: Vec<usize> = (0..state.slots.len()).filter(is_due).collect();
-    // The small ones fit into the gaps that the large ones leave.
+    // Large partitions go first. The small ones fit into the gaps that the large ones leave.
     partitions.stable_sort_by_key(|partition| Reverse(state.size(*partition)));
     let mut has_moved = false;
     for partition in partitions {
-        match drain_partition(state, partition) {
-            Some(()) => has_moved = true,
+        let is_complete = drain_partition(state, partition);
+        if is_complete {
+            has_moved = true;
+        } else {
             // A partition is drained in full or not at all, so its moves so far are taken back.
-            None => state.send_home(partition),
+            state.send_home(partition);
         }
     }
     has_moved
 }
 
-/// Moves each replica of the partition that has to leave. `None` if one of them fits nowhere.
-fn drain_partition(state: &mut State<'_>, partition: usize) -> Option<()> {
-    loop {
-        let slots = &state.slots[partition];
-        // The controller refuses a new assignment that still names a cordoned broker, which is live but not
-        // open. So once one replica has changed its broker, the replicas on such brokers must go too.
-        let is_reassigned = slots.iter().any(Slot::has_left);
-        let is_refused =
-            |broker: usize| state.layout.brokers[broker].is_live && !state.brokers[broker].is_open;
-        let mut leaving = slots
+/// Moves each replica of the partition that has to leave. Returns false if one of them fits nowhere.
+fn drain_partition(state: &mut State<'_>, partition: usize) -> bool {
+    while let Some(from) = next_to_leave(state, partition) {
+        let targets = state
+            .open
             .iter()
-            .filter(|it| it.must_leave() || (is_reassigned && is_refused(it.at.broker)));
-        let Some(from) = leaving.next().map(|slot| slot.at.broker) else {
-            return Some(());
+            .filter_map(|to| drain_target(state, partition, from, *to));
+        let Some((_, spot)) = targets.min_by_key(|(rank, _)| *rank) else {
+            return false;
         };
-        // The lowest rank wins. In the order of importance, a target should cost the partition no rack, stay
-        // below `FILL_PERCENT`, be another disk of the same broker, add a rack, and be the least crowded.
-        let rank = |to: &usize| {
-            if *to != from && state.slot(partition, *to).is_some() {
-                return None;
-            }
-            let spot_below_fill = state.spot_on(partition, *to, FILL_PERCENT);
-            let spot = spot_below_fill.or_else(|| state.spot_on(partition, *to, BRIM_PERCENT))?;
-            let rack_gain = state.rack_gain(partition, from, *to);
-            Some((
-                (
-                    rack_gain < 0,
-                    spot_below_fill.is_none(),
-                    *to != from,
-                    -rack_gain,
-                    crowding(state, partition, *to),
-                ),
-                spot,
-            ))
-        };
-        let (_, spot) = state.open.iter().filter_map(rank).min_by_key(|(rank, _)| *rank)?;
         state.relocate(partition, from, spot, Goal::Drain);
     }
+    true
 }
 
-/// Orders brokers by how well one more replica of the partition suits the later goals: by their replicas of
-/// the same topic, then by all their replicas, then by their bytes. Lower is better.
-fn crowding(state: &State<'_>, partition: usize, broker: usize) -> (usize, usize, u64) {
+/// The broker of a replica that has to leave. The controller refuses a new assignment that still names a
+/// cordoned broker. So once one replica has changed its broker, those on cordoned brokers must go too.
+fn next_to_leave(state: &State<'_>, partition: usize) -> Option<usize> {
+    let slots = &state.slots[partition];
+    let is_reassigned = slots.iter().any(Slot::has_left);
+    let is_cordoned = |broker: usize| state.layout.brokers[broker].is_live && !state.brokers[broker].is_open;
+    let leaving = slots
+        .iter()
+        .find(|slot| slot.must_leave() || (is_reassigned && is_cordoned(slot.at.broker)))?;
+    Some(leaving.at.broker)
+}
+
+/// Where on the broker `to` the drained replica would land, and how good that is. `to` may be the replica's
+/// own broker, if that has another disk.
+fn drain_target(state: &State<'_>, partition: usize, from: usize, to: usize) -> Option<(DrainRank, Spot)> {
+    let changes_broker = to != from;
+    if changes_broker && state.slot(partition, to).is_some() {
+        return None;
+    }
+    let spot_below_fill = state.spot_on(partition, to, FILL_PERCENT);
+    let spot = spot_below_fill.or_else(|| state.spot_on(partition, to, BRIM_PERCENT))?;
+    let rack_gain = state.rack_gain(partition, from, to);
+    let rank = DrainRank {
+        loses_rack: rack_gain < 0,
+        exceeds_fill_mark: spot_below_fill.is_none(),
+        changes_broker,
+        rack_gain: Reverse(rack_gain),
+        crowding: crowding(state, partition, to),
+    };
+    Some((rank, spot))
+}
+
+fn crowding(state: &State<'_>, partition: usize, broker: usize) -> Crowding {
     let sums = &state.brokers[broker];
-    (state.siblings(partition, broker), sums.replicas, sums.bytes)
+    Crowding {
+        replicas_of_topic: state.siblings(partition, broker),
+        replicas: sums.replicas,
+        bytes: sums.bytes,
+    }
 }
 
 /// The racks that can receive replicas.
@@ -97,7 +131,9 @@ pub(super) fn doubled_in_rack(state: &State<'_>, partition: usize, racks: &BTree
             .filter(|it| state.brokers[*it].rack == Some(rack))
             .count()
     };
-    racks.iter().find(|rack| replicas_in(**rack) == 0)?;
+    if racks.iter().all(|rack| replicas_in(*rack) > 0) {
+        return None;
+    }
     brokers().find(|it| state.brokers[*it].rack.is_some_and(|rack| replicas_in(rack) > 1))
 }
 
@@ -107,8 +143,9 @@ pub(super) fn spread_over_racks(state: &mut State<'_>) -> bool {
         while doubled_in_rack(state, partition, &racks).is_some() {
             let mut brokers: Vec<usize> = state.slots[partition].iter().map(|it| it.at.broker).collect();
             brokers.stable_sort_by_key(|from| Reverse(crowding(state, partition, *from)));
-            let way = |from: usize| Some((from, best_spot(state, partition, from, 1)?));
-            let Some((from, spot)) = brokers.into_iter().find_map(way) else {
+            // Of the replicas whose move would gain a rack, the one on the most crowded broker moves.
+            let move_of = |from: usize| Some((from, best_spot(state, partition, from, ONE_MORE_RACK)?));
+            let Some((from, spot)) = brokers.into_iter().find_map(move_of) else {
                 break;
             };
             state.relocate(partition, from, spot, Goal::Racks);
@@ -119,7 +156,7 @@ pub(super) fn spread_over_racks(state: &mut State<'_>) -> bool {
 }
 
 /// The least crowded other broker that may take the replica, if the partition gains at least `rack_gain_min`
-/// racks by it. So 1 asks for a further rack, and 0 only that none is lost.
+/// racks by it.
 fn best_spot(state: &State<'_>, partition: usize, from: usize, rack_gain_min: i32) -> Option<Spot> {
     let brokers = state
         .open
@@ -165,21 +202,34 @@ fn relieve(state: &mut State<'_>, broker: usize, disk: usize, partitions: &[usiz
     partitions.stable_sort_by_key(|partition| state.size(*partition));
     // There are two passes. The first goes from large to small, and takes only what frees no more than is
     // needed. The second goes from small to large and may overshoot, so the smallest that suffices ends it.
-    let large_first = partitions.iter().rev().map(|it| (*it, false));
+    let excess_now = |state: &State<'_>| excess(state, broker, disk, FILL_PERCENT);
     let mut has_moved = false;
-    for (partition, may_overshoot) in large_first.chain(partitions.iter().map(|it| (*it, true))) {
-        let excess = excess(state, broker, disk, FILL_PERCENT);
-        let is_here = state
-            .slot(partition, broker)
-            .is_some_and(|slot| slot.at.disk == Some(disk));
-        if !is_here || excess == 0 || (state.size(partition) > excess && !may_overshoot) {
-            continue;
+    for &partition in partitions.iter().rev() {
+        if state.size(partition) <= excess_now(state) {
+            has_moved |= move_off_disk(state, partition, broker, disk);
         }
-        let on_same_broker = state.spot_on(partition, broker, FILL_PERCENT);
-        if let Some(spot) = on_same_broker.or_else(|| best_spot(state, partition, broker, 0)) {
-            state.relocate(partition, broker, spot, Goal::DiskSpace);
-            has_moved = true;
+    }
+    for &partition in &partitions {
+        if excess_now(state) > 0 {
+            has_moved |= move_off_disk(state, partition, broker, disk);
         }
     }
     has_moved
+}
+
+/// Moves the replica to a disk of its broker, or else to another broker. Returns false if it is not on this
+/// disk, or fits nowhere.
+fn move_off_disk(state: &mut State<'_>, partition: usize, broker: usize, disk: usize) -> bool {
+    let is_here = state
+        .slot(partition, broker)
+        .is_some_and(|slot| slot.at.disk == Some(disk));
+    if !is_here {
+        return false;
+    }
+    let on_same_broker = state.spot_on(partition, broker, FILL_PERCENT);
+    let Some(spot) = on_same_broker.or_else(|| best_spot(state, partition, broker, NO_RACK_LOST)) else {
+        return false;
+    };
+    state.relocate(partition, broker, spot, Goal::DiskSpace);
+    true
 }

@@ -30,7 +30,7 @@ pub(super) struct Slot {
     pub(super) home: Spot,
     /// True if it may not stay at home.
     pub(super) is_drained: bool,
-    /// The goal for which it first left home.
+    /// The goal for which it first left home. It means nothing while the replica is at home.
     reason: Goal,
 }
 
@@ -52,8 +52,8 @@ pub(super) enum Obstacle {
 
 #[derive(Debug)]
 pub(super) struct BrokerSums {
-    /// A rack is named by the position of its first live broker. That of a broker that is down is unknown.
-    /// Brokers without a rack share one.
+    /// The broker's rack, named by the position of the rack's first live broker. `None` if this broker is
+    /// down. All brokers without a rack count as one rack.
     pub(super) rack: Option<usize>,
     pub(super) is_open: bool,
     pub(super) replicas: usize,
@@ -77,12 +77,13 @@ pub(super) struct State<'a> {
     pub(super) open: Vec<usize>,
     /// The replicas of each partition, the preferred leader first.
     pub(super) slots: Vec<Vec<Slot>>,
-    /// Why a partition stays as it is.
+    /// The *hold* of each partition: the reason why it stays as it is, if there is one.
     pub(super) holds: Vec<Option<Obstacle>>,
     /// The partitions of each topic.
     pub(super) topics: Vec<Range<usize>>,
+    /// The topic of each partition, as a position in `topics`.
     pub(super) topic_of: Vec<usize>,
-    /// For each topic that is not small, its replicas on each broker.
+    /// For each topic, its replicas on each broker. The list of a small topic is empty.
     topic_counts: Vec<Vec<usize>>,
 }
 
@@ -114,18 +115,23 @@ impl<'a> State<'a> {
         for topic in layout.partitions.chunk_by(|a, b| a.name.topic == b.name.topic) {
             let first = state.slots.len();
             let is_small = topic.len() <= SMALL_TOPIC_PARTITIONS;
-            state
-                .topic_counts
-                .push(vec![0; if is_small { 0 } else { layout.brokers.len() }]);
-            topic.iter().for_each(|partition| state.add(partition));
+            state.topic_counts.push(match is_small {
+                true => Vec::new(),
+                false => vec![0; layout.brokers.len()],
+            });
+            for partition in topic {
+                state.add(partition);
+            }
             state.topics.push(first..state.slots.len());
         }
         state
     }
 
+    /// Appends a partition of the topic that is next in `topics`.
     fn add(&mut self, partition: &PartitionLayout) {
         let slot = |replica: &Replica| {
             let broker = self.layout.brokers.partition_point(|it| it.id < replica.broker);
+            // A replica that is being copied to another disk counts as being there already.
             let future = replica.future.map(|(disk, _)| disk);
             let home = Spot {
                 broker,
@@ -140,24 +146,35 @@ impl<'a> State<'a> {
             }
         };
         let slots: Vec<Slot> = partition.replicas.iter().map(slot).collect();
-        let hold = match partition.leader {
-            None => Some(Obstacle::NoLeader),
-            _ if partition.is_moving() => Some(Obstacle::Moving),
-            _ if self.wishes.drain.is_active() => None,
-            _ if partition.replicas.iter().any(|it| it.is_offline) => Some(Obstacle::Offline),
-            _ if slots.iter().any(|it| !self.brokers[it.at.broker].is_open) => Some(Obstacle::Cordoned),
-            _ => None,
-        };
+        let hold = self.hold_of_partition(partition, &slots);
+        let position = self.slots.len();
         self.topic_of.push(self.topics.len());
         self.holds.push(hold);
-        slots
-            .iter()
-            .for_each(|slot| self.count(self.slots.len(), slot.at, 1));
+        for slot in &slots {
+            self.add_to_sums(position, slot.at, 1);
+        }
         self.slots.push(slots);
     }
 
+    fn hold_of_partition(&self, partition: &PartitionLayout, slots: &[Slot]) -> Option<Obstacle> {
+        if partition.leader.is_none() {
+            Some(Obstacle::NoLeader)
+        } else if partition.is_moving() {
+            Some(Obstacle::Moving)
+        } else if self.wishes.drain.is_active() {
+            // A drain also has to move replicas that are offline or on cordoned brokers.
+            None
+        } else if partition.replicas.iter().any(|replica| replica.is_offline) {
+            Some(Obstacle::Offline)
+        } else if slots.iter().any(|slot| !self.brokers[slot.at.broker].is_open) {
+            Some(Obstacle::Cordoned)
+        } else {
+            None
+        }
+    }
+
     /// Adds a replica to the sums with a `sign` of 1, and takes it out with -1.
-    fn count(&mut self, partition: usize, spot: Spot, sign: isize) {
+    fn add_to_sums(&mut self, partition: usize, spot: Spot, sign: isize) {
         let bytes = self.size(partition) as i64 * sign as i64;
         let broker = &mut self.brokers[spot.broker];
         broker.replicas = broker.replicas.saturating_add_signed(sign);
@@ -187,10 +204,12 @@ impl<'a> State<'a> {
     /// How many replicas of this partition's topic the broker has.
     pub(super) fn siblings(&self, partition: usize, broker: usize) -> usize {
         let topic = self.topic_of[partition];
-        self.topic_counts[topic].get(broker).copied().unwrap_or_else(|| {
-            let slots = self.slots[self.topics[topic].clone()].iter().flatten();
-            slots.filter(|slot| slot.at.broker == broker).count()
-        })
+        if let Some(count) = self.topic_counts[topic].get(broker) {
+            return *count;
+        }
+        // The topic is small, and has no stored counts.
+        let slots = self.slots[self.topics[topic].clone()].iter().flatten();
+        slots.filter(|slot| slot.at.broker == broker).count()
     }
 
     /// True if the move leaves the partition's topic at least as even as it is.
@@ -233,9 +252,12 @@ impl<'a> State<'a> {
         }
     }
 
-    /// The bytes that fit on a disk until it is filled to `percent`.
+    /// The bytes that fit on a disk until it is filled to `percent`. `None` if it is fuller, or not open.
     pub(super) fn room(&self, broker: usize, disk: usize, percent: u64) -> Option<u64> {
-        let sums = Some(&self.brokers[broker].disks[disk]).filter(|sums| sums.is_open)?;
+        let sums = &self.brokers[broker].disks[disk];
+        if !sums.is_open {
+            return None;
+        }
         self.layout.brokers[broker].disks[disk]
             .limit(percent)
             .checked_sub(sums.bytes)
@@ -248,6 +270,7 @@ impl<'a> State<'a> {
             .replicas
             .iter()
             .find(|it| it.broker == id);
+        // A broker whose own replica is offline cannot take the partition again.
         if own.is_some_and(|replica| replica.is_offline) {
             return None;
         }
@@ -255,7 +278,8 @@ impl<'a> State<'a> {
             let room = self
                 .room(broker, disk, percent)
                 .filter(|room| *room >= self.size(partition))?;
-            Some((own.is_some_and(|it| it.disk == Some(disk)), room, disk))
+            let came_from_here = own.is_some_and(|replica| replica.disk == Some(disk));
+            Some((came_from_here, room, disk))
         };
         let (.., disk) = (0..self.brokers[broker].disks.len()).filter_map(rank).max()?;
         Some(Spot {
@@ -264,29 +288,29 @@ impl<'a> State<'a> {
         })
     }
 
-    /// Where the replica would land on another broker, unless it is held, or the move would cost the
-    /// partition a rack or fill a disk beyond `FILL_PERCENT`.
+    /// Where the partition's replica on `from` would land on `to`, unless it is held, or the move would cost
+    /// the partition a rack or fill a disk beyond `FILL_PERCENT`. If the plan no longer has a replica on
+    /// `from`, the obstacle is `Moving`.
     pub(super) fn way(&self, partition: usize, from: usize, to: usize) -> Result<Spot, Obstacle> {
         let slot = self.slot(partition, from).ok_or(Obstacle::Moving)?;
-        match self.hold(partition, slot) {
-            Some(hold) => Err(hold),
-            None if self.rack_gain(partition, from, to) < 0 => Err(Obstacle::Racks),
-            None if self.slot(partition, to).is_some() => Err(Obstacle::Present),
-            None => self.spot_on(partition, to, FILL_PERCENT).ok_or(Obstacle::NoRoom),
+        if let Some(hold) = self.hold(partition, slot) {
+            Err(hold)
+        } else if self.rack_gain(partition, from, to) < 0 {
+            Err(Obstacle::Racks)
+        } else if self.slot(partition, to).is_some() {
+            Err(Obstacle::Present)
+        } else {
+            self.spot_on(partition, to, FILL_PERCENT).ok_or(Obstacle::NoRoom)
         }
     }
 
+    /// Moves the partition's replica on the broker `from` to the spot `to`.
     pub(super) fn relocate(&mut self, partition: usize, from: usize, to: Spot, reason: Goal) {
         let slots = &mut self.slots[partition];
         let Some(moved) = slots.iter().position(|slot| slot.at.broker == from) else {
             return;
         };
         let old = slots[moved].at;
-        // A broker that gets a partition back keeps its own replica, and the other one travels in its place.
-        let owner = slots
-            .iter()
-            .position(|slot| slot.home.broker == to.broker)
-            .unwrap_or(moved);
         if old == slots[moved].home {
             slots[moved].reason = if slots[moved].is_drained {
                 Goal::Drain
@@ -294,10 +318,17 @@ impl<'a> State<'a> {
                 reason
             };
         }
-        slots[moved].at = slots[owner].at;
-        slots[owner].at = to;
-        self.count(partition, old, -1);
-        self.count(partition, to, 1);
+        // A broker that gets a partition back keeps its own replica. If the plan has moved A to B and now
+        // moves C to A, then A's replica returns home and C's goes to B, which takes one copy and not two.
+        match slots.iter().position(|slot| slot.home.broker == to.broker) {
+            Some(returning) => {
+                slots[moved].at = slots[returning].at;
+                slots[returning].at = to;
+            }
+            None => slots[moved].at = to,
+        }
+        self.add_to_sums(partition, old, -1);
+        self.add_to_sums(partition, to, 1);
     }
 
     /// Takes back all moves of a partition.
@@ -305,8 +336,8 @@ impl<'a> State<'a> {
         for index in 0..self.slots[partition].len() {
             let Slot { at, home, .. } = self.slots[partition][index];
             self.slots[partition][index].at = home;
-            self.count(partition, at, -1);
-            self.count(partition, home, 1);
+            self.add_to_sums(partition, at, -1);
+            self.add_to_sums(partition, home, 1);
         }
     }
 
@@ -335,62 +366,62 @@ impl<'a> State<'a> {
         self.brokers.iter().map(of_broker).collect()
     }
 
+    /// The difference between the layout and this placement.
     pub(super) fn changes(&self) -> Vec<Change> {
-        let place = |spot: Spot| {
-            let broker = &self.layout.brokers[spot.broker];
-            let disk = spot.disk.filter(|_| broker.disks.len() > 1);
-            let log_dir = disk
-                .and_then(|disk| broker.disks.get(disk))
-                .map(|it| it.path.clone());
-            Place {
-                broker: broker.id,
-                log_dir,
-            }
-        };
-        let change = |(partition, slots): (&PartitionLayout, &Vec<Slot>)| {
-            // A change of the disk alone is a move only if the old disk is known.
-            let moved = slots
-                .iter()
-                .filter(|it| it.has_left() || (it.at != it.home && it.home.disk.is_some()));
-            let moves = moved.map(|it| Move {
-                from: place(it.home),
-                to: place(it.at),
-                reason: it.reason,
-            });
+        let mut changes = Vec::new();
+        for (partition, slots) in self.layout.partitions.iter().zip(&self.slots) {
+            let broker_id = |slot: &Slot| self.layout.brokers[slot.at.broker].id;
             let change = Change {
                 partition: partition.name.clone(),
                 bytes: partition.bytes,
                 before: partition.brokers(),
-                after: slots
-                    .iter()
-                    .map(|slot| self.layout.brokers[slot.at.broker].id)
-                    .collect(),
-                moves: moves.collect(),
+                after: slots.iter().map(broker_id).collect(),
+                moves: slots.iter().filter_map(|slot| self.move_of(slot)).collect(),
             };
-            (change.before != change.after || !change.moves.is_empty()).then_some(change)
+            if change.before != change.after || !change.moves.is_empty() {
+                changes.push(change);
+            }
+        }
+        changes
+    }
+
+    fn move_of(&self, slot: &Slot) -> Option<Move> {
+        // A change of the disk alone is a move only if the old disk is known.
+        let leaves_known_disk = slot.at != slot.home && slot.home.disk.is_some();
+        (slot.has_left() || leaves_known_disk).then(|| Move {
+            from: self.place(slot.home),
+            to: self.place(slot.at),
+            reason: slot.reason,
+        })
+    }
+
+    /// Names a spot by the broker's id, and by the disk's path if the broker has several.
+    fn place(&self, spot: Spot) -> Place {
+        let broker = &self.layout.brokers[spot.broker];
+        let log_dir = match spot.disk {
+            Some(disk) if broker.disks.len() > 1 => broker.disks.get(disk).map(|disk| disk.path.clone()),
+            _ => None,
         };
-        self.layout
-            .partitions
-            .iter()
-            .zip(&self.slots)
-            .filter_map(change)
-            .collect()
+        Place {
+            broker: broker.id,
+            log_dir,
+        }
     }
 }
 
 fn broker_sums(layout: &Layout, wishes: &Wishes) -> Vec<BrokerSums> {
     let sums = layout.brokers.iter().map(|broker| {
-        let sums = |disk: &Disk| DiskSums {
+        let disk_sums = |disk: &Disk| DiskSums {
             is_open: broker.is_live && disk.is_open() && !wishes.drain.covers_disk(broker.id, disk),
             bytes: 0,
         };
-        let disks: Vec<DiskSums> = broker.disks.iter().map(sums).collect();
-        let rack = layout
+        let disks: Vec<DiskSums> = broker.disks.iter().map(disk_sums).collect();
+        let first_in_rack = layout
             .brokers
             .iter()
             .position(|it| it.is_live && it.rack == broker.rack);
         BrokerSums {
-            rack: rack.filter(|_| broker.is_live),
+            rack: if broker.is_live { first_in_rack } else { None },
             is_open: disks.iter().any(|disk| disk.is_open),
             replicas: 0,
             bytes: 0,

@@ -2,24 +2,29 @@
 //!
 //! Brokers, topics and partitions are positions in the layout. A broker is *open* if it may receive replicas.
 //! `State::way` says where a replica would land on another broker, or which obstacle forbids that move. A
-//! *trade* is a series of swaps between a heavy broker and a light one, and a swap's *gain* is how much it
-//! evens them out.
+//! *trade* is a series of swaps between a heavy broker and a light one. In each, the heavy broker gives a
+//! large replica and gets a small one back, so the difference of their sizes *shifts* to the light broker.
+//!
+//! A swap's *gain* is the lesser of its shift and of what the shift leaves of the gap between the two. With a
+//! gap of 100, shifts of 30 and of 70 both gain 30, because both leave the brokers 40 apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Goal;
-use super::state::{Obstacle, State};
+use super::state::{Obstacle, Spot, State};
 use crate::stable_sort::StableSort;
 
 pub(super) const TOLERANCE_PERCENT: u64 = 10;
 /// To be worth its copying, a swap must gain the larger replica's size divided by this.
 pub(super) const GAINS_IN_SIZE: u64 = 10;
-/// It must also gain `min_difference_bytes` divided by this. So close to the mean, a broker is always even.
+/// A swap must also gain the user's `min_difference_bytes` divided by this.
 const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
-/// The class of the replicas that can be swapped for one of another topic.
+/// Only replicas of the same *class* are swapped, so that no topic gets less even. A class is a topic's
+/// position, or this one for the replicas that can be swapped for one of another topic.
 const ANY_TOPIC: usize = usize::MAX;
 /// A trade between two brokers first looks at only this many of the most promising replicas of each.
 const SHORTLIST: usize = 64;
+const ALL_REPLICAS: usize = usize::MAX;
 
 /// Sizes change all the time. A plan that moves anything goes on to half of each threshold, so that the next
 /// plan does not find one crossed again. The discriminant divides the thresholds.
@@ -37,10 +42,41 @@ pub(super) struct Band {
     strictness: Strictness,
 }
 
-/// The replicas that the lighter broker could give: their class, size and partition.
-type Offers = BTreeSet<(usize, u64, usize)>;
+/// A replica that the light broker could give. Offers are ordered by class first, and then by size.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SwapOffer {
+    class: usize,
+    size: u64,
+    partition: usize,
+}
+
+impl SwapOffer {
+    fn new(class: usize, size: u64, partition: usize) -> Self {
+        Self {
+            class,
+            size,
+            partition,
+        }
+    }
+}
+
+type Offers = BTreeSet<SwapOffer>;
 /// The sizes and partitions of a broker's replicas that may move.
 type Stock = BTreeSet<(u64, usize)>;
+
+struct TradeNeed {
+    /// The bytes that should shift from the heavy broker to the light one.
+    bytes: u64,
+    /// How many more bytes the heavy broker has.
+    gap: u64,
+}
+
+/// The sizes that the small replica of a swap may have.
+struct SizeBounds {
+    smallest: u64,
+    ideal: u64,
+    largest: u64,
+}
 
 impl Band {
     pub(super) fn of(state: &State<'_>, strictness: Strictness) -> Self {
@@ -62,17 +98,19 @@ impl Band {
         bytes.abs_diff(self.mean) <= self.tolerance
     }
 
-    /// The bytes that should go from one broker to the other, and the gap between them. `None` if both are
-    /// within the band, or close to each other.
-    fn need(&self, state: &State<'_>, heavy: usize, light: usize) -> Option<(u64, u64)> {
+    /// Returns `None` if both brokers are within the band, or close to each other.
+    fn need(&self, state: &State<'_>, heavy: usize, light: usize) -> Option<TradeNeed> {
         let (high, low) = (state.brokers[heavy].bytes, state.brokers[light].bytes);
-        let gap = high.checked_sub(low).filter(|gap| *gap > self.tolerance)?;
+        let gap = high.checked_sub(low)?;
+        if gap <= self.tolerance || (self.holds(high) && self.holds(low)) {
+            return None;
+        }
         // Across the mean, the nearer broker should reach it. On the same side, the two should meet halfway.
-        let wanted = match (low..=high).contains(&self.mean) {
+        let bytes = match (low..=high).contains(&self.mean) {
             true => (high - self.mean).min(self.mean - low).max(self.tolerance / 2),
             false => gap / 2,
         };
-        (!self.holds(high) || !self.holds(low)).then_some((wanted, gap))
+        Some(TradeNeed { bytes, gap })
     }
 }
 
@@ -89,15 +127,22 @@ pub(super) fn even_out_bytes(state: &mut State<'_>, strictness: Strictness) -> b
         .map(sized)
         .collect();
     let mut has_swapped = exchange_arrivals(state, band, &mut stocks);
-    while sweep(state, band, &mut stocks, SHORTLIST) || sweep(state, band, &mut stocks, usize::MAX) {
+    loop {
+        // The slow search through all replicas runs only when the shortlists give no more swaps.
+        let mut is_improved = sweep(state, band, &mut stocks, SHORTLIST);
+        if !is_improved {
+            is_improved = sweep(state, band, &mut stocks, ALL_REPLICAS);
+        }
+        if !is_improved {
+            return has_swapped;
+        }
         has_swapped = true;
     }
-    has_swapped
 }
 
-/// Trades first with the replicas that the plan has moved from a heavy broker to a light one. To call off
-/// such a move for another between the same brokers copies less than a swap. A slot is a replica: `home` is
-/// where it was before the plan, and `at` where the plan has it now.
+/// Trades first with the replicas that the plan has already moved from a heavy broker to a light one. Giving
+/// such a replica back only cancels its move, so that swap copies one replica in place of another, not two
+/// more. A slot is a replica: `home` is where it was before the plan, and `at` where the plan has it now.
 fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) -> bool {
     let mut arrivals = BTreeMap::<(usize, usize), Vec<usize>>::new();
     for (partition, slots) in state.slots.iter().enumerate() {
@@ -114,7 +159,7 @@ fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) ->
     let mut has_swapped = false;
     for ((heavy, light), partitions) in arrivals {
         if band.need(state, heavy, light).is_some() {
-            let offers = offers(state, partitions.into_iter(), (light, heavy), usize::MAX);
+            let offers = offers(state, partitions.into_iter(), (light, heavy), ALL_REPLICAS);
             has_swapped |= trade(state, band, (heavy, light), offers, stocks, SHORTLIST);
         }
     }
@@ -153,6 +198,7 @@ fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: u
     has_swapped
 }
 
+/// Offers the first `choices_max` of these partitions that may make the move, each in all its classes.
 fn offers(
     state: &State<'_>,
     partitions: impl Iterator<Item = usize>,
@@ -162,13 +208,14 @@ fn offers(
     let movable = partitions
         .filter(|it| state.way(*it, from, to).is_ok())
         .take(choices_max);
-    let entries =
-        movable.flat_map(|it| classes(state, it, from, to).map(move |class| (class, state.size(it), it)));
+    let entries = movable.flat_map(|partition| {
+        let offer_in = move |class| SwapOffer::new(class, state.size(partition), partition);
+        classes(state, partition, from, to).map(offer_in)
+    });
     entries.collect()
 }
 
-/// Two replicas that share a class can be swapped without making a topic less even. A replica is in the class
-/// of its topic, and also in `ANY_TOPIC` if its move alone keeps that topic even.
+/// A replica is in the class of its topic, and also in `ANY_TOPIC` if its move alone keeps that topic even.
 fn classes(
     state: &State<'_>,
     partition: usize,
@@ -179,7 +226,7 @@ fn classes(
     any.into_iter().chain([state.topic_of[partition]])
 }
 
-/// Swaps replicas between two brokers until one of them has reached the mean.
+/// Swaps replicas between two brokers until their need is met. Returns true if it has swapped any.
 fn trade(
     state: &mut State<'_>,
     band: Band,
@@ -188,81 +235,106 @@ fn trade(
     stocks: &mut [Stock],
     choices_max: usize,
 ) -> bool {
-    let Some((goal_bytes, _)) = band.need(state, heavy, light).filter(|_| !offers.is_empty()) else {
+    if offers.is_empty() {
+        return false;
+    }
+    let Some(TradeNeed {
+        bytes: goal_bytes, ..
+    }) = band.need(state, heavy, light)
+    else {
         return false;
     };
-    // The largest replicas that do not overshoot gain most for each byte that is copied.
-    let (stock, split) = (&stocks[heavy], (goal_bytes, usize::MAX));
-    let ordered = stock
-        .range(..split)
-        .rev()
-        .chain(stock.range(split..))
-        .map(|(_, partition)| *partition);
-    let movable = ordered.filter(|it| state.way(*it, heavy, light).is_ok());
-    let candidates: Vec<usize> = movable.take(choices_max).collect();
     let mut shifted = 0;
-    for large in candidates {
-        let Some((_, gap)) = band
-            .need(state, heavy, light)
-            .filter(|_| shifted < goal_bytes.max(1))
-        else {
+    for large in candidates(state, &stocks[heavy], (heavy, light), goal_bytes, choices_max) {
+        // Even a goal of 0 bytes allows one swap.
+        if shifted >= goal_bytes.max(1) {
+            break;
+        }
+        let Some(TradeNeed { gap, .. }) = band.need(state, heavy, light) else {
             break;
         };
         let Ok(there) = state.way(large, heavy, light) else {
             continue;
         };
-        let size = state.size(large);
-        let gain_min =
-            (size / GAINS_IN_SIZE).max(state.wishes.min_difference_bytes / GAINS_IN_MIN_DIFFERENCE);
-        let gain_min = (gain_min / band.strictness as u64).max(1);
-        let (Some(largest), Some(shift_max)) = (size.checked_sub(gain_min), gap.checked_sub(gain_min)) else {
+        let large_size = state.size(large);
+        let Some(bounds) = size_bounds(state, band, large_size, gap, goal_bytes - shifted) else {
             continue;
         };
-        // The bounds for the replica that comes back: it must not be so small that the two brokers merely
-        // change places, and not so large that too little shifts. The ideal shifts just what is still wanted.
-        let sizes = (
-            size.saturating_sub(shift_max),
-            size.saturating_sub(goal_bytes - shifted),
-            largest,
-        );
-        let Some(offer) = nearest(&offers, classes(state, large, heavy, light), sizes) else {
+        let large_classes = classes(state, large, heavy, light);
+        let Some(offer) = nearest(&offers, large_classes, bounds) else {
             continue;
         };
-        let (class, small_size, small) = offer;
-        offers.remove(&(ANY_TOPIC, small_size, small));
-        offers.remove(&(state.topic_of[small], small_size, small));
-        // An earlier swap of this trade may have spoilt the offer.
-        let is_valid = classes(state, small, light, heavy).any(|it| it == class);
-        if let (Ok(back), true) = (state.way(small, light, heavy), is_valid) {
-            for (partition, from, to) in [(large, heavy, there), (small, light, back)] {
-                state.relocate(partition, from, to, Goal::Bytes);
-                stocks[from].remove(&(state.size(partition), partition));
-                stocks[to.broker].insert((state.size(partition), partition));
-            }
-            shifted += size - small_size;
+        // A replica is tried only once, so its offers of both classes go.
+        let small = offer.partition;
+        for class in [ANY_TOPIC, state.topic_of[small]] {
+            offers.remove(&SwapOffer { class, ..offer });
+        }
+        // An earlier swap of this trade may have taken the offer out of its class, or blocked its way.
+        let is_still_in_class = classes(state, small, light, heavy).any(|class| class == offer.class);
+        if is_still_in_class && let Ok(back) = state.way(small, light, heavy) {
+            move_replica(state, stocks, large, heavy, there);
+            move_replica(state, stocks, small, light, back);
+            shifted += large_size - offer.size;
         }
     }
     shifted > 0
 }
 
+/// The partitions that the heavy broker could give, the best first. The largest that do not exceed the goal
+/// gain most for each byte that is copied. After those come the larger ones, in rising order.
+fn candidates(
+    state: &State<'_>,
+    stock: &Stock,
+    (heavy, light): (usize, usize),
+    goal_bytes: u64,
+    choices_max: usize,
+) -> Vec<usize> {
+    let beyond_goal = (goal_bytes, usize::MAX);
+    let ordered = stock.range(..beyond_goal).rev().chain(stock.range(beyond_goal..));
+    let partitions = ordered.map(|(_, partition)| *partition);
+    let movable = partitions.filter(|partition| state.way(*partition, heavy, light).is_ok());
+    movable.take(choices_max).collect()
+}
+
+/// The replica that comes back must not be so large that too little shifts, nor so small that the two brokers
+/// merely change places. Ideally just the `wanted` bytes shift. Returns `None` if no size gains enough.
+fn size_bounds(state: &State<'_>, band: Band, large_size: u64, gap: u64, wanted: u64) -> Option<SizeBounds> {
+    let gain_min =
+        (large_size / GAINS_IN_SIZE).max(state.wishes.min_difference_bytes / GAINS_IN_MIN_DIFFERENCE);
+    let gain_min = (gain_min / band.strictness as u64).max(1);
+    let largest = large_size.checked_sub(gain_min)?;
+    let shift_max = gap.checked_sub(gain_min)?;
+    let smallest = large_size.saturating_sub(shift_max);
+    if smallest > largest {
+        return None;
+    }
+    Some(SizeBounds {
+        smallest,
+        ideal: large_size.saturating_sub(wanted).clamp(smallest, largest),
+        largest,
+    })
+}
+
 /// The offer of one of these classes whose size is within the bounds and nearest to the ideal.
-fn nearest(
-    offers: &Offers,
-    classes: impl Iterator<Item = usize>,
-    (smallest, ideal, largest): (u64, u64, u64),
-) -> Option<(usize, u64, usize)> {
-    let ideal = (smallest <= largest).then(|| ideal.clamp(smallest, largest))?;
+fn nearest(offers: &Offers, classes: impl Iterator<Item = usize>, bounds: SizeBounds) -> Option<SwapOffer> {
     let neighbours = classes.flat_map(|class| {
-        let below = offers
-            .range((class, smallest, 0)..=(class, ideal, usize::MAX))
-            .next_back();
-        below.into_iter().chain(
-            offers
-                .range((class, ideal, 0)..=(class, largest, usize::MAX))
-                .next(),
-        )
+        // These are the offers of all partitions, in this class and with a size from `low` to `high`.
+        let sized = |low: u64, high: u64| {
+            offers.range(SwapOffer::new(class, low, 0)..=SwapOffer::new(class, high, usize::MAX))
+        };
+        let below = sized(bounds.smallest, bounds.ideal).next_back();
+        let above = sized(bounds.ideal, bounds.largest).next();
+        [below, above]
     });
     neighbours
-        .min_by_key(|(_, size, _)| size.abs_diff(ideal))
+        .flatten()
+        .min_by_key(|offer| offer.size.abs_diff(bounds.ideal))
         .copied()
+}
+
+fn move_replica(state: &mut State<'_>, stocks: &mut [Stock], partition: usize, from: usize, to: Spot) {
+    state.relocate(partition, from, to, Goal::Bytes);
+    let entry = (state.size(partition), partition);
+    stocks[from].remove(&entry);
+    stocks[to.broker].insert(entry);
 }

@@ -1,11 +1,11 @@
 //! Explains the goals that a placement misses. Pure.
 //!
 //! Partitions, brokers and disks are named by their positions in the layout. A `Slot` is one replica, and
-//! `at` is where the plan puts it. It `is_drained` if it may not stay where it was. A broker is *open* if it
-//! may receive replicas, and a *hold* is the reason why a partition stays as it is.
+//! `at` is where the plan puts it. A slot `is_drained` if its replica may not stay where it was. A broker is
+//! *open* if it may receive replicas, and a *hold* is the reason why a partition stays as it is.
 //!
-//! A disk above `FULL_PERCENT` gives replicas away. Moves fill one up to `FILL_PERCENT`, and a drain up to
-//! `BRIM_PERCENT`.
+//! A disk above `FULL_PERCENT` gives replicas away. A move may fill its target disk up to `FILL_PERCENT`,
+//! and the move of a drain up to `BRIM_PERCENT`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
 use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::units::{bytes, counted, listed};
 
-/// A broker reports neither the replicas that wait for their deletion nor their size.
+/// A broker does not report the replicas that wait for their deletion, so they look like other files.
 const OTHER_FILES: &str = "unless replicas have left it within file.delete.delay.ms (a minute by default), \
                            other files than its replicas fill it";
 
@@ -58,13 +58,15 @@ fn undrained<'a>(state: &'a State<'_>) -> impl Iterator<Item = usize> + 'a {
 pub(super) fn too_few_brokers(state: &State<'_>) -> Option<String> {
     undrained(state).find_map(|partition| {
         let slots = &state.slots[partition];
-        // A replica that stays on a broker that is down needs no open broker.
-        let stays_down = |it: &&Slot| !it.is_drained && !state.layout.brokers[it.at.broker].is_live;
-        // A broker whose disk has failed cannot take the replicas of that disk again.
-        let is_lost =
-            |it: &&Slot| it.is_drained && it.at.disk.is_none() && state.brokers[it.at.broker].is_open;
-        let left =
-            state.open.len() + slots.iter().filter(stays_down).count() - slots.iter().filter(is_lost).count();
+        // A broker that is down still counts for the partition if its replica stays there.
+        let stays_down = |slot: &&Slot| !slot.is_drained && !state.layout.brokers[slot.at.broker].is_live;
+        // An open broker does not count if the drained replica is on a failed disk of it, which shows as an
+        // unknown disk. That broker cannot take the replica again.
+        let is_on_failed_disk =
+            |slot: &&Slot| slot.is_drained && slot.at.disk.is_none() && state.brokers[slot.at.broker].is_open;
+        let down_but_counted = slots.iter().filter(stays_down).count();
+        let open_but_unusable = slots.iter().filter(is_on_failed_disk).count();
+        let left = state.open.len() + down_but_counted - open_but_unusable;
         let name = &state.layout.partitions[partition].name.topic;
         (left < slots.len()).then(|| {
             let (needed, left) = (counted(slots.len(), "replica"), counted(left, "broker"));
@@ -101,9 +103,13 @@ fn drain(state: &State<'_>) -> Vec<String> {
 fn racks(state: &State<'_>) -> Vec<String> {
     let racks = placing::open_racks(state);
     let explain = |partition: usize| {
-        let slot = state.slot(partition, placing::doubled_in_rack(state, partition, &racks)?)?;
+        // This broker shares its rack with another replica, although an open rack has none.
+        let broker = placing::doubled_in_rack(state, partition, &racks)?;
+        let slot = state.slot(partition, broker)?;
+        // Without a hold, only a lack of room can have kept the replica there.
         let obstacle = state.hold(partition, slot).unwrap_or(Obstacle::NoRoom);
         let name = &state.layout.partitions[partition].name;
+        // A drain does not set out to spread the replicas that it leaves alone.
         (obstacle != Obstacle::NotDrained)
             .then(|| format!("{name} could be in more racks, but {}.", cause(obstacle)))
     };
@@ -117,13 +123,18 @@ fn full_disks(state: &State<'_>) -> Vec<String> {
             let percent = disk
                 .percent_with(state.brokers[index].disks[position].bytes)
                 .unwrap_or(0);
-            // The excess is the number of bytes by which the replicas alone exceed the limit.
-            let cause = match placing::excess(state, index, position, FULL_PERCENT) {
-                0 if percent <= FULL_PERCENT => continue,
-                0 => OTHER_FILES.to_owned(),
-                _ if state.wishes.drain.is_active() => cause(Obstacle::NotDrained),
-                _ if !state.brokers[index].is_open => cause(Obstacle::Cordoned),
-                _ => format!("none of its replicas may move to a disk that stays below {FILL_PERCENT} %"),
+            let has_too_many_replicas = placing::excess(state, index, position, FULL_PERCENT) > 0;
+            if !has_too_many_replicas && percent <= FULL_PERCENT {
+                continue;
+            }
+            let cause = if !has_too_many_replicas {
+                OTHER_FILES.to_owned()
+            } else if state.wishes.drain.is_active() {
+                cause(Obstacle::NotDrained)
+            } else if !state.brokers[index].is_open {
+                cause(Obstacle::Cordoned)
+            } else {
+                format!("none of its replicas may move to a disk that stays below {FILL_PERCENT} %")
             };
             texts.push(format!(
                 "{} of broker {} will be {percent} % full: {cause}.",
@@ -142,7 +153,11 @@ fn uneven_counts(state: &State<'_>, partitions: &Range<usize>, what: &str) -> Op
         .filter(|it| state.slot(*it, from).is_some() && state.slot(*it, to).is_none());
     let obstacles: BTreeSet<Option<Obstacle>> =
         here.map(|it| state.way(it, from, to).err()).collect_by_insert();
-    let text = |it: Option<Obstacle>| it.map_or("a move would make a topic less even".to_owned(), cause);
+    let text = |obstacle: Option<Obstacle>| match obstacle {
+        Some(obstacle) => cause(obstacle),
+        // The planner has only one reason to leave out a move that has no obstacle.
+        None => "a move would make a topic less even".to_owned(),
+    };
     let causes: Vec<String> = obstacles.into_iter().map(text).collect();
     let (from, to) = (state.layout.brokers[from].id, state.layout.brokers[to].id);
     Some(format!(
@@ -173,10 +188,9 @@ fn uneven_bytes(state: &State<'_>) -> Vec<String> {
 fn uneven_disks(state: &State<'_>) -> Vec<String> {
     let explain = |&index: &usize| {
         let standings = disks::standings(state, index, Strictness::Loose);
-        let (worst, broker) = (
-            standings.iter().find(|disk| !disk.is_even)?,
-            &state.layout.brokers[index],
-        );
+        // A disk's share is the part of its broker's bytes that is due to it by its size.
+        let worst = standings.iter().find(|disk| !disk.is_even)?;
+        let broker = &state.layout.brokers[index];
         Some(format!(
             "{} of broker {} will have {} where its share is {}: the replicas that could even that out are too \
              large, are left alone, or would fill a disk beyond {FILL_PERCENT} %.",
@@ -191,13 +205,13 @@ fn uneven_disks(state: &State<'_>) -> Vec<String> {
 
 fn uneven_leaders(state: &State<'_>) -> Option<String> {
     let loads = state.loads();
-    let counted = || {
+    let leaders_and_ids = || {
         state
             .open
             .iter()
             .map(|it| (loads[*it].leaders, state.layout.brokers[*it].id))
     };
-    let ((most, from), (fewest, to)) = (counted().max()?, counted().min()?);
+    let ((most, from), (fewest, to)) = (leaders_and_ids().max()?, leaders_and_ids().min()?);
     (most > fewest + 1).then(|| {
         format!(
             "Broker {from} will be the preferred leader of {most} partitions and broker {to} of {fewest}: \

@@ -43,9 +43,7 @@ pub(super) fn check(config: &KafkaConfig, report: &mut Report) -> Option<String>
         }
     }
     for dir in ensemble.formatted.keys() {
-        if let Err(error) =
-            check_access_and_room(dir, config, report).and_then(|()| check_logs(&disk, dir, report))
-        {
+        if let Err(error) = check_directory(&disk, dir, config, report) {
             let fact = format!("{} cannot be examined: {error}.", dir.display());
             report.obstacle(
                 Subject::Directories,
@@ -57,7 +55,18 @@ pub(super) fn check(config: &KafkaConfig, report: &mut Report) -> Option<String>
     ensemble.cluster_id().map(str::to_owned)
 }
 
-fn check_access_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) -> io::Result<()> {
+fn check_directory(
+    disk: &SystemDisk,
+    dir: &Path,
+    config: &KafkaConfig,
+    report: &mut Report,
+) -> io::Result<()> {
+    check_owner_and_room(dir, config, report)?;
+    report_logs(dir, &examine_logs(disk, dir)?, report);
+    Ok(())
+}
+
+fn check_owner_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) -> io::Result<()> {
     let name = dir.display();
     let owner = dir.join(META_PROPERTIES_NAME).metadata()?.uid();
     if owner != rustix::process::geteuid().as_raw() {
@@ -80,11 +89,20 @@ fn check_access_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) 
     Ok(())
 }
 
-/// Reports the paths that this user cannot write, and the logs that are being moved, are stray, or begin with
-/// an old message format.
-fn check_logs(disk: &SystemDisk, dir: &Path, report: &mut Report) -> io::Result<()> {
-    let mut forbidden: Vec<PathBuf> = Vec::from_iter(is_forbidden(dir).then(|| dir.to_owned()));
-    let (mut folders, mut old_formats) = (Vec::new(), Vec::new());
+/// What one log directory holds.
+struct LogFindings {
+    /// The paths that this user cannot write.
+    forbidden: Vec<PathBuf>,
+    folders: Vec<Folder>,
+    /// The names of the logs that begin with an old message format.
+    old_formats: Vec<String>,
+}
+
+fn examine_logs(disk: &SystemDisk, dir: &Path) -> io::Result<LogFindings> {
+    let (mut forbidden, mut folders, mut old_formats) = (Vec::new(), Vec::new(), Vec::new());
+    if is_forbidden(dir) {
+        forbidden.push(dir.to_owned());
+    }
     for path in entries(disk, dir)?.into_iter().filter(|path| path.is_dir()) {
         let Some(folder) = path.file_name().and_then(|name| Folder::parse(name.to_str()?)) else {
             continue;
@@ -98,20 +116,28 @@ fn check_logs(disk: &SystemDisk, dir: &Path, report: &mut Report) -> io::Result<
             .iter()
             .filter(|file| file.extension().is_some_and(|suffix| suffix == "log"));
         if folder.kind == FolderKind::Current
-            && segments
-                .min()
-                .is_some_and(|oldest| begins_with_old_format(oldest))
+            && let Some(oldest) = segments.min()
+            && begins_with_old_format(oldest)
         {
             old_formats.push(folder.name.clone());
         }
         forbidden.extend(files.into_iter().filter(|file| is_forbidden(file)));
         folders.push(folder);
     }
+    Ok(LogFindings {
+        forbidden,
+        folders,
+        old_formats,
+    })
+}
+
+fn report_logs(dir: &Path, found: &LogFindings, report: &mut Report) {
     let of_kind = |kind: FolderKind| {
-        let matching = folders.iter().filter(move |folder| folder.kind == kind);
+        let matching = found.folders.iter().filter(move |folder| folder.kind == kind);
         matching.map(|folder| &folder.topic_partition)
     };
-    if let Some(paths) = some_of(forbidden.iter().map(|path| path.display())) {
+    // `some_of` lists the first few, and returns `None` if there are none.
+    if let Some(paths) = some_of(found.forbidden.iter().map(|path| path.display())) {
         let fact = format!("This user cannot write to {paths}.");
         report.obstacle(
             Subject::Directories,
@@ -135,7 +161,7 @@ fn check_logs(disk: &SystemDisk, dir: &Path, report: &mut Report) -> io::Result<
             "kavka will keep but not serve the stray logs of",
         ),
         (
-            some_of(old_formats),
+            some_of(&found.old_formats),
             "kavka will serve the old message formats in",
         ),
     ] {
@@ -143,7 +169,6 @@ fn check_logs(disk: &SystemDisk, dir: &Path, report: &mut Report) -> io::Result<
             report.note(Subject::Directories, format!("{fact} {names}."));
         }
     }
-    Ok(())
 }
 
 fn entries(disk: &SystemDisk, dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -176,6 +201,7 @@ fn begins_with_old_format(segment: &Path) -> bool {
     let is_read = File::open(segment)
         .and_then(|file| file.read_exact_at(&mut header, 0))
         .is_ok();
-    // A preallocated segment begins with zeros.
-    is_read && matches!(header, [.., 0 | 1]) && header.iter().any(|byte| *byte != 0)
+    // A preallocated segment begins with zeros, which must not be taken for the magic 0.
+    let is_blank = header.iter().all(|byte| *byte == 0);
+    is_read && !is_blank && matches!(header[MAGIC_POSITION], 0 | 1)
 }

@@ -3,8 +3,8 @@
 //! `settings`, `security` and `directories` look at the node. `survey` asks the running cluster, and `usage`,
 //! `topics`, `requests` and `replication` judge its answers. `tiering` reads a remote segment. All of them
 //! write to one `report`. There an *obstacle* forbids the takeover, unless `--accept` names its subject, and
-//! *unseen* is what the check could not look at. `pod` replaces the looks at the node if the file is that of
-//! one of Strimzi's pods, and the check runs elsewhere.
+//! *unseen* is what the check could not look at. If the file is that of one of Strimzi's pods and the check
+//! runs outside that pod, the module `pod` takes the place of `security` and `directories`.
 
 mod directories;
 mod pod;
@@ -18,10 +18,12 @@ mod tiering;
 mod topics;
 mod usage;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Command;
+use tokio::runtime::Runtime;
 
 use self::report::{Report, Subject};
 use self::settings::SettingsInForce;
@@ -57,7 +59,7 @@ struct CheckArguments {
 /// What the check has of the node beside its file.
 enum NodeAccess {
     Here {
-        /// The one in the node's directories.
+        /// The cluster id that the node's directories hold.
         cluster_id: Option<String>,
         store: Option<SegmentStore>,
     },
@@ -78,6 +80,8 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
     let connector = command_config::apply(arguments.command_config.as_deref(), connector)?;
     if let Some(patience) = arguments.wait_in_sync {
         if pod::is_elsewhere(&properties) {
+            // This takes the pod's variables out of `properties`, so that they parse as a config. Its
+            // findings are dropped, because `--wait-in-sync` checks nothing else.
             pod::check_without_secrets(&mut properties, &mut Report::default());
         }
         let config = KafkaConfig::from_properties(properties)?;
@@ -89,41 +93,7 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
         let text = std::fs::read_to_string(path).map_err(|error| CliError::in_file(path, error))?;
         requests::check_counted(&path.to_string_lossy(), &text, &mut report);
     }
-    let is_elsewhere = pod::is_elsewhere(&properties);
-    let unseen_keys = is_elsewhere.then(|| pod::check_without_secrets(&mut properties, &mut report));
-    if let Some(config) = settings::check_file(properties, &mut report) {
-        // The file is all that is known so far. `check_cluster` adds the dynamic configs.
-        let mut in_force = SettingsInForce {
-            config: config.clone(),
-            hidden: Vec::new(),
-        };
-        let node = match unseen_keys {
-            Some(unseen_keys) => NodeAccess::Elsewhere { unseen_keys },
-            None => NodeAccess::Here {
-                cluster_id: directories::check(&config, &mut report),
-                store: runtime.block_on(async { tiering::open_store(&config, &mut report) }),
-            },
-        };
-        if let Err(error) = runtime.block_on(check_cluster(
-            &config,
-            &mut in_force,
-            &connector,
-            &node,
-            &arguments,
-            &mut report,
-        )) {
-            let advice = "Run the check again when the nodes answer. With TLS, SASL or ACLs it needs --command-config.";
-            report.obstacle(
-                Subject::Cluster,
-                format!("The check is incomplete: {}.", error.0),
-                advice,
-            );
-        }
-        match is_elsewhere {
-            true => pod::check_listeners(&in_force.config, &mut report),
-            false => security::check_stores_and_logins(&config, &in_force, &mut report),
-        }
-    }
+    check_node(properties, &runtime, &connector, &arguments, &mut report);
     // A thread that waits for a stalled store must not hold up the end.
     runtime.shutdown_background();
     print(report.text())?;
@@ -131,6 +101,51 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
         0 if arguments.bootstrap.is_empty() => print("Nothing in this node's files is in the way.\n"),
         0 => print("Nothing is in the way: kavka can take over this node.\n"),
         count => refuse!("Do not take over this node yet: {count} obstacle(s) found."),
+    }
+}
+
+/// Checks the node's file. If that gives a config, it goes on with the node's directories, the cluster and
+/// the security settings.
+fn check_node(
+    mut properties: BTreeMap<String, String>,
+    runtime: &Runtime,
+    connector: &Connector,
+    arguments: &CheckArguments,
+    report: &mut Report,
+) {
+    let is_elsewhere = pod::is_elsewhere(&properties);
+    let unseen_keys = match is_elsewhere {
+        true => pod::check_without_secrets(&mut properties, report),
+        false => Vec::new(),
+    };
+    let Some(config) = settings::check_file(properties, report) else {
+        return;
+    };
+    // The file is all that is known so far. `check_cluster` adds the dynamic configs.
+    let mut in_force = SettingsInForce {
+        config: config.clone(),
+        hidden: Vec::new(),
+    };
+    let node = match is_elsewhere {
+        true => NodeAccess::Elsewhere { unseen_keys },
+        false => NodeAccess::Here {
+            cluster_id: directories::check(&config, report),
+            store: runtime.block_on(async { tiering::open_store(&config, report) }),
+        },
+    };
+    let checked = check_cluster(&config, &mut in_force, connector, &node, arguments, report);
+    if let Err(CliError(cause)) = runtime.block_on(checked) {
+        let advice =
+            "Run the check again when the nodes answer. With TLS, SASL or ACLs it needs --command-config.";
+        report.obstacle(
+            Subject::Cluster,
+            format!("The check is incomplete: {cause}."),
+            advice,
+        );
+    }
+    match is_elsewhere {
+        true => pod::check_listeners(&in_force.config, report),
+        false => security::check_stores_and_logins(&config, &in_force, report),
     }
 }
 
@@ -195,17 +210,12 @@ async fn check_cluster(
     }
     usage::check(config, &survey.usage().await?, report);
     if config.is_broker() {
-        requests::check_offered(
-            survey.offered_apis(),
-            !arguments.request_metrics.is_empty(),
-            report,
-        );
+        let has_request_metrics = !arguments.request_metrics.is_empty();
+        requests::check_offered(survey.offered_apis(), has_request_metrics, report);
     }
     // The node has to stop for the takeover, so its partitions and the quorum must be able to spare it.
-    survey
-        .replication(config, &topic_configs)
-        .await?
-        .check_stop(config.node_id, report);
+    let replicas = survey.replication(config, &topic_configs).await?;
+    replicas.check_stop(config.node_id, report);
     Ok(())
 }
 
@@ -249,7 +259,10 @@ async fn check_in_sync(
         );
     }
     let lag = replicas.lag_of(config.node_id);
-    lag.map_or(Ok(()), |lag| Err(CliError(lag)))
+    match lag {
+        Some(lag) => Err(CliError(lag)),
+        None => Ok(()),
+    }
 }
 
 fn flags(command: Command) -> Command {

@@ -7,11 +7,11 @@ use std::path::Path;
 use super::report::{Report, Subject};
 use super::settings::report_plug_in;
 use crate::config::providers::{self, ConfigProviders};
-use crate::config::{KafkaConfig, ListenerSettings, describe, secrets, support, value};
+use crate::config::{ConfigError, KafkaConfig, ListenerSettings, describe, secrets, support, value};
 use crate::security::sasl::oauthbearer;
 use crate::security::tls;
 
-/// It takes the place of each variable.
+/// This text takes the place of each variable, such as `${provider:path:key}`.
 const STAND_IN: &str = "unseen";
 const CHANGE_RESOURCE: &str = "Change this in the Kafka resource.";
 
@@ -23,7 +23,7 @@ pub(super) fn is_elsewhere(file: &BTreeMap<String, String>) -> bool {
 }
 
 /// Makes the checks that otherwise need the Secrets, and takes the variables out of `file`. Returns the keys
-/// that had some.
+/// whose values are unknown for that reason.
 pub(super) fn check_without_secrets(file: &mut BTreeMap<String, String>, report: &mut Report) -> Vec<String> {
     let fact =
         "This is the file of a pod. Its volumes, its Secrets and the values of its variables are not here.";
@@ -37,7 +37,14 @@ pub(super) fn check_without_secrets(file: &mut BTreeMap<String, String>, report:
         }
         Err(error) => report.obstacle(Subject::Settings, error, CHANGE_RESOURCE),
     }
-    for (key, text) in &*file {
+    check_classes(file, report);
+    remove_variables(file)
+}
+
+/// Reports the Java classes that the file names and kavka cannot load.
+fn check_classes(file: &BTreeMap<String, String>, report: &mut Report) {
+    for (key, text) in file {
+        // The AWS SDK's providers are not reported, because kavka has stand-ins for them in `s3_identity`.
         if key.ends_with(".credentials.provider.class") && !text.trim().starts_with("software.amazon.awssdk.")
         {
             report_plug_in(key, text, "kavka cannot load this Java class", report);
@@ -51,61 +58,75 @@ pub(super) fn check_without_secrets(file: &mut BTreeMap<String, String>, report:
             );
         }
     }
-    let (names, mut unseen) = (Vec::from_iter(providers::names(file)), Vec::new());
+}
+
+/// Removes `config.providers` and the settings that use variables of those providers. Returns their keys.
+///
+/// Secrets and `advertised.listeners` stay, with `STAND_IN` for each variable. Other settings may need a
+/// number, so their defaults are the better stand-ins.
+fn remove_variables(file: &mut BTreeMap<String, String>) -> Vec<String> {
+    let provider_names = Vec::from_iter(providers::names(file));
     file.remove(providers::KEY);
-    file.retain(|key, text| {
-        let stand_in =
-            |name: &str, _: &str, _: &str| Ok(names.iter().any(|it| it == name).then(|| STAND_IN.to_owned()));
-        let Some(replaced) = providers::replace_variables(text, stand_in)
-            .ok()
-            .filter(|new| new != text)
-        else {
-            return true;
+    let mut unseen = Vec::new();
+    for (key, text) in std::mem::take(file) {
+        let stand_in = |provider: &str, _path: &str, _key: &str| {
+            let is_declared = provider_names.iter().any(|name| name == provider);
+            Ok(is_declared.then(|| STAND_IN.to_owned()))
         };
-        *text = replaced;
-        unseen.push(key.clone());
-        // Other keys may need a number, so their defaults are the better stand-ins.
-        describe::is_sensitive(key) || key == "advertised.listeners"
-    });
+        match providers::replace_variables(&text, stand_in) {
+            Ok(replaced) if replaced != text => {
+                if describe::is_sensitive(&key) || key == "advertised.listeners" {
+                    file.insert(key.clone(), replaced);
+                }
+                unseen.push(key);
+            }
+            _ => {
+                file.insert(key, text);
+            }
+        }
+    }
     unseen.push(providers::KEY.to_owned());
     unseen
 }
 
 /// Checks those settings of TLS and OAuth that need neither a key nor the network.
 pub(super) fn check_listeners(config: &KafkaConfig, report: &mut Report) {
-    for (name, protocol) in config
-        .listeners
-        .iter()
-        .map(|it| (&it.listener_name, it.security_protocol))
-    {
+    for listener in config.listeners.iter() {
+        let (name, protocol) = (&listener.listener_name, listener.security_protocol);
         let settings = ListenerSettings::new(config, name);
-        let lacking = protocol
-            .uses_tls()
-            .then(|| tls::lacking_suites(&settings))
-            .transpose();
-        if let Ok(Some(Some(suites))) = &lacking {
-            let fact = format!("On the listener {name}, {suites}.");
-            report.obstacle(Subject::Tls, fact, "Make sure that no client depends on this.");
+        if protocol.uses_tls() {
+            match tls::lacking_suites(&settings) {
+                Ok(Some(suites)) => {
+                    let fact = format!("On the listener {name}, {suites}.");
+                    report.obstacle(Subject::Tls, fact, "Make sure that no client depends on this.");
+                }
+                Ok(None) => {}
+                Err(error) => report_failed_start(&error, report),
+            }
         }
-        let claims = protocol
-            .uses_sasl()
-            .then(|| oauthbearer::check_claim_rules(&settings))
-            .transpose();
-        for error in lacking.err().into_iter().chain(claims.err()) {
-            report.obstacle(
-                Subject::Security,
-                format!("kavka would not start: {error}"),
-                CHANGE_RESOURCE,
-            );
+        if protocol.uses_sasl()
+            && let Err(error) = oauthbearer::check_claim_rules(&settings)
+        {
+            report_failed_start(&error, report);
         }
     }
 }
 
-/// A JAAS text begins with the class of its login module. The rest of it may hold a password.
+fn report_failed_start(error: &ConfigError, report: &mut Report) {
+    let fact = format!("kavka would not start: {error}");
+    report.obstacle(Subject::Security, fact, CHANGE_RESOURCE);
+}
+
+/// Returns the class that a SASL setting names, unless it comes with Kafka or is the Kerberos login module.
+/// A JAAS text begins with the class of its login module. Only that word is returned, because the rest may
+/// hold a password.
 fn foreign_sasl_class<'a>(key: &str, text: &'a str) -> Option<&'a str> {
     let name = support::base_key(key)?.name;
     let names_class = name.starts_with("sasl.") && (name.ends_with(".class") || name == "sasl.jaas.config");
-    let class = text.split_whitespace().next().filter(|_| names_class)?;
+    if !names_class {
+        return None;
+    }
+    let class = text.split_whitespace().next()?;
     let is_class = class
         .chars()
         .all(|letter| letter.is_alphanumeric() || "._".contains(letter));

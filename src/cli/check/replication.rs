@@ -28,19 +28,13 @@ impl ReplicaSets {
                 "Start the node, or repair their log directory.",
             );
         }
-        for (names, fact) in [
-            (
-                self.names(|set| set.needs(node) && !set.has_spare()),
-                "These have no replica to spare, so they pause during any restart of this node",
-            ),
-            (
-                self.names(|set| set.is_reassigning),
-                "These reassignments will continue",
-            ),
-        ] {
-            if let Some(names) = names {
-                report.note(Subject::Replication, format!("{fact}: {names}."));
-            }
+        if let Some(names) = self.names(|set| set.needs(node) && !set.has_spare()) {
+            let fact = "These have no replica to spare, so they pause during any restart of this node";
+            report.note(Subject::Replication, format!("{fact}: {names}."));
+        }
+        if let Some(names) = self.names(|set| set.is_reassigning) {
+            let fact = format!("These reassignments will continue: {names}.");
+            report.note(Subject::Replication, fact);
         }
     }
 
@@ -56,6 +50,7 @@ impl ReplicaSets {
         self.names(|set| set.offline.contains(&node))
     }
 
+    /// Lists the first few sets that match, or returns `None` if none does.
     fn names(&self, matches: impl Fn(&ReplicaSet) -> bool) -> Option<String> {
         some_of(self.0.iter().filter(|set| matches(set)).map(ReplicaSet::name))
     }

@@ -6,6 +6,8 @@ use crate::stable_sort::StableSort;
 
 /// How many names a finding lists before it only counts the others.
 const NAMES_MAX: usize = 8;
+/// The width of the first column, which has a label such as `ok`.
+const LABEL_WIDTH: usize = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
@@ -41,6 +43,7 @@ impl Subject {
         Self::Tls,
     ];
 
+    /// Parses a value of `--accept`.
     pub(super) fn acceptable(name: &str) -> Result<Self, String> {
         let found = Self::ACCEPTABLE
             .into_iter()
@@ -87,13 +90,14 @@ impl Report {
         self.line("not seen", subject, fact);
     }
 
+    /// Adds something that forbids the takeover of the node, unless the operator has accepted its subject.
     pub(super) fn obstacle(&mut self, subject: Subject, fact: impl Display, advice: &str) {
         if self.accepted.contains(&subject) {
             return self.line("accepted", subject, fact);
         }
         self.obstacles += 1;
         self.line("OBSTACLE", subject, fact);
-        self.text.push_str(&format!("{:10}{advice}", ""));
+        self.text.push_str(&format!("{:LABEL_WIDTH$}{advice}", ""));
         if Subject::ACCEPTABLE.contains(&subject) {
             self.text
                 .push_str(&format!(" To go on regardless, add --accept {}.", subject.name()));
@@ -111,7 +115,7 @@ impl Report {
 
     fn line(&mut self, label: &str, subject: Subject, fact: impl Display) {
         self.text
-            .push_str(&format!("{label:10}{}: {fact}\n", subject.name()));
+            .push_str(&format!("{label:LABEL_WIDTH$}{}: {fact}\n", subject.name()));
     }
 }
 

@@ -15,9 +15,11 @@ pub(super) fn check_offered(offered: &[ApiVersion], has_metrics: bool, report: &
         let Some(key) = ApiKey::from_code(api.api_key) else {
             continue;
         };
+        // The table has a row for each API that kavka serves.
         match table::row(key) {
             None => absent.push(key.name()),
-            // For Produce, kavka advertises older versions than it accepts, as Apache Kafka 4 does.
+            // Offered versions are compared with offered ones, but the report names the oldest that kavka
+            // accepts. The two differ for Produce, where kavka offers more, as Apache Kafka 4 does.
             Some(row) if api.min_version < row.advertised_min_version => {
                 too_old.push(format!("{} below {}", key.name(), row.min_version));
             }
@@ -36,7 +38,7 @@ pub(super) fn check_offered(offered: &[ApiVersion], has_metrics: bool, report: &
             "Only the brokers' metrics show whether any does. Pass them with --request-metrics.",
         ),
     }
-    if let Some(names) = some_of(absent).filter(|_| !has_metrics) {
+    if !has_metrics && let Some(names) = some_of(absent) {
         let fact =
             format!("Only --request-metrics shows whether tools use the APIs that kavka lacks: {names}.");
         report.unseen(Subject::Requests, fact);
@@ -76,7 +78,8 @@ pub(super) fn check_counted(file: &str, text: &str, report: &mut Report) {
     }
 }
 
-/// Kafka creates the metric of a version when the first such request arrives, so its value does not matter.
+/// Reads the API and the version from a line with labels such as `request=Produce,version=9`. Kafka creates
+/// the metric of a version when the first such request arrives, so the metric's value does not matter.
 fn parse_metric(line: &str) -> Option<(ApiKey, i16)> {
     let label = |prefix: &str| {
         let value = line

@@ -13,14 +13,13 @@ use crate::network::host_name::canonical_host_name;
 use crate::protocol::messages::ApiVersionsRequest;
 use crate::server::security;
 
-/// `in_force` is the file together with the dynamic configs, of which the broker hides those that may be
-/// passwords. With `true`, `security::check` tolerates bad stores that a dynamic config could still replace.
+/// Opens the stores and logins as a start would. `in_force.config` is the file together with the dynamic
+/// configs. `in_force.hidden` names the dynamic configs whose values the broker hides as possible passwords.
 pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInForce, report: &mut Report) {
-    match (
-        security::check(&in_force.config, false),
-        some_of(&in_force.hidden),
-    ) {
-        (Ok(tls), _) => {
+    // The dynamic configs are applied already, so a store that cannot be opened is an error.
+    let may_have_more_configs = false;
+    match security::check(&in_force.config, may_have_more_configs) {
+        Ok(tls) => {
             check_replaced_stores(file, &in_force.config, report);
             for listener in tls.bound_listeners() {
                 // An omission is a suite, a key or an authority that Java would use and kavka leaves out.
@@ -30,24 +29,33 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
                 }
             }
         }
-        // The file passes if dynamic configs may complete it, so the hidden values may be all that lacks.
-        (Err(error), Some(hidden)) if security::check(file, true).is_ok() => {
-            let fact = format!(
-                "kavka will know the dynamic {hidden}, but the broker hides that from this check: {error}"
-            );
-            let advice = "Run the check on a copy of the file that has the right values of these keys, and then accept this.";
-            report.obstacle(Subject::Tls, fact, advice);
-        }
-        (Err(error), _) => {
-            let advice =
-                "Run the check as the node's user, with the node's environment and with --bootstrap-server.";
-            report.obstacle(
-                Subject::Security,
-                format!("kavka would not start: {error}"),
-                advice,
-            );
+        Err(error) => {
+            // The error may be due to nothing but a value that the broker hides, such as a store's password.
+            if let Some(hidden) = some_of(&in_force.hidden)
+                && dynamic_configs_could_complete(file)
+            {
+                let fact = format!(
+                    "kavka will know the dynamic {hidden}, but the broker hides that from this check: {error}"
+                );
+                let advice = "Run the check on a copy of the file that has the right values of these keys, and then accept this.";
+                report.obstacle(Subject::Tls, fact, advice);
+            } else {
+                let advice = "Run the check as the node's user, with the node's environment and with --bootstrap-server.";
+                report.obstacle(
+                    Subject::Security,
+                    format!("kavka would not start: {error}"),
+                    advice,
+                );
+            }
         }
     }
+}
+
+/// True if the file passes the check when unusable stores of a broker's listeners are overlooked. Dynamic
+/// configs can replace those stores.
+fn dynamic_configs_could_complete(file: &KafkaConfig) -> bool {
+    let may_have_more_configs = true;
+    security::check(file, may_have_more_configs).is_ok()
 }
 
 /// Notes the stores that the file names but that are gone, after dynamic configs have replaced them. A return
@@ -68,8 +76,9 @@ fn check_replaced_stores(file: &KafkaConfig, in_force: &KafkaConfig, report: &mu
     }
 }
 
-/// Connects with the node's own certificate and login. A running broker stands in for the other brokers, and
-/// so shows whether kavka accepts its certificate for the advertised host.
+/// Connects to the controllers with the node's own certificate and login. If the node is a running broker,
+/// the check also connects to the node itself, in place of the other brokers. That shows whether kavka
+/// accepts the node's certificate for the advertised host.
 pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, report: &mut Report) {
     let voters = config
         .controller_quorum_voters
@@ -87,7 +96,9 @@ pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, r
     )
     .await;
 
-    if let Some(own) = own_address(config).filter(|_| is_running_broker) {
+    if let Some(own) = own_address(config)
+        && is_running_broker
+    {
         check_listener(config, &config.inter_broker_listener_name, vec![own], report).await;
     }
 }
@@ -97,6 +108,7 @@ pub(super) fn own_address(config: &KafkaConfig) -> Option<Address> {
     let mut advertised = config.advertised_broker_listeners.iter();
     let own =
         advertised.find(|each| each.listener_name == config.inter_broker_listener_name && each.port != 0)?;
+    // This only fills in an empty host. The port is not 0, so no bound port has to replace it.
     let resolved = resolve_advertised(std::slice::from_ref(own), |_| None, &canonical_host_name());
     resolved
         .into_iter()
@@ -116,11 +128,11 @@ async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address
     let mut failures = Vec::new();
     for address in &addresses {
         let mut peer = connector.peer(address.clone());
-        failures.extend(
-            peer.send_up_to(0, TIMEOUT, |_| ApiVersionsRequest::default())
-                .await
-                .err(),
-        );
+        let max_version = 0;
+        let response = peer.send_up_to(max_version, TIMEOUT, |_| ApiVersionsRequest::default());
+        if let Err(failure) = response.await {
+            failures.push(failure);
+        }
     }
     // If any node has answered, those that are down are no obstacle here. The check of replication judges
     // whether the quorum can do without them.

@@ -1,4 +1,6 @@
 //! Checks the node's configuration file, and compares it with the settings that the running broker reports.
+//!
+//! For the messages, `some_of` lists the first few of some names, and gives `None` if there are none.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +10,24 @@ use crate::config::authorizer_config::STANDARD_AUTHORIZER;
 use crate::config::describe::ConfigSource;
 use crate::config::group_config::built_in_assignor;
 use crate::config::{KafkaConfig, dynamic_config, providers, support, value};
-use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use crate::protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsSynonym,
+};
 use crate::replica::RACK_AWARE_SELECTOR;
 
 const DELETE_DYNAMIC: &str =
     "Delete it with `kafka-configs.sh --alter --entity-type brokers --delete-config`.";
 
 /// Returns the configuration without the keys that kavka refuses, so that one run finds all obstacles.
-pub(super) fn check_file(
-    mut properties: BTreeMap<String, String>,
-    report: &mut Report,
-) -> Option<KafkaConfig> {
-    let file = properties.clone();
-    properties.retain(|key, text| {
-        let Some(reason) = objection(key, text, &file) else {
-            return true;
-        };
-        report_plug_in(key, text, &reason, report);
-        false
-    });
-    match KafkaConfig::from_properties(properties) {
+pub(super) fn check_file(properties: BTreeMap<String, String>, report: &mut Report) -> Option<KafkaConfig> {
+    let mut harmless = properties.clone();
+    for (key, text) in &properties {
+        if let Some(reason) = objection(key, text, &properties) {
+            report_plug_in(key, text, &reason, report);
+            harmless.remove(key);
+        }
+    }
+    match KafkaConfig::from_properties(harmless) {
         Ok(config) => {
             for warning in config.warnings() {
                 report.note(Subject::Settings, warning);
@@ -63,7 +63,8 @@ pub(super) fn report_plug_in(key: &str, text: &str, reason: &str, report: &mut R
 
 /// Says why kavka would refuse a setting, or would start with it but serve clients differently.
 fn objection(key: &str, text: &str, file: &BTreeMap<String, String>) -> Option<String> {
-    if let Err(error) = support::refuse_unsupported_in(&[(key.to_owned(), text.to_owned())].into(), file) {
+    let setting = BTreeMap::from([(key.to_owned(), text.to_owned())]);
+    if let Err(error) = support::refuse_unsupported_in(&setting, file) {
         let reason = error.without_value();
         return Some(match support::waiver_of(key) {
             Some(accepting_key) => format!("{reason}; {accepting_key}=true in the file accepts that"),
@@ -102,57 +103,86 @@ pub(super) struct SettingsInForce {
 }
 
 /// Compares the file with what the running broker reports, one source after the other: the values that it was
-/// started with, its defaults, and its dynamic configs. DescribeConfigs lists the value from each source as a
-/// synonym of its key. `some_of` gives the first few names, or `None` if there are none.
+/// started with, its defaults, and its dynamic configs.
 pub(super) fn check_running(
     file: &KafkaConfig,
     running: &[DescribeConfigsResourceResult],
     report: &mut Report,
 ) -> SettingsInForce {
-    let from = |source: ConfigSource| {
-        let synonyms = running.iter().flat_map(|entry| &entry.synonyms);
-        synonyms.filter(move |synonym| synonym.source == source as i8)
-    };
-    let values_from = |source| -> BTreeMap<String, String> {
-        from(source)
-            .filter_map(|synonym| Some((synonym.name.to_string(), synonym.value.as_ref()?.to_string())))
-            .collect()
-    };
-    let mut started_with = values_from(ConfigSource::StaticBrokerConfig);
-    // A key that a dynamic config of this broker overrides is left out of the comparison with the file.
-    for replaced in from(ConfigSource::DynamicBrokerConfig) {
-        started_with.remove(replaced.name.as_str());
-    }
-    // Strimzi writes a dynamic change into the file too, and does not restart the broker for it.
-    for (key, text) in values_from(ConfigSource::DynamicDefaultBrokerConfig) {
-        if file.original(&key).is_some() && !differs(&key, &text, file) {
-            started_with.remove(&key);
-        }
-    }
-    check_started_with(file, started_with, report);
-    let hidden_from = |source| {
-        from(source)
-            .filter(|synonym| synonym.value.is_none())
-            .map(|synonym| synonym.name.to_string())
-    };
-    if let Some(keys) = some_of(hidden_from(ConfigSource::StaticBrokerConfig)) {
+    check_started_with(file, static_values_to_compare(file, running), report);
+    if let Some(keys) = some_of(hidden_keys_from(ConfigSource::StaticBrokerConfig, running)) {
         let fact =
             format!("The broker hides {keys}. If its start command overrides these, put them into the file.");
         report.unseen(Subject::Overrides, fact);
     }
-    check_defaults(file, values_from(ConfigSource::DefaultConfig), report);
+    check_defaults(file, values_from(ConfigSource::DefaultConfig, running), report);
+    SettingsInForce {
+        config: with_dynamic_configs(file, running, report),
+        hidden: hidden_keys_from(ConfigSource::DynamicBrokerConfig, running),
+    }
+}
 
-    let of_cluster = check_dynamic(
+/// DescribeConfigs lists the value from each source as a synonym of its key.
+fn synonyms_from(
+    source: ConfigSource,
+    running: &[DescribeConfigsResourceResult],
+) -> impl Iterator<Item = &DescribeConfigsSynonym> {
+    let synonyms = running.iter().flat_map(|entry| &entry.synonyms);
+    synonyms.filter(move |synonym| synonym.source == source as i8)
+}
+
+fn values_from(source: ConfigSource, running: &[DescribeConfigsResourceResult]) -> BTreeMap<String, String> {
+    synonyms_from(source, running)
+        .filter_map(|synonym| Some((synonym.name.to_string(), synonym.value.as_ref()?.to_string())))
+        .collect()
+}
+
+fn hidden_keys_from(source: ConfigSource, running: &[DescribeConfigsResourceResult]) -> Vec<String> {
+    synonyms_from(source, running)
+        .filter(|synonym| synonym.value.is_none())
+        .map(|synonym| synonym.name.to_string())
+        .collect()
+}
+
+/// The values that the broker was started with, without those that a dynamic config has since replaced.
+fn static_values_to_compare(
+    file: &KafkaConfig,
+    running: &[DescribeConfigsResourceResult],
+) -> BTreeMap<String, String> {
+    let mut started_with = values_from(ConfigSource::StaticBrokerConfig, running);
+    for replaced in synonyms_from(ConfigSource::DynamicBrokerConfig, running) {
+        started_with.remove(replaced.name.as_str());
+    }
+    // Strimzi writes a dynamic change into the file too, and does not restart the broker for it. So if the
+    // file agrees with a cluster-wide dynamic config, it rightly differs from the value at the start.
+    for (key, text) in values_from(ConfigSource::DynamicDefaultBrokerConfig, running) {
+        if file.original(&key).is_some() && !differs(&key, &text, file) {
+            started_with.remove(&key);
+        }
+    }
+    started_with
+}
+
+/// Applies the dynamic configs to the file as kavka would, and reports those that would not take effect.
+fn with_dynamic_configs(
+    file: &KafkaConfig,
+    running: &[DescribeConfigsResourceResult],
+    report: &mut Report,
+) -> KafkaConfig {
+    let of_cluster = values_from(ConfigSource::DynamicDefaultBrokerConfig, running);
+    let of_cluster = check_dynamic(file, of_cluster, report);
+    let own = check_dynamic(
         file,
-        values_from(ConfigSource::DynamicDefaultBrokerConfig),
+        values_from(ConfigSource::DynamicBrokerConfig, running),
         report,
     );
-    let own = check_dynamic(file, values_from(ConfigSource::DynamicBrokerConfig), report);
     let effective = dynamic_config::effective(file, &of_cluster, &own);
     for left_out in effective.left_out {
         let fact = format!("kavka would ignore the dynamic config {left_out}");
         report.obstacle(Subject::Settings, fact, DELETE_DYNAMIC);
     }
+    // `key` is `listeners` or `advertised.listeners`. In both cases the cause is a dynamic change of
+    // `listeners`, so the message shows that value.
     for key in dynamic_config::waiting_for_restart(file, &effective.config) {
         let listeners = effective.config.original("listeners").unwrap_or_default();
         let fact = format!(
@@ -160,10 +190,7 @@ pub(super) fn check_running(
         );
         report.obstacle(Subject::Settings, fact, "Put the same value into the file.");
     }
-    SettingsInForce {
-        config: effective.config,
-        hidden: hidden_from(ConfigSource::DynamicBrokerConfig).collect(),
-    }
+    effective.config
 }
 
 /// Returns the configs against which there is no objection.
@@ -180,14 +207,16 @@ fn check_dynamic(
                 format!("{key} is set dynamically, but {reason}."),
                 DELETE_DYNAMIC,
             ),
-            // A dynamic `config.providers` is no obstacle only if it equals the file's.
+            // kavka reads `config.providers` only from the file, so a dynamic value must equal the file's.
             None if key == providers::KEY => {
                 if file.original(&key) != Some(text.as_str()) {
                     let fact = format!("{key} was changed dynamically to {text}.");
                     report.obstacle(Subject::Settings, fact, "Put the same value into the file.");
                 }
             }
-            None => drop(harmless.insert(key, text)),
+            None => {
+                harmless.insert(key, text);
+            }
         }
     }
     if let Some(keys) = some_of(support::neglected(&harmless)) {
@@ -199,8 +228,9 @@ fn check_dynamic(
     harmless
 }
 
-/// Reports the values that the broker was started with and the file lacks. A forgotten `--override
-/// log.retention.ms=-1` would delete records.
+/// Reports the values that the broker was started with and the file lacks. One that kavka refuses gets a
+/// note. One that kavka would act on is an obstacle: a forgotten `--override log.retention.ms=-1` would
+/// delete records.
 fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, report: &mut Report) {
     for (key, text) in &values {
         if file.original(key).is_none()
@@ -212,7 +242,7 @@ fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, 
             );
         }
     }
-    // Kafka fills in each of the two ids from the other.
+    // Kafka fills in each of the two ids from the other, so the broker may report one that the file lacks.
     values.retain(|key, text| key != "broker.id" && key != "node.id" && differs(key, text, file));
     if let Some(settings) = as_settings(&values) {
         report.obstacle(
@@ -224,7 +254,7 @@ fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, 
 }
 
 fn check_defaults(file: &KafkaConfig, mut defaults: BTreeMap<String, String>, report: &mut Report) {
-    // An older release may have a default that 4.4 refuses.
+    // An older release may have a default that 4.4 refuses. The operator is not told to set such a value.
     defaults.retain(|name, text| support::base_key(name).is_some_and(|key| value::parse(key, text).is_ok()));
     defaults.retain(|key, text| file.original(key).is_none() && differs(key, text, file));
     if let Some(settings) = as_settings(&defaults) {
@@ -234,18 +264,17 @@ fn check_defaults(file: &KafkaConfig, mut defaults: BTreeMap<String, String>, re
     }
 }
 
-/// True if kavka could act on this setting, but would use another value.
+/// True if kavka could act on the setting `name=text`, but would use another value with `config`.
 fn differs(name: &str, text: &str, config: &KafkaConfig) -> bool {
-    support::base_key(name).is_some_and(|key| {
-        let own = config
-            .original(name)
-            .or(config.original(key.name))
-            .or(key.default)
-            .unwrap_or_default();
-        support::ACTED_ON.contains(&key.name)
-            && objection(name, text, config.file_properties()).is_none()
-            && value::parse(key, own).ok() != value::parse(key, text).ok()
-    })
+    // `key` is the definition of `name` without a listener's prefix.
+    let Some(key) = support::base_key(name) else {
+        return false;
+    };
+    let could_act =
+        support::ACTED_ON.contains(&key.name) && objection(name, text, config.file_properties()).is_none();
+    let configured = config.original(name).or(config.original(key.name));
+    let own = configured.or(key.default).unwrap_or_default();
+    could_act && value::parse(key, own).ok() != value::parse(key, text).ok()
 }
 
 /// The operator has to copy all of these, so none is left out.

@@ -19,6 +19,7 @@ use crate::config::describe::ConfigSource;
 use crate::metadata::ConfigResource;
 use crate::protocol::messages::api_versions_response::ApiVersion;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::protocol::messages::list_groups_response::ListedGroup;
 use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{
     ApiVersionsResponse, BrokerId, DescribeAclsRequest, DescribeClientQuotasRequest,
@@ -32,8 +33,14 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// This matches everything in each numeric field of an ACL filter.
 const ANY: i8 = 1;
+const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
+/// Later versions of Fetch name a topic by its id.
+const LAST_FETCH_VERSION_WITH_NAMES: i16 = 12;
+const FETCH_BYTES_MAX: i32 = 4 << 20;
 
-/// A client that asks one broker, once. A check must name a broker that does not answer, not get around it.
+/// A client that sends each request to one broker, whatever its `Route`, and never retries. The check must
+/// name a broker that does not answer, not get around it. Results pass through `worded`, which only rewrites
+/// an error for the check's report.
 struct BrokerClient {
     address: Address,
     client: Cluster,
@@ -41,6 +48,7 @@ struct BrokerClient {
 
 pub(super) struct Survey {
     pub cluster_id: String,
+    /// The node that is checked.
     node_id: i32,
     /// The broker that is asked about the whole cluster. That is the checked node if it is a running broker,
     /// because others may not yet know that it has restarted. Otherwise it is the bootstrap server.
@@ -72,28 +80,33 @@ impl Survey {
     async fn begin_at(cluster: &Cluster, address: &Address, node_id: i32) -> Result<Self, CliError> {
         // The bootstrap server tells the brokers' addresses and the cluster id. All else comes from `source`.
         let first = BrokerClient::at(cluster, address);
-        let mut listed = first
-            .answer("Metadata", first.client.metadata(Some(&[])).await)?
-            .brokers;
-        let registrations = first.answer("DescribeCluster", first.client.registrations(false).await)?;
-        let node = listed.iter().find(|broker| broker.id == node_id);
-        let source = node.map_or(first, |node| BrokerClient::at(cluster, &node.address));
-        let metadata = source.answer("Metadata", source.client.metadata(None).await)?;
-        // A broker counts only if both list it.
+        let no_topics: &[&str] = &[];
+        let response = first.client.metadata(Some(no_topics)).await;
+        let mut listed = first.worded("Metadata", response)?.brokers;
+        let wants_fenced = false;
+        let registrations =
+            first.worded("DescribeCluster", first.client.registrations(wants_fenced).await)?;
+        let source = match listed.iter().find(|broker| broker.id == node_id) {
+            Some(node) => BrokerClient::at(cluster, &node.address),
+            None => first,
+        };
+        let metadata = source.worded("Metadata", source.client.metadata(None).await)?;
+        // A broker counts only if both the bootstrap server and `source` list it.
         listed.retain(|broker| metadata.brokers.iter().any(|each| each.id == broker.id));
         Ok(Self {
             cluster_id: registrations.cluster_id,
             node_id,
-            versions: source.answer("ApiVersions", source.client.handshake(Route::Any).await)?,
+            versions: source.worded("ApiVersions", source.client.handshake(Route::Any).await)?,
             source,
             brokers: listed
                 .iter()
-                .map(|it| (it.id, BrokerClient::at(cluster, &it.address)))
+                .map(|broker| (broker.id, BrokerClient::at(cluster, &broker.address)))
                 .collect(),
             metadata,
         })
     }
 
+    /// True if the checked node is a running broker.
     pub(super) fn lists_node(&self) -> bool {
         self.brokers.contains_key(&self.node_id)
     }
@@ -113,53 +126,31 @@ impl Survey {
         let Some(broker) = leader.and_then(|leader| self.brokers.get(&leader)) else {
             refuse!("{topic}-{partition} has no leader");
         };
-        let name = || TopicName(StrBytes::from_static_str(topic));
-        let offset = match offset {
-            0.. => offset,
-            _ => {
-                let start = ListOffsetsPartition::default()
-                    .with_partition_index(partition)
-                    .with_timestamp(EARLIEST);
-                let topics = vec![
-                    ListOffsetsTopic::default()
-                        .with_name(name())
-                        .with_partitions(vec![start]),
-                ];
-                let request = ListOffsetsRequest::default()
-                    .with_replica_id(BrokerId(-1))
-                    .with_topics(topics);
-                let response = broker.client.call(Route::Any, |_| request.clone(), Ok).await;
-                let mut answers = broker
-                    .answer("ListOffsets", response)?
-                    .topics
-                    .into_iter()
-                    .flat_map(|it| it.partitions);
-                let answer = answers.next().unwrap_or_default();
-                succeeded("ListOffsets", answer.error_code)?;
-                answer.offset
-            }
+        let offset = if offset >= 0 {
+            offset
+        } else {
+            broker.log_start_offset(topic, partition).await?
         };
         let wanted = FetchPartition::default()
             .with_partition(partition)
             .with_fetch_offset(offset)
-            .with_partition_max_bytes(4 << 20);
+            .with_partition_max_bytes(FETCH_BYTES_MAX);
         let topics = vec![
             FetchTopic::default()
-                .with_topic(name())
+                .with_topic(TopicName(StrBytes::from_static_str(topic)))
                 .with_partitions(vec![wanted]),
         ];
         let request = FetchRequest::default().with_topics(topics);
-        // Later versions name a topic by its id.
         let response = broker
             .client
-            .call_up_to(12, Route::Any, |_| request.clone(), Ok)
+            .call_up_to(LAST_FETCH_VERSION_WITH_NAMES, Route::Any, |_| request.clone(), Ok)
             .await;
-        let response = broker.answer("Fetch", response)?;
+        let response = broker.worded("Fetch", response)?;
         succeeded("Fetch", response.error_code)?;
         let answer = response
             .responses
             .into_iter()
-            .flat_map(|it| it.partitions)
+            .flat_map(|topic| topic.partitions)
             .next()
             .unwrap_or_default();
         succeeded("Fetch", answer.error_code)?;
@@ -177,7 +168,7 @@ impl Survey {
             .client
             .configs_of(&ConfigResource::broker(self.node_id))
             .await;
-        self.source.answer("DescribeConfigs", configs)
+        self.source.worded("DescribeConfigs", configs)
     }
 
     pub(super) async fn topic_configs(&self) -> Result<SettingsByTopic, CliError> {
@@ -187,33 +178,28 @@ impl Survey {
             .keys()
             .map(|name| ConfigResource::topic(name))
             .collect();
-        let described = self.source.client.describe_configs(&resources, None, false).await;
+        let (only_keys, with_synonyms) = (None, false);
+        let described = self
+            .source
+            .client
+            .describe_configs(&resources, only_keys, with_synonyms)
+            .await;
         let mut topics = BTreeMap::new();
-        for (topic, configs) in self.source.answer("DescribeConfigs", described)? {
-            if !configs
-                .as_ref()
-                .is_err_and(|error| error.code() == ErrorCode::UnknownTopicOrPartition)
+        for (topic, configs) in self.source.worded("DescribeConfigs", described)? {
+            // The topic was deleted after the metadata had been fetched.
+            if let Err(error) = &configs
+                && error.code() == ErrorCode::UnknownTopicOrPartition
             {
-                let configs = self.source.answer("DescribeConfigs", configs)?;
-                topics.insert(topic.name.to_string(), topic_settings(&configs)?);
+                continue;
             }
+            let configs = self.source.worded("DescribeConfigs", configs)?;
+            topics.insert(topic.name.to_string(), topic_settings(&configs)?);
         }
         Ok(topics)
     }
 
     pub(super) async fn usage(&self) -> Result<Usage, CliError> {
-        let mut groups = Vec::new();
-        for broker in self.brokers.values() {
-            let started = Instant::now();
-            let mut response = broker.list_groups().await?;
-            // Coordinators load their groups after the previous node's restart.
-            while ErrorCode::from_code(response.error_code).is_retriable() && started.elapsed() < TIMEOUT {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                response = broker.list_groups().await?;
-            }
-            succeeded("ListGroups", response.error_code)?;
-            groups.extend(response.groups);
-        }
+        let groups = self.groups().await?;
         let finalized = self.versions.finalized_features.iter();
         let features = finalized
             .map(|feature| (feature.name.to_string(), feature.max_version_level))
@@ -226,6 +212,22 @@ impl Survey {
             quotas: self.quotas().await?,
             subscriptions: self.subscriptions().await?,
         })
+    }
+
+    async fn groups(&self) -> Result<Vec<ListedGroup>, CliError> {
+        let mut groups = Vec::new();
+        for broker in self.brokers.values() {
+            let started = Instant::now();
+            let mut response = broker.list_groups().await?;
+            // In a rolling takeover another node has just restarted, so a coordinator may still be loading.
+            while ErrorCode::from_code(response.error_code).is_retriable() && started.elapsed() < TIMEOUT {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                response = broker.list_groups().await?;
+            }
+            succeeded("ListGroups", response.error_code)?;
+            groups.extend(response.groups);
+        }
+        Ok(groups)
     }
 
     /// The number of ACLs, or `None` if no broker has an authorizer.
@@ -286,9 +288,10 @@ impl Survey {
     }
 
     async fn subscriptions(&self) -> Result<Option<Vec<String>>, CliError> {
-        // Version 0 lists nothing but subscriptions.
+        // Version 0 lists nothing but the subscriptions to client metrics.
+        let max_version = 0;
         let request = ListConfigResourcesRequest::default();
-        let Some(response) = self.ask_all(0, request).await?.pop() else {
+        let Some(response) = self.ask_all(max_version, request).await?.pop() else {
             return Ok(None);
         };
         succeeded("ListConfigResources", response.error_code)?;
@@ -301,7 +304,8 @@ impl Survey {
         ))
     }
 
-    /// Returns the responses of the brokers that serve this API.
+    /// Returns the responses of the brokers that serve this API. All brokers are asked to find one that does,
+    /// and to notice one that is silent. The facts are cluster-wide, so callers take them from one response.
     async fn ask_all<R: Request + Clone>(
         &self,
         max_version: i16,
@@ -330,14 +334,14 @@ impl Survey {
         let BrokerClient { client, .. } = &self.source;
         let moves = self
             .source
-            .answer("ListPartitionReassignments", client.list_reassignments().await)?;
+            .worded("ListPartitionReassignments", client.list_reassignments().await)?;
         let min_isr = |topic: &str| settings.get(topic).map_or(1, |topic| topic.min_isr);
         let mut sets = ReplicaSet::of_partitions(&self.metadata, &moves, min_isr);
         // The voters of the quorum are judged like the replicas of one more partition.
         if config.is_controller() {
             sets.push(
                 self.source
-                    .answer("DescribeQuorum", client.watch_voters(self.node_id).await)?,
+                    .worded("DescribeQuorum", client.watch_voters(self.node_id).await)?,
             );
         }
         Ok(ReplicaSets(sets))
@@ -352,16 +356,34 @@ impl BrokerClient {
         }
     }
 
+    async fn log_start_offset(&self, topic: &'static str, partition: i32) -> Result<i64, CliError> {
+        let start = ListOffsetsPartition::default()
+            .with_partition_index(partition)
+            .with_timestamp(EARLIEST);
+        let topic = ListOffsetsTopic::default()
+            .with_name(TopicName(StrBytes::from_static_str(topic)))
+            .with_partitions(vec![start]);
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(CONSUMER_REPLICA_ID)
+            .with_topics(vec![topic]);
+        let response = self.client.call(Route::Any, |_| request.clone(), Ok).await;
+        let topics = self.worded("ListOffsets", response)?.topics;
+        let mut answers = topics.into_iter().flat_map(|topic| topic.partitions);
+        let answer = answers.next().unwrap_or_default();
+        succeeded("ListOffsets", answer.error_code)?;
+        Ok(answer.offset)
+    }
+
     async fn list_groups(&self) -> Result<ListGroupsResponse, CliError> {
         let response = self
             .client
             .call(Route::Any, |_| ListGroupsRequest::default(), Ok)
             .await;
-        self.answer("ListGroups", response)
+        self.worded("ListGroups", response)
     }
 
     /// Passes a result on. Its error gets the check's wording, with the name of the API or of this broker.
-    fn answer<T>(&self, api: &str, result: ClusterResult<T>) -> Result<T, CliError> {
+    fn worded<T>(&self, api: &str, result: ClusterResult<T>) -> Result<T, CliError> {
         result.map_err(|error| match error {
             ClusterError::Api(error) => refusal(api, error.code),
             ClusterError::Unsupported { api } => CliError(no_response(
@@ -373,6 +395,7 @@ impl BrokerClient {
     }
 }
 
+/// Words a failed request so that it names the address. `Connect` and `Disconnected` do so already.
 fn no_response(address: &Address, error: &ClientError) -> String {
     match error {
         ClientError::Connect { .. } | ClientError::Disconnected { .. } => error.to_string(),

@@ -3,7 +3,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
@@ -13,6 +13,7 @@ use super::survey::{Survey, TIMEOUT};
 use super::topics::SettingsByTopic;
 use crate::cli::CliError;
 use crate::client::Connector;
+use crate::cluster_client::Partition;
 use crate::config::{KafkaConfig, tiering};
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC as TOPIC;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
@@ -28,6 +29,10 @@ use crate::server::security::own_connector;
 /// The bits of READ and WRITE among a topic's authorized operations.
 const READ_AND_WRITE: i32 = 1 << 3 | 1 << 4;
 const INFLATED_BYTES_MAX: usize = 64 << 20;
+/// How long the check may read the topic in search of a segment.
+const SEARCH_TIME_MAX: Duration = TIMEOUT.saturating_mul(8);
+/// With this offset, `Survey::fetch` begins at the start of the log.
+const LOG_START: i64 = -1;
 
 /// Returns the store if the node is a broker with tiered storage, and reports settings that cannot work. It
 /// sends the store no request yet, but must be called within a tokio runtime.
@@ -35,15 +40,15 @@ pub(super) fn open_store(config: &KafkaConfig, report: &mut Report) -> Option<Se
     if !config.is_broker() || !tiering::is_enabled(config) {
         return None;
     }
-    let opened = SegmentStore::new(config, None, Handle::current()).inspect_err(|error| {
-        let fact = format!("kavka would not start, because it cannot use the remote storage: {error}");
-        report.obstacle(
-            Subject::Tiering,
-            fact,
-            "Run the check as the node's user and with its environment.",
-        );
-    });
-    opened.ok()
+    match SegmentStore::new(config, None, Handle::current()) {
+        Ok(store) => Some(store),
+        Err(error) => {
+            let fact = format!("kavka would not start, because it cannot use the remote storage: {error}");
+            let advice = "Run the check as the node's user and with its environment.";
+            report.obstacle(Subject::Tiering, fact, advice);
+            None
+        }
+    }
 }
 
 pub(super) async fn check(
@@ -56,7 +61,9 @@ pub(super) async fn check(
     let tiered = topics
         .iter()
         .filter(|(_, settings)| tiering::is_tiered(&settings.overrides));
-    if let Some(names) = some_of(tiered.map(|(name, _)| name)).filter(|_| !tiering::is_enabled(config)) {
+    if !tiering::is_enabled(config)
+        && let Some(names) = some_of(tiered.map(|(name, _)| name))
+    {
         let fact = format!(
             "The node's file has no tiered storage, but these topics are in remote storage: {names}."
         );
@@ -66,9 +73,13 @@ pub(super) async fn check(
             "Give it the settings of tiered storage that the other nodes have.",
         );
     }
-    let Some(store) = store else {
-        return;
-    };
+    if let Some(store) = store {
+        check_principal(config, survey, report).await;
+        check_one_segment(survey, store, report).await;
+    }
+}
+
+async fn check_principal(config: &KafkaConfig, survey: &Survey, report: &mut Report) {
     // Only a node that runs can be asked. `unseen` reports what the check could not look at.
     let is_allowed = if survey.lists_node() {
         may_read_and_write(config).await
@@ -84,9 +95,12 @@ pub(super) async fn check(
         ),
         None => report.unseen(Subject::Tiering, format!("The inter-broker principal must be allowed to read and write {TOPIC}.")),
     }
+}
+
+async fn check_one_segment(survey: &Survey, store: &SegmentStore, report: &mut Report) {
     let mut found = finished_segment(survey).await;
-    // Then one segment is read. If a first try fails, retention may have deleted that segment a moment ago,
-    // so one is chosen again.
+    // This first read is only a trial. If it fails, retention may have deleted the segment a moment ago, so
+    // one is chosen again. The result of the second read is the one that is reported.
     if let Ok(Some(segment)) = &found
         && read(store, segment).await.is_err()
     {
@@ -111,12 +125,9 @@ pub(super) async fn check(
             Subject::Tiering,
             format!("The check sees no finished segment in {TOPIC}, so the store was not read."),
         ),
-        Err(error) => report.obstacle(
+        Err(CliError(reason)) => report.obstacle(
             Subject::Tiering,
-            format!(
-                "No remote segment was tried, because {TOPIC} cannot be read: {}.",
-                error.0
-            ),
+            format!("No remote segment was tried, because {TOPIC} cannot be read: {reason}."),
             "Run the check again with a --command-config whose user may read that topic.",
         ),
     }
@@ -142,41 +153,20 @@ async fn may_read_and_write(config: &KafkaConfig) -> Option<bool> {
         0 if topic.topic_authorized_operations >= 0 => {
             Some(topic.topic_authorized_operations & READ_AND_WRITE == READ_AND_WRITE)
         }
-        code => (code == ErrorCode::TopicAuthorizationFailed.code()).then_some(false),
+        code if code == ErrorCode::TopicAuthorizationFailed.code() => Some(false),
+        _ => None,
     }
 }
 
-/// Returns the newest live segment that the first partition with one knows.
+/// Reads the partitions of [`TOPIC`] until one lists a live segment, and returns the newest of these. A
+/// segment is live if its copy has finished and its topic still exists.
 async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>, CliError> {
     let (topics, began) = (&survey.metadata().topics, Instant::now());
     let Some(Ok(topic)) = topics.get(TOPIC) else {
         return Ok(None);
     };
     for partition in &topic.partitions {
-        // -1 fetches from the log's start. The end is the first high watermark that is seen, so that a topic
-        // that keeps growing does not keep the check busy.
-        let (mut catalog, mut offset, mut end) = (Catalog::default(), -1, i64::MAX);
-        while offset < end {
-            if began.elapsed() > 8 * TIMEOUT {
-                refuse!("it takes too long");
-            }
-            let (bytes, high_watermark) = survey
-                .fetch(TOPIC, partition.index, partition.leader, offset)
-                .await?;
-            end = if bytes.is_empty() {
-                offset
-            } else {
-                end.min(high_watermark)
-            };
-            for (header, batch) in Batches::of_bytes(&bytes).map_while(Result::ok) {
-                let records = records_of_bounded(&batch, INFLATED_BYTES_MAX).map_err(CliError::new)?;
-                let values = records.map_while(Result::ok).filter_map(|record| record.value);
-                values
-                    .filter_map(|value| Event::decode(&value))
-                    .for_each(|event| catalog.apply(offset, event));
-                offset = header.next_offset();
-            }
-        }
+        let catalog = read_catalog(survey, partition, began).await?;
         let is_live = |segment: &&Arc<RemoteSegment>| {
             segment.state == SegmentState::CopyFinished
                 && matches!(topics.get(&*segment.partition.topic), Some(Ok(topic)) if topic.id == segment.topic_id)
@@ -187,6 +177,35 @@ async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>,
         }
     }
     Ok(None)
+}
+
+/// Replays the events in one partition of [`TOPIC`]. `began` is when the whole search began.
+async fn read_catalog(survey: &Survey, partition: &Partition, began: Instant) -> Result<Catalog, CliError> {
+    let mut catalog = Catalog::default();
+    // The end is the first high watermark that is seen, so that a topic that keeps growing does not keep the
+    // check busy.
+    let (mut offset, mut end) = (LOG_START, i64::MAX);
+    while offset < end {
+        if began.elapsed() > SEARCH_TIME_MAX {
+            refuse!("it takes too long");
+        }
+        let (bytes, high_watermark) = survey
+            .fetch(TOPIC, partition.index, partition.leader, offset)
+            .await?;
+        if bytes.is_empty() {
+            break;
+        }
+        end = end.min(high_watermark);
+        for (header, batch) in Batches::of_bytes(&bytes).map_while(Result::ok) {
+            let records = records_of_bounded(&batch, INFLATED_BYTES_MAX).map_err(CliError::new)?;
+            let values = records.map_while(Result::ok).filter_map(|record| record.value);
+            for event in values.filter_map(|value| Event::decode(&value)) {
+                catalog.apply(offset, event);
+            }
+            offset = header.next_offset();
+        }
+    }
+    Ok(catalog)
 }
 
 /// Reads from the segment's records, indexes and manifest: the first batches, and what a new follower would

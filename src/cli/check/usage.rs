@@ -22,9 +22,14 @@ pub(super) struct Usage {
 
 pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     let level = |name: &str| usage.features.get(name).copied().unwrap_or(0);
-    let too_old = MetadataVersion(level(MetadataVersion::FEATURE_NAME))
-        .check_minimum()
-        .err();
+    check_features(config, usage, level(MetadataVersion::FEATURE_NAME), report);
+    check_groups(&usage.groups, &level, report);
+    check_access(config, usage, report);
+    check_subscriptions(usage, report);
+}
+
+fn check_features(config: &KafkaConfig, usage: &Usage, metadata_level: i16, report: &mut Report) {
+    let too_old = MetadataVersion(metadata_level).check_minimum().err();
     match (too_old, unserved_features(&usage.features)) {
         (Some(advice), _) => report.obstacle(
             Subject::Features,
@@ -44,16 +49,17 @@ pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
             &advice,
         ),
     }
-    check_groups(&usage.groups, &level, report);
-    check_access(config, usage, report);
+}
+
+fn check_subscriptions(usage: &Usage, report: &mut Report) {
+    let Some(subscriptions) = &usage.subscriptions else {
+        let fact = "No running broker lists client metrics subscriptions.";
+        return report.unseen(Subject::Telemetry, fact);
+    };
     // `some_of` lists the first few names, and gives `None` if there are none.
-    match usage.subscriptions.as_ref().map(some_of) {
-        None => report.unseen(
-            Subject::Telemetry,
-            "No running broker lists client metrics subscriptions.",
-        ),
-        Some(None) => report.ok(Subject::Telemetry, "There are no client metrics subscriptions."),
-        Some(Some(names)) => report.note(
+    match some_of(subscriptions) {
+        None => report.ok(Subject::Telemetry, "There are no client metrics subscriptions."),
+        Some(names) => report.note(
             Subject::Telemetry,
             format!(
                 "kavka will show on its metrics page what clients push for these subscriptions: {names}."
@@ -98,17 +104,18 @@ fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
 }
 
 fn check_groups(groups: &[ListedGroup], level: &dyn Fn(&str) -> i16, report: &mut Report) {
-    // A feature that was switched off leaves empty groups, which do no harm. Those of the early access in
-    // Apache Kafka 4.0 have records that later releases cannot read.
+    // A feature that was switched off leaves empty groups behind. They do no harm, except for those of the
+    // early access in Apache Kafka 4.0, whose records later releases cannot read. So they pass only in a
+    // cluster that has reached 4.1.
     let is_at_least_4_1 = MetadataVersion::from_name("4.1-IV0")
-        .is_some_and(|first| level(MetadataVersion::FEATURE_NAME) >= first.0);
+        .is_some_and(|MetadataVersion(first)| level(MetadataVersion::FEATURE_NAME) >= first);
     let is_left_over =
         |group: &ListedGroup| is_at_least_4_1 && group.group_state.eq_ignore_ascii_case("empty");
     let is_served = |group: &ListedGroup| match &*group.group_type.to_lowercase() {
         // Brokers before 3.8 report no type, and have only classic groups.
         "" | "classic" => true,
-        // kavka serves these only with their features, which the previews in Apache Kafka 3.9 to 4.1 may
-        // lack.
+        // kavka serves the other types only if their feature is finalized. The previews in Apache Kafka 3.9
+        // to 4.1 may have such groups without it.
         "consumer" => level(GROUP_VERSION) >= 1,
         "share" => level("share.version") >= 1 || is_left_over(group),
         "streams" => level("streams.version") >= 1 || is_left_over(group),

@@ -16,12 +16,12 @@ pub(super) const PREFIX: &str = "KAFKA_CFG_";
 const CONFIG_DIR: &str = "/opt/bitnami/kafka/config";
 const MOUNTED_DIR: &str = "/bitnami/kafka/config";
 
-/// These come after `KAFKA_`. With `_FILE` at its end, each names a file that holds its value.
+/// For each NAME here, the variable `KAFKA_NAME_FILE` can name a file that holds the value of `KAFKA_NAME`.
 const FROM_FILES: &str = "CERTIFICATE_PASSWORD CFG_SASL_ENABLED_MECHANISMS CLIENT_LISTENER_NAME CLIENT_PASSWORDS \
     CLIENT_USERS CLUSTER_ID CONTROLLER_PASSWORD CONTROLLER_USER INITIAL_CONTROLLERS INTER_BROKER_PASSWORD \
     INTER_BROKER_USER KRAFT_CLUSTER_ID MOUNTED_CONF_DIR OPTS SKIP_KRAFT_STORAGE_INIT TLS_CLIENT_AUTH \
     TLS_TRUSTSTORE_FILE TLS_TYPE";
-/// These also work without `CFG_`, and then they win.
+/// For each NAME here, `KAFKA_NAME` works too, and wins over `KAFKA_CFG_NAME`.
 const ALSO_WITHOUT_CFG: &str = "ADVERTISED_LISTENERS AUTO_CREATE_TOPICS_ENABLE BROKER_ID CONTROLLER_QUORUM_VOTERS \
     DEFAULT_REPLICATION_FACTOR DELETE_TOPIC_ENABLE INTER_BROKER_LISTENER_NAME LISTENERS \
     LISTENER_SECURITY_PROTOCOL_MAP LOG_DIRS LOG_FLUSH_INTERVAL_MESSAGES LOG_FLUSH_INTERVAL_MS LOG_RETENTION_BYTES \
@@ -58,22 +58,7 @@ pub(super) fn describe(
     export_options(container, node);
     container.export_log_levels(&config_dirs(container), node);
 
-    // The image's set-up copies a mounted file into the second folder, where the user's scripts may edit it.
-    let [mounted, own] = config_dirs(container).map(|folder| folder.join("server.properties"));
-    let found = [own.as_path(), &mounted]
-        .into_iter()
-        .find(|path| container.files.exists(path));
-    let is_from_variables = match file.or(found) {
-        Some(file) => {
-            node.properties = container.files.properties(file)?;
-            // A file that `--write-config` has made from the variables counts as coming from them.
-            !container.files.exists(&mounted) && container.files.text(file)?.starts_with(WRITTEN_MARK)
-        }
-        None => {
-            read_variables(container, node)?;
-            true
-        }
-    };
+    let is_from_variables = read_properties(container, file, node)?;
     let is_asked_for = container.is_on("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS");
     if is_asked_for || (is_from_variables && bitnami_logins::uses_sasl(&node.properties)) {
         bitnami_logins::add_scram_users(container, node)?;
@@ -85,6 +70,29 @@ pub(super) fn describe(
     Ok(())
 }
 
+/// Sets the node's properties from a file, or else from the variables. Returns true if the properties stem
+/// from the variables: either directly, or through a file that `--write-config` has made from the variables.
+fn read_properties(
+    container: &Container,
+    file: Option<&Path>,
+    node: &mut Description,
+) -> Result<bool, CliError> {
+    // The image's set-up copies a mounted file into its own folder, where the user's scripts may edit it. So
+    // the file in the image's own folder is preferred to the mounted one.
+    let [mounted, own] = config_dirs(container).map(|folder| folder.join("server.properties"));
+    let found = [own.as_path(), &mounted]
+        .into_iter()
+        .find(|path| container.files.exists(path));
+    let Some(file) = file.or(found) else {
+        read_variables(container, node)?;
+        return Ok(true);
+    };
+    node.properties = container.files.properties(file)?;
+    // A mounted file is the user's whole configuration, even if it bears the mark of `--write-config`.
+    let has_mounted_file = container.files.exists(&mounted);
+    Ok(!has_mounted_file && container.files.text(file)?.starts_with(WRITTEN_MARK))
+}
+
 /// The variables under their present names, with the values that files hold.
 fn resolved_variables(container: &Container) -> Result<Settings, CliError> {
     let mut variables = container.variables.clone();
@@ -93,7 +101,8 @@ fn resolved_variables(container: &Container) -> Result<Settings, CliError> {
             .remove(&format!("KAFKA_{name}_FILE"))
             .filter(|path| !path.is_empty())
         {
-            // Bitnami's image goes on without the file, and so with a password that everybody knows.
+            // A missing file is an error here. Bitnami's image goes on without it, and so may use a default
+            // password that everybody knows.
             let text = container.files.text(Path::new(&path))?;
             variables.insert(
                 format!("KAFKA_{name}"),
@@ -113,14 +122,16 @@ fn resolved_variables(container: &Container) -> Result<Settings, CliError> {
     Ok(variables)
 }
 
+/// Passes Java's options on to the node's environment, and adds the one that names a mounted JAAS file.
 fn export_options(container: &Container, node: &mut Description) {
     if let Some(options) = container.variable("KAFKA_OPTS") {
         node.exports.insert("KAFKA_OPTS".to_owned(), options.to_owned());
     }
     if let Some(path) = config_file(container, bitnami_logins::JAAS_FILE) {
-        // This variable comes after KAFKA_OPTS, so the file wins as it does in Bitnami's image.
+        // EXTRA_ARGS is read after KAFKA_OPTS, so the file wins as it does in Bitnami's image.
         let given = container.variable("EXTRA_ARGS").unwrap_or_default();
         let option = format!("-Djava.security.auth.login.config={}", path.display());
+        // The process restarts itself to apply the exports, and then finds the option there already.
         if !given.ends_with(&option) {
             node.exports
                 .insert("EXTRA_ARGS".to_owned(), format!("{given} {option}"));
@@ -129,10 +140,23 @@ fn export_options(container: &Container, node: &mut Description) {
 }
 
 fn read_variables(container: &Container, node: &mut Description) -> Result<(), CliError> {
-    // Kafka's stock file differs from the defaults only in these, and in keys that Bitnami's image removes.
-    node.properties = development_properties();
-    node.properties
-        .retain(|key, _| key.ends_with("replication.factor") || key.ends_with("min.isr"));
+    node.properties = stock_properties();
+    set_keys_of_variables(container, node)?;
+    add_tls_and_logins(container, node)?;
+    add_default_quorum(node);
+    warn_of_formatting_variables(node);
+    Ok(())
+}
+
+/// What Kafka's stock file sets apart from the defaults, without the keys that Bitnami's image removes.
+fn stock_properties() -> Settings {
+    let mut properties = development_properties();
+    properties.retain(|key, _| key.ends_with("replication.factor") || key.ends_with("min.isr"));
+    properties
+}
+
+/// Only kavka's own keys may also be spelled as for the official image, without `CFG_`.
+fn set_keys_of_variables(container: &Container, node: &mut Description) -> Result<(), CliError> {
     for (name, text) in container.variables {
         match (key_of_variable(name), official::key_of_variable(name)) {
             (Some(key), _) => container.set(node, name, &key, text)?,
@@ -143,26 +167,38 @@ fn read_variables(container: &Container, node: &mut Description) -> Result<(), C
             _ => {}
         }
     }
-    // The variables for certificates and logins yield defaults for the node, and properties for its clients.
+    Ok(())
+}
+
+/// The variables for certificates and logins yield defaults for the node, and properties for its clients.
+fn add_tls_and_logins(container: &Container, node: &mut Description) -> Result<(), CliError> {
     let mut client = Settings::new();
     let mut derived = bitnami_tls::properties(container, &node.properties, &mut client)?;
     derived.extend(bitnami_logins::properties(container, node, &mut client)?);
     for (key, value) in derived {
         node.properties.entry(key).or_insert(value);
     }
-    // These are no keys of a node.
+    // These are keys of a client, so they move from the node's properties to the client's.
     for key in ["max.request.size", "max.partition.fetch.bytes"] {
         client.extend(node.properties.remove_entry(key));
     }
     node.client_properties = Some(client);
-    // A node that may be alone and names no quorum bootstraps from itself.
+    Ok(())
+}
+
+/// A node that may be alone and names no quorum bootstraps from itself.
+fn add_default_quorum(node: &mut Description) {
     let has_quorum = |key: &str| node.properties.contains_key(&format!("controller.quorum.{key}"));
-    // A cluster id suggests several nodes, each of which would found a quorum if that key is misspelled.
+    // A cluster id without initial controllers suggests several nodes. They get no default, because each of
+    // them would found a quorum of its own if the user has only misspelled the quorum's key.
     let may_be_alone = node.cluster_id.is_none() || node.initial_controllers.is_some();
     if may_be_alone && !has_quorum("voters") && !has_quorum("bootstrap.servers") {
         let servers = "controller.quorum.bootstrap.servers".to_owned();
         node.properties.insert(servers, "localhost:9093".to_owned());
     }
+}
+
+fn warn_of_formatting_variables(node: &mut Description) {
     let voters = node.properties.get("controller.quorum.voters");
     if node.initial_controllers.is_some() && voters.is_some_and(|voters| !voters.is_empty()) {
         let warning =
@@ -174,7 +210,6 @@ fn read_variables(container: &Container, node: &mut Description) -> Result<(), C
             "KAFKA_CLUSTER_ID is not set, so a new node gets a random id. A cluster's nodes need the same.";
         node.warnings.push(warning.to_owned());
     }
-    Ok(())
 }
 
 fn key_of_variable(name: &str) -> Option<String> {

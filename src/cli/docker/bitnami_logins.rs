@@ -1,7 +1,7 @@
 //! The logins that the image bitnami/kafka makes from its variables for users and passwords.
 //!
-//! Clients may use every SASL listener but the controllers'. The brokers' user exists for PLAIN only on their
-//! own listener, and the controllers' user only on theirs.
+//! Clients may use every SASL listener but the controllers'. With PLAIN, the brokers' user is accepted only
+//! on the inter-broker listener, and the controllers' user only on the controllers' listener.
 
 use super::description::{Container, Description};
 use super::{Settings, bitnami};
@@ -64,6 +64,50 @@ impl<'a> Logins<'a> {
     }
 }
 
+/// Who may log in at one listener, and how.
+struct SaslListener<'a> {
+    /// The controllers' listener has a mechanism of its own, in place of those that the node enables.
+    is_for_controllers: bool,
+    mechanisms: Vec<String>,
+    /// The login with which the node itself connects to this listener.
+    own: Option<Login<'a>>,
+    /// The logins that the listener accepts.
+    users: Vec<Login<'a>>,
+}
+
+impl<'a> SaslListener<'a> {
+    /// `enabled` is the node's list of mechanisms.
+    fn of(listener: &str, node: &Settings, enabled: &str, logins: &Logins<'a>) -> Result<Self, CliError> {
+        let is_named_in = |key: &str, default: &str| {
+            let names = split_list(node.get(key).map_or(default, String::as_str));
+            names.iter().any(|name| name.eq_ignore_ascii_case(listener))
+        };
+        let mut sasl = Self {
+            is_for_controllers: false,
+            mechanisms: split_list(enabled),
+            own: None,
+            users: logins.clients.clone(),
+        };
+        if is_named_in("inter.broker.listener.name", "INTERNAL") {
+            sasl.own = Some(logins.broker);
+            sasl.users.push(logins.broker);
+        } else if is_named_in("controller.listener.names", "CONTROLLER") {
+            let Some(mechanism) = node.get(CONTROLLERS_MECHANISM) else {
+                refuse!(
+                    "The listener {listener} uses SASL, so set KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL."
+                );
+            };
+            sasl = Self {
+                is_for_controllers: true,
+                mechanisms: vec![mechanism.trim().to_owned()],
+                own: Some(logins.controller),
+                users: vec![logins.controller],
+            };
+        }
+        Ok(sasl)
+    }
+}
+
 pub(super) fn uses_sasl(node: &Settings) -> bool {
     bitnami::protocols_in_use(node)
         .iter()
@@ -85,48 +129,39 @@ pub(super) fn properties(
     let enabled = given.get(MECHANISMS).map_or(DEFAULT_MECHANISMS, String::as_str);
     let mut keys = Settings::from([(MECHANISMS.to_owned(), enabled.to_owned())]);
     let has_jaas_file = bitnami::config_file(container, JAAS_FILE).is_some();
-    let is_named = |listener: &str, key: &str, default: &str| {
-        let names = split_list(given.get(key).map_or(default, String::as_str));
-        names.iter().any(|name| name.eq_ignore_ascii_case(listener))
-    };
-    let mut is_guessable = false;
+    let clients_listener = container
+        .variable("KAFKA_CLIENT_LISTENER_NAME")
+        .unwrap_or("CLIENT");
+    let mut has_default_password = false;
     let listeners = bitnami::mapped_listeners(given).into_iter();
     for (listener, protocol) in listeners.filter(|(_, protocol)| protocol.uses_sasl()) {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
-        // `own` is the login with which the node connects to this listener, and `users` may log in at it.
-        let (mut mechanisms, mut own, mut users) = (split_list(enabled), None, logins.clients.clone());
-        if is_named(&listener, "inter.broker.listener.name", "INTERNAL") {
-            own = Some(logins.broker);
-        } else if is_named(&listener, "controller.listener.names", "CONTROLLER") {
-            let Some(mechanism) = given
-                .get(CONTROLLERS_MECHANISM)
-                .map(|text| text.trim().to_owned())
-            else {
-                refuse!(
-                    "The listener {listener} uses SASL, so set KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL."
-                );
-            };
-            keys.insert(format!("{prefix}.{MECHANISMS}"), mechanism.clone());
-            (mechanisms, own, users) = (vec![mechanism], Some(logins.controller), Vec::new());
+        let sasl = SaslListener::of(&listener, given, enabled, &logins)?;
+        if sasl.is_for_controllers {
+            keys.insert(format!("{prefix}.{MECHANISMS}"), sasl.mechanisms.join(","));
         }
-        users.extend(own);
-        // Each mechanism gets a JAAS entry, unless a mounted file or a given key provides it.
-        for mechanism in mechanisms.iter().filter(|_| !has_jaas_file) {
+        for mechanism in &sasl.mechanisms {
             let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
-            if let Some(entry) = jaas_entry(mechanism, own, &users).filter(|_| !given.contains_key(&key)) {
-                is_guessable |= users.iter().any(|(_, password)| *password == DEFAULT_PASSWORD);
+            let is_provided = has_jaas_file || given.contains_key(&key);
+            if !is_provided && let Some(entry) = jaas_entry(mechanism, sasl.own, &sasl.users) {
+                has_default_password |= sasl
+                    .users
+                    .iter()
+                    .any(|(_, password)| *password == DEFAULT_PASSWORD);
                 keys.insert(key, entry);
             }
         }
-        let clients_listener = container
-            .variable("KAFKA_CLIENT_LISTENER_NAME")
-            .unwrap_or("CLIENT");
         if listener.eq_ignore_ascii_case(clients_listener) {
             client.insert("security.protocol".to_owned(), protocol.name().to_owned());
-            add_client_login(container, &mechanisms, logins.clients.first().copied(), client);
+            add_client_login(
+                container,
+                &sasl.mechanisms,
+                logins.clients.first().copied(),
+                client,
+            );
         }
     }
-    if is_guessable {
+    if has_default_password {
         warn_of_default_password(node);
     }
     Ok(keys)
@@ -150,26 +185,30 @@ fn add_client_login(
     let strongest = preferred.find(|name| mechanisms.iter().any(|enabled| enabled == name));
     if let Some(mechanism) = container.variable("KAFKA_CLIENT_SASL_MECHANISM").or(strongest) {
         client.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
-        client.extend(jaas_entry(mechanism, login, &[]).map(|entry| ("sasl.jaas.config".to_owned(), entry)));
+        if let Some(entry) = jaas_entry(mechanism, login, &[]) {
+            client.insert("sasl.jaas.config".to_owned(), entry);
+        }
     }
 }
 
 /// A value of `sasl.jaas.config`, or `None` for a mechanism other than PLAIN and SCRAM. `own` is the login
-/// that its holder presents, and `users` are those that it accepts with PLAIN. Of two with one name, the
-/// later counts.
+/// that the node or client presents. `users` are the logins that a listener accepts with PLAIN. Of two users
+/// with one name, the later counts.
 fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<String> {
-    let (module, users) = match mechanism {
-        "PLAIN" => ("plain.PlainLoginModule", users),
-        _ => ScramMechanism::from_name(mechanism).map(|_| ("scram.ScramLoginModule", &[][..]))?,
+    let mut options = Settings::new();
+    let module = if mechanism == "PLAIN" {
+        for (name, password) in users {
+            options.insert(format!("user_{name}"), (*password).to_owned());
+        }
+        "plain.PlainLoginModule"
+    } else if ScramMechanism::from_name(mechanism).is_some() {
+        "scram.ScramLoginModule"
+    } else {
+        return None;
     };
-    let mut options: Settings = users
-        .iter()
-        .map(|(name, password)| (format!("user_{name}"), (*password).to_owned()))
-        .collect();
     if let Some((name, password)) = own {
-        options.extend(
-            [("username", name), ("password", password)].map(|(key, text)| (key.to_owned(), text.to_owned())),
-        );
+        options.insert("username".to_owned(), name.to_owned());
+        options.insert("password".to_owned(), password.to_owned());
     }
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let mut entry = format!("org.apache.kafka.common.security.{module} required");
@@ -202,28 +241,34 @@ fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>,
     }
     let logins = Logins::of(container)?;
     let mut users: Vec<ScramUser> = Vec::new();
-    for (mechanisms, logins) in [
-        (enabled, logins.clients),
-        (bitnami::list(node, BROKERS_MECHANISM), vec![logins.broker]),
-        (
-            bitnami::list(node, CONTROLLERS_MECHANISM),
-            vec![logins.controller],
-        ),
-    ] {
-        for mechanism in mechanisms
-            .iter()
-            .filter_map(|name| ScramMechanism::from_name(name))
-        {
-            for (name, password) in &logins {
-                // A later login replaces an earlier one of the same name and mechanism.
-                users.retain(|user| user.mechanism != mechanism || user.name != *name);
-                users.push(ScramUser {
-                    mechanism,
-                    name: (*name).to_owned(),
-                    password: (*password).to_owned(),
-                });
-            }
+    add_logins(&mut users, &enabled, &logins.clients);
+    add_logins(
+        &mut users,
+        &bitnami::list(node, BROKERS_MECHANISM),
+        &[logins.broker],
+    );
+    add_logins(
+        &mut users,
+        &bitnami::list(node, CONTROLLERS_MECHANISM),
+        &[logins.controller],
+    );
+    Ok(users)
+}
+
+/// Adds each login for each of the `mechanisms` that is one of SCRAM. It replaces an earlier user of the same
+/// name and mechanism.
+fn add_logins(users: &mut Vec<ScramUser>, mechanisms: &[String], logins: &[Login]) {
+    for mechanism in mechanisms
+        .iter()
+        .filter_map(|name| ScramMechanism::from_name(name))
+    {
+        for (name, password) in logins {
+            users.retain(|user| user.mechanism != mechanism || user.name != *name);
+            users.push(ScramUser {
+                mechanism,
+                name: (*name).to_owned(),
+                password: (*password).to_owned(),
+            });
         }
     }
-    Ok(users)
 }

@@ -6,7 +6,8 @@ use super::description::Container;
 use super::{Settings, bitnami};
 use crate::cli::CliError;
 
-/// Returns the node's keys, and adds those of a client to `client`.
+/// Returns the TLS keys for the node, whose other settings are in `node`. A client uses the same stores, so
+/// the keys of the stores are also added to `client`.
 pub(super) fn properties(
     container: &Container,
     node: &Settings,
@@ -34,7 +35,7 @@ pub(super) fn properties(
 
 fn stores(container: &Container, node: &Settings) -> Result<Settings, CliError> {
     let kind = container.variable("KAFKA_TLS_TYPE").unwrap_or("JKS");
-    // Each part is a store, the end of its key (`ssl.<store>.<key>`), and the end of its file's name.
+    // Each part is a store, the end of its key (`ssl.<store>.<key_end>`), and the end of its file's name.
     let parts: &[(&str, &str, &str)] = match kind {
         "JKS" => &[
             ("keystore", "location", "keystore.jks"),
@@ -49,30 +50,24 @@ fn stores(container: &Container, node: &Settings) -> Result<Settings, CliError> 
     };
     let password = container.variable("KAFKA_CERTIFICATE_PASSWORD");
     let mut keys = Settings::new();
-    keys.extend(password.map(|password| ("ssl.key.password".to_owned(), password.to_owned())));
-    for (store, key, file) in parts {
-        let (key, location) = (format!("ssl.{store}.{key}"), format!("ssl.{store}.location"));
+    if let Some(password) = password {
+        keys.insert("ssl.key.password".to_owned(), password.to_owned());
+    }
+    for (store, key_end, file) in parts {
+        let key = format!("ssl.{store}.{key_end}");
+        let location = format!("ssl.{store}.location");
         keys.insert(format!("ssl.{store}.type"), kind.to_owned());
-        if let Some(password) = password.filter(|_| kind == "JKS") {
+        if kind == "JKS"
+            && let Some(password) = password
+        {
             keys.insert(format!("ssl.{store}.password"), password.to_owned());
         }
         // The operator has configured this part, so no file is looked for.
         if node.contains_key(&key) || node.contains_key(&location) {
             continue;
         }
-        let named = container
-            .variable("KAFKA_TLS_TRUSTSTORE_FILE")
-            .filter(|_| *store == "truststore");
-        let name = format!("certs/kafka.{file}");
-        // Without a trust store, the node would trust every public authority.
-        let Some(path) = named
-            .map(PathBuf::from)
-            .or_else(|| bitnami::config_file(container, &name))
-        else {
-            refuse!(
-                "A listener uses TLS with KAFKA_TLS_TYPE={kind}, so mount /opt/bitnami/kafka/config/{name}."
-            );
-        };
+        let path = file_of_part(container, kind, store, file)?;
+        // The keys for PEM hold the text itself, and those for JKS hold the path.
         let value = match kind {
             "PEM" => container.files.text(&path)?,
             _ => path.display().to_string(),
@@ -80,4 +75,19 @@ fn stores(container: &Container, node: &Settings) -> Result<Settings, CliError> 
         keys.insert(key, value);
     }
     Ok(keys)
+}
+
+/// Every part must have a file, even the trust store: without one, the node would trust every public
+/// authority.
+fn file_of_part(container: &Container, kind: &str, store: &str, file: &str) -> Result<PathBuf, CliError> {
+    if store == "truststore"
+        && let Some(path) = container.variable("KAFKA_TLS_TRUSTSTORE_FILE")
+    {
+        return Ok(PathBuf::from(path));
+    }
+    let name = format!("certs/kafka.{file}");
+    let Some(path) = bitnami::config_file(container, &name) else {
+        refuse!("A listener uses TLS with KAFKA_TLS_TYPE={kind}, so mount /opt/bitnami/kafka/config/{name}.");
+    };
+    Ok(path)
 }

@@ -17,61 +17,45 @@ use crate::stable_sort::StableSort;
 
 /// The default of this image and of cp-kafka. Both declare a volume here.
 pub(in crate::cli) const DATA_DIR: &str = "/var/lib/kafka/data";
-/// The official image keeps its data in the first if some variables are set, and in the second if none is.
+/// The official image's data folders: first for a node that variables configure, then for one without any.
 pub(in crate::cli) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
 const BITNAMI_DIR: &str = "/bitnami/kafka/data";
 const MOUNTS: &str = "/proc/self/mountinfo";
 /// So many folders below a volume are searched for data.
 const SEARCH_DEPTH: usize = 3;
 
-/// Sets `log.dirs` unless it is set: to the folder that holds data, or else to the best volume that can be
-/// used, or else to the image's own folder.
-/// A single node that finds the data of a static quorum also gets that quorum's setting.
+/// Sets `log.dirs` unless it is set: to the folder that holds data, or else to the one that is best for a new
+/// node. A single node whose data has a static quorum also gets the settings of that quorum.
 pub(super) fn choose(container: &Container, node: &mut Description) -> Result<(), CliError> {
     if node.properties.contains_key("log.dirs") {
         return Ok(());
     }
     let files = container.files;
     let [with_variables, without] = OFFICIAL_IMAGE_DIRS;
-    // `source` says whose rules the container's settings follow, and that image's folder comes first. Among
-    // new volumes the first wins. DATA_DIR is last, because it is a volume even if nobody mounts one.
+    // The folders are in the order in which a new node prefers them. The first is that of the image whose
+    // rules the settings follow. DATA_DIR is last, because it is a volume even if nobody mounts one.
     let folders = match node.source {
         Source::SingleNode => [without, with_variables, BITNAMI_DIR, DATA_DIR],
         Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
         Source::Bitnami => [BITNAMI_DIR, with_variables, without, DATA_DIR],
     };
     let mounts = Mount::all(files);
-    let mut volumes = Vec::from_iter(
-        folders
-            .into_iter()
-            .filter_map(|folder| Some((volume_of(folder, &mounts)?, folder))),
-    );
-    volumes.stable_sort_by_key(|(volume, _)| *volume);
-    let own = if container.is_bitnami_image() {
-        BITNAMI_DIR
-    } else {
-        DATA_DIR
-    };
+    let on_volumes = folders_on_volumes(folders, &mounts);
     let folder = match folder_with_data(files, &mounts, folders)? {
         Some(folder) => folder,
-        None => {
-            // Bitnami's image fails on a volume that it cannot write, and so does the node then.
-            let is_taken_even_if_unwritable =
-                |folder: &str| folder == own || (folder == BITNAMI_DIR && node.source == Source::Bitnami);
-            let mut usable = volumes.iter().map(|(_, folder)| *folder);
-            usable
-                .find(|folder| is_taken_even_if_unwritable(folder) || can_create_in(files, folder))
-                .unwrap_or(own)
-        }
+        None => folder_for_new_node(container, node.source, &on_volumes),
     };
-    let mut mounted = volumes.iter().filter(|(_, path)| *path != DATA_DIR);
-    if let Some((_, unused)) = mounted.next().filter(|(_, path)| *path != folder) {
+    // An unused volume at DATA_DIR gets no warning, because the user may not have asked for it.
+    if let Some(unused) = on_volumes.iter().find(|path| **path != DATA_DIR)
+        && *unused != folder
+    {
         node.warnings.push(format!(
             "The data is in {folder}, so the volume of {unused} is not used. A new node uses that volume if its \
              user may write to it."
         ));
     }
     node.properties.insert("log.dirs".to_owned(), folder.to_owned());
+    // The official image's single node has a static quorum. If its data is found, that quorum is kept.
     if node.source == Source::SingleNode && has_static_quorum(files, folder)? {
         node.properties.remove("controller.quorum.bootstrap.servers");
         node.properties.insert(
@@ -80,6 +64,30 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         );
     }
     Ok(())
+}
+
+/// The `folders` that are on a volume. Those whose volume outlasts the container come first.
+fn folders_on_volumes(folders: [&'static str; 4], mounts: &[Mount]) -> Vec<&'static str> {
+    let mut on_volumes = folders.to_vec();
+    on_volumes.retain(|folder| volume_of(folder, mounts).is_some());
+    on_volumes.stable_sort_by_key(|folder| volume_of(folder, mounts));
+    on_volumes
+}
+
+/// The first folder on a volume that can be used, or else the image's own folder.
+fn folder_for_new_node(container: &Container, source: Source, on_volumes: &[&'static str]) -> &'static str {
+    let own = if container.is_bitnami_image() {
+        BITNAMI_DIR
+    } else {
+        DATA_DIR
+    };
+    // Bitnami's image fails on a volume that it cannot write, and so does the node then.
+    let is_taken_even_if_unwritable =
+        |folder: &str| folder == own || (folder == BITNAMI_DIR && source == Source::Bitnami);
+    let mut candidates = on_volumes.iter().copied();
+    candidates
+        .find(|folder| is_taken_even_if_unwritable(folder) || can_create_in(container.files, folder))
+        .unwrap_or(own)
 }
 
 /// Warns of a data folder that lies beside the volume, or that the container's user cannot write.
@@ -103,26 +111,37 @@ pub(super) fn warn_of_mistakes(files: &dyn Files, node: &mut Description) {
     }
 }
 
-/// Returns a folder that may hold data of this container's broker, whichever image has written it. A usual
-/// or a named folder counts if anything is in it. Any other image may have used any volume, so those count
-/// if a log directory is found in them. A folder that cannot be read counts too.
+/// Returns a folder that may hold data of this container's broker, whichever image has written it. A folder
+/// that cannot be read may hold data too.
 pub(super) fn possible_data(container: &Container, node: &Settings) -> Option<PathBuf> {
-    let files = container.files;
+    let mut folders = usual_and_named_folders(container, node).into_iter();
+    match folders.find(|folder| !is_empty(container.files, folder)) {
+        Some(folder) => Some(folder.into()),
+        None => possible_data_on_volumes(container.files),
+    }
+}
+
+fn usual_and_named_folders(container: &Container, node: &Settings) -> Vec<String> {
     let usual = [DATA_DIR, BITNAMI_DIR].into_iter().chain(OFFICIAL_IMAGE_DIRS);
     let mut folders = Vec::from_iter(usual.map(str::to_owned));
     // A variable counts in any spelling, even one that this container's rules ignore.
     for (name, text) in node.iter().chain(container.variables) {
         let is_key = matches!(name.as_str(), "log.dirs" | "log.dir" | "metadata.log.dir");
-        if is_key || (name.starts_with("KAFKA_") && (name.ends_with("_DIRS") || name.ends_with("_LOG_DIR"))) {
+        let is_variable =
+            name.starts_with("KAFKA_") && (name.ends_with("_DIRS") || name.ends_with("_LOG_DIR"));
+        if is_key || is_variable {
             folders.extend(split_list(text));
         }
     }
-    if let Some(folder) = folders.into_iter().find(|folder| !is_empty(files, folder)) {
-        return Some(folder.into());
-    }
+    folders
+}
+
+/// Another image may have used any volume, so all of them are searched for a log directory.
+fn possible_data_on_volumes(files: &dyn Files) -> Option<PathBuf> {
     let mounts = Mount::all(files);
     let mut volumes = mounts.iter().filter(|mount| mount.may_hold_data());
-    // The volume that this image declares hides what a volume at /var/lib/kafka has in `data`.
+    // If the user's volume is at /var/lib/kafka, the volume that this image declares at DATA_DIR hides its
+    // folder `data`. What is hidden cannot be searched, and so may be data.
     let is_above = |mount: &Mount| mount.path != DATA_DIR && Path::new(DATA_DIR).starts_with(&mount.path);
     if mounts.iter().any(|mount| mount.path == DATA_DIR) && volumes.clone().any(is_above) {
         return Some(DATA_DIR.into());
@@ -130,15 +149,17 @@ pub(super) fn possible_data(container: &Container, node: &Settings) -> Option<Pa
     volumes.find_map(|mount| log_dir_below(files, Path::new(&mount.path), SEARCH_DEPTH))
 }
 
+/// Finds a folder that has a `meta.properties` or cannot be read, at most `depth` levels below `folder`.
 fn log_dir_below(files: &dyn Files, folder: &Path, depth: usize) -> Option<PathBuf> {
-    match files.list(folder) {
-        Ok(paths) if !paths.iter().any(|path| path.ends_with(META_PROPERTIES_NAME)) => {
-            let depth = depth.checked_sub(1)?;
-            let mut paths = paths.iter().filter(|path| !is_never_data(path));
-            paths.find_map(|path| log_dir_below(files, path, depth))
-        }
-        _ => Some(folder.to_owned()),
+    let Ok(paths) = files.list(folder) else {
+        return Some(folder.to_owned());
+    };
+    if paths.iter().any(|path| path.ends_with(META_PROPERTIES_NAME)) {
+        return Some(folder.to_owned());
     }
+    let depth = depth.checked_sub(1)?;
+    let mut paths = paths.iter().filter(|path| !is_never_data(path));
+    paths.find_map(|path| log_dir_below(files, path, depth))
 }
 
 fn is_empty(files: &dyn Files, folder: &str) -> bool {
@@ -156,11 +177,13 @@ pub(super) fn is_empty_volume(files: &dyn Files, folder: &str) -> bool {
     Mount::all(files).iter().any(|mount| mount.path == folder) && is_empty(files, folder)
 }
 
+/// True if any mount but the root holds `folder`. Unlike in `volume_of`, a tmpfs or a mount above counts.
 pub(super) fn is_on_volume(files: &dyn Files, folder: &str) -> bool {
     let covers = |mount: &Mount| mount.path != "/" && Path::new(folder).starts_with(&mount.path);
     Mount::all(files).iter().any(covers)
 }
 
+/// Returns the one of `folders` that is formatted, if any. Fails if it is in doubt which that is.
 fn folder_with_data(
     files: &dyn Files,
     mounts: &[Mount],
@@ -201,8 +224,9 @@ fn has_moved_to_data_dir(files: &dyn Files, mounts: &[Mount], folder: &str) -> b
     };
     let identity = |folder: &str| files.text(&Path::new(folder).join(META_PROPERTIES_NAME)).ok();
     let epoch = |folder: &str| quorum_state(files, folder)["leaderEpoch"].as_i64();
+    let volume = device_and_source(folder);
+    let is_same_volume = volume.is_some() && volume == device_and_source(DATA_DIR);
     // A copy has the same `meta.properties`. The one with the lower epoch of the quorum is out of use.
-    let is_same_volume = device_and_source(folder).is_some_and(|it| Some(it) == device_and_source(DATA_DIR));
     is_same_volume || (identity(folder) == identity(DATA_DIR) && epoch(folder) < epoch(DATA_DIR))
 }
 
@@ -213,7 +237,7 @@ fn quorum_state(files: &dyn Files, folder: &str) -> serde_json::Value {
     serde_json::from_str(&files.text(&path).unwrap_or_default()).unwrap_or_default()
 }
 
-/// A new node prefers the first.
+/// The kinds of volumes, in the order in which a new node prefers them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Volume {
     Lasting,
@@ -242,6 +266,7 @@ impl Mount {
         Some(Self {
             device: fields.next()?,
             source: fields.next()?,
+            // The kernel writes a blank as `\040`.
             path: fields.next()?.replace("\\040", " "),
             file_system: fields.skip_while(|field| field != "-").nth(1)?,
         })
@@ -256,7 +281,8 @@ impl Mount {
     }
 }
 
-/// A tmpfs, or a mount at /tmp, is no volume.
+/// The kind of volume that is mounted for `folder`. A tmpfs does not count, and neither does a mount above
+/// the folder, such as /tmp. Only Bitnami's folder may have its volume further up.
 fn volume_of(folder: &str, mounts: &[Mount]) -> Option<Volume> {
     let covers = |path: &str| {
         path == folder || (folder == BITNAMI_DIR && matches!(path, "/bitnami" | "/bitnami/kafka"))
@@ -267,15 +293,14 @@ fn volume_of(folder: &str, mounts: &[Mount]) -> Option<Volume> {
     // Docker names an anonymous volume with 64 hex digits.
     let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut names = mount.source.split('/');
-    Some(
-        match names.any(|name| is_random(name) || name == "kubernetes.io~empty-dir") {
-            true => Volume::Passing,
-            false => Volume::Lasting,
-        },
-    )
+    if names.any(|name| is_random(name) || name == "kubernetes.io~empty-dir") {
+        Some(Volume::Passing)
+    } else {
+        Some(Volume::Lasting)
+    }
 }
 
-/// A volume at /bitnami may lack the folders below it.
+/// The folder may not exist yet, as in a new volume at /bitnami. Then its nearest existing ancestor decides.
 pub(super) fn can_create_in(files: &dyn Files, folder: &str) -> bool {
     let folder = Path::new(folder);
     files.is_writable(
@@ -286,8 +311,8 @@ pub(super) fn can_create_in(files: &dyn Files, folder: &str) -> bool {
     )
 }
 
-/// The official image's single node has a static quorum, whose voter is not on the disk. This image's has a
-/// dynamic one, which writes version 1 of this file.
+/// A static quorum writes version 0 of `quorum-state`, and a dynamic one writes version 1. Fails if a static
+/// quorum has other voters than node 1.
 fn has_static_quorum(files: &dyn Files, folder: &str) -> Result<bool, CliError> {
     let state = quorum_state(files, folder);
     let is_static = state["data_version"] == 0;

@@ -49,8 +49,9 @@ impl Container<'_> {
         if !self.is_bitnami_image() {
             official::describe(self, file, &mut node)?;
         }
-        // Files for the official images often carry stray variables for Bitnami's, which have no effect. So
-        // Bitnami's rules replace the official ones only if those have found no `process.roles`.
+        // Variables with Bitnami's prefix can also choose Bitnami's rules. But setups for the official images
+        // often have stray variables of that kind, which have no effect there. So the result of the official
+        // rules is thrown away only if it has no `process.roles`.
         let is_meant_for_bitnami = file.is_none()
             && !node.properties.contains_key("process.roles")
             && self
@@ -62,6 +63,7 @@ impl Container<'_> {
             bitnami::describe(self, file, &mut node)?;
         }
         // Testcontainers for .NET ends a list of listeners with a comma, which images before Kafka 4 accept.
+        // So such a comma is cut off.
         for key in ["listeners", "advertised.listeners"] {
             if let Some(list) = node.properties.get_mut(key) {
                 list.truncate(list.trim_end_matches([',', ' ']).len());
@@ -101,6 +103,7 @@ impl Container<'_> {
         let advice = format!(
             "Write two backslashes for one, or set {LITERAL_VARIABLE}=true to take values as they are."
         );
+        // This resolves backslashes. A text of several lines may also set further keys.
         let Some(read) = escapes::read(key, text) else {
             refuse!("{name} has a \\u without four hexadecimal digits. {advice}");
         };

@@ -8,6 +8,7 @@ use crate::config::{properties, support};
 /// In such a file a line end without a backslash ends the value. Here it does so only before a line that sets
 /// another of Kafka's keys, so that a PEM text or a JAAS entry of several lines stays whole.
 pub(super) fn read(key: &str, text: &str) -> Option<Settings> {
+    // The file begins with `key=`.
     let mut file = properties::format_line(key, "");
     let mut lines = text
         .trim_end_matches(['\r', '\n'])
@@ -16,14 +17,15 @@ pub(super) fn read(key: &str, text: &str) -> Option<Settings> {
     while let Some(line) = lines.next() {
         let content = line.trim_end_matches(['\r', '\n']);
         let backslashes = content.len() - content.trim_end_matches('\\').len();
-        // Options of a login module may have the names of keys.
+        let is_continued = backslashes % 2 == 1;
+        // A JAAS entry never ends early, because the options of a login module may have the names of keys.
         let ends_value =
             !key.ends_with("sasl.jaas.config") && lines.peek().is_some_and(|next| sets_a_key(next));
-        // A line that goes on by a backslash, or that ends the value, stays as it is. Any other line end is
-        // escaped, and so becomes a part of the value.
-        match backslashes % 2 == 1 || ends_value {
-            true => file.push_str(line),
-            false => file.push_str(&line.replace('\r', "\\r").replace('\n', "\\n")),
+        if is_continued || ends_value {
+            file.push_str(line);
+        } else {
+            // An escaped line end becomes a part of the value.
+            file.push_str(&line.replace('\r', "\\r").replace('\n', "\\n"));
         }
     }
     properties::parse(&file).ok()
@@ -39,13 +41,14 @@ fn sets_a_key(line: &str) -> bool {
 /// The text of a properties file. Users edit it with sed, so addresses stay free of backslashes.
 pub(super) fn file_of(settings: &Settings) -> String {
     let line = |(key, value): (&String, &String)| {
-        // This gives `key=` and `=value`. They are escaped apart, since only the value's `:` and `=` may be
-        // bare.
-        let key = properties::format_line(key, "");
-        let value = properties::format_line("", value)
+        // `format_line` escapes every `:` and `=`, but only the key needs that. So the two halves of the line
+        // are formatted apart: the key without its `=`, and then `=value` with those escapes undone.
+        let key_and_sign = properties::format_line(key, "");
+        let key = key_and_sign.strip_suffix('=').unwrap_or(&key_and_sign);
+        let sign_and_value = properties::format_line("", value)
             .replace("\\:", ":")
             .replace("\\=", "=");
-        format!("{}{value}\n", key.strip_suffix('=').unwrap_or(&key))
+        format!("{key}{sign_and_value}\n")
     };
     settings.iter().map(line).collect()
 }

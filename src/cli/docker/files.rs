@@ -1,5 +1,5 @@
-//! The container's files, as far as they decide a node's settings. The other files of this folder get them
-//! handed in.
+//! Reads the container's files that decide a node's settings. The other modules of this folder do so through
+//! the trait [`Files`], so that tests can give them a fake.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -95,6 +95,7 @@ impl Files for Settings {
     }
 
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
+        // This fails if the folder is `locked`.
         self.try_exists(&folder.join("any"))?;
         let paths = self.keys().flat_map(|path| Path::new(path).ancestors());
         Ok(paths

@@ -71,15 +71,17 @@ impl Levels {
     pub(super) fn variables_over(self, variables: &Settings) -> Settings {
         let given = |name: &str| variables.get(name).map_or("", String::as_str);
         let mut exports = Settings::new();
-        if let Some(root) = self.root.filter(|_| given(ROOT_LEVEL_VARIABLE).is_empty()) {
+        if given(ROOT_LEVEL_VARIABLE).is_empty()
+            && let Some(root) = self.root
+        {
             exports.insert(ROOT_LEVEL_VARIABLE.to_owned(), root);
         }
-        let (own, given) = (self.loggers.join(","), given(LOGGERS_VARIABLE));
+        let (of_file, of_variable) = (self.loggers.join(","), given(LOGGERS_VARIABLE));
         // The last entry for a logger wins, so the file's go in front. If they are there already, the process
         // has restarted itself with them, and must not do so again.
-        if !given.starts_with(&own) {
-            let given = given.trim().trim_matches(['"', '\'']);
-            exports.insert(LOGGERS_VARIABLE.to_owned(), format!("{own},{given}"));
+        if !of_variable.starts_with(&of_file) {
+            let of_variable = of_variable.trim().trim_matches(['"', '\'']);
+            exports.insert(LOGGERS_VARIABLE.to_owned(), format!("{of_file},{of_variable}"));
         }
         exports
     }

@@ -110,29 +110,20 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
     };
     let mut node = describe(&container, &arguments)?;
 
-    // Variables that set no key must be in the process's environment. If one is not, the program starts again
-    // with them there, and without the arguments that have assigned them.
-    let is_exported = |name: &str| official::key_of_variable(name).is_none() && name != "CLUSTER_ID";
-    let mut exports: Settings = assigned
-        .into_iter()
-        .filter(|(name, _)| is_exported(name))
-        .collect();
+    // Variables that the node reads from its environment must be there. If one is not, the program starts
+    // again with all of them set.
+    let mut exports = assigned;
+    exports.retain(|name, _| is_read_from_environment(name));
     exports.append(&mut node.exports);
-    if exports
-        .iter()
-        .any(|(name, value)| environment.get(name) != Some(value))
-    {
-        let mut words = words.to_vec();
-        words.retain(|word| {
-            let text = word.to_string_lossy();
-            !arguments.variables.contains(word) || !is_exported(text.split('=').next().unwrap_or_default())
-        });
+    let is_in_environment = |(name, value): (&String, &String)| environment.get(name) == Some(value);
+    if !exports.iter().all(is_in_environment) {
+        let words = without_exported_assignments(words, &arguments);
         return Err(restart_with(&exports, "docker-run", &words));
     }
 
     logging::init();
-    let has_flags = arguments.config.is_some() || !arguments.overrides.is_empty();
-    zookeeper::check(&container, &node, has_flags)?;
+    let flags_set_keys = arguments.config.is_some() || !arguments.overrides.is_empty();
+    zookeeper::check(&container, &node, flags_set_keys)?;
     choose_data_folder(&container, &mut node)?;
     for warning in &node.warnings {
         tracing::warn!("{warning}");
@@ -148,6 +139,21 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
             start::run_node(config, Launch::Image(options), Default::default())
         }
     }
+}
+
+/// True for a variable such as KAFKA_OPTS, and false for those that describe the node to this command.
+fn is_read_from_environment(name: &str) -> bool {
+    official::key_of_variable(name).is_none() && name != "CLUSTER_ID"
+}
+
+/// The command line for the restart. It lacks each `NAME=VALUE` that moves into the environment.
+fn without_exported_assignments(words: &[OsString], arguments: &RunArguments) -> Vec<OsString> {
+    let is_exported = |word: &OsString| {
+        let text = word.to_string_lossy();
+        let name = text.split('=').next().unwrap_or_default();
+        arguments.variables.contains(word) && is_read_from_environment(name)
+    };
+    words.iter().filter(|word| !is_exported(word)).cloned().collect()
 }
 
 /// Arguments of the form `NAME=VALUE` count as variables, as in the official image.
@@ -166,8 +172,9 @@ fn describe(container: &Container, arguments: &RunArguments) -> Result<Descripti
 }
 
 fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(), CliError> {
-    // Bitnami's stock file sets `log.dirs`, which leaves `log.dir` without effect. Only a node whose keys
-    // come from Bitnami's variables builds on that file, and only such a node has client properties.
+    // A given `log.dir` applies, except on top of Bitnami's stock file, whose `log.dirs` overrides it. A
+    // node builds on that file if its keys come from Bitnami's variables. Only such a node has
+    // `client_properties`.
     let is_on_stock_file = node.client_properties.is_some();
     if node.properties.contains_key("log.dir") && !is_on_stock_file {
         node_config::set_default_log_dir(&mut node.properties, DATA_DIR);
@@ -235,11 +242,11 @@ fn format_options(
         let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
         options.initial_controllers = match &node.initial_controllers {
             Some(list) if is_dynamic_voter => InitialControllers::Voters(DynamicVoter::parse_list(list)?),
-            // Under Bitnami's rules, a node that is given a cluster id and another host joins that host.
-            _ => initial_controllers(
-                config,
-                node.source != Source::Bitnami || node.cluster_id.is_none(),
-            ),
+            _ => {
+                // Under Bitnami's rules, a node that is given a cluster id and another host joins that host.
+                let may_guess = node.source != Source::Bitnami || node.cluster_id.is_none();
+                initial_controllers(config, may_guess)
+            }
         };
     }
     for user in &node.scram_users {
@@ -259,13 +266,12 @@ fn initial_controllers(config: &KafkaConfig, may_guess: bool) -> InitialControll
     let ([(host, port)], [own, ..]) = (servers, config.advertised_controller_listeners.as_slice()) else {
         return InitialControllers::None;
     };
-    // A single node often bootstraps from the name of its service, and advertises no address to other voters.
-    // So a combined node that does not join by itself counts as single if its bootstrap server has its own
-    // port, and is either loopback or, as a guess, any host while the node advertises none or loopback.
-    let looks_single = config.is_broker()
-        && !config.controller_quorum_auto_join_enable
-        && own.port == *port
-        && (is_loopback(host) || (may_guess && (own.host.is_empty() || is_loopback(&own.host))));
+    // A single node often bootstraps from the name of its service, such as `kafka:9093`, and advertises no
+    // address at which other voters could reach it.
+    let is_unreachable = own.host.is_empty() || is_loopback(&own.host);
+    let server_seems_own = own.port == *port && (is_loopback(host) || (may_guess && is_unreachable));
+    // A controller that is no broker, or that is set to join a quorum by itself, expects other nodes.
+    let looks_single = config.is_broker() && !config.controller_quorum_auto_join_enable && server_seems_own;
     match looks_single || bootstraps_from_itself(config) {
         true => InitialControllers::Standalone,
         false => InitialControllers::None,

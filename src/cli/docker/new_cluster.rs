@@ -67,15 +67,19 @@ impl<'a> NewCluster<'a> {
         if cluster.given("controller.listener.names").is_some() {
             return None;
         }
-        let listeners = cluster.keep_listeners(container)?;
+        let listeners = cluster.add_controller(container)?;
         cluster.choose_inter_broker_listener(&listeners);
-        cluster.replace_authorizer(&listeners)?;
+        let can_keep_authorizer = cluster.replace_authorizer(&listeners);
+        if !can_keep_authorizer {
+            return None;
+        }
         cluster.keep_one_replica();
         cluster.choose_data_folder(container);
         cluster.leave_out_what_cannot_run(container);
         Some(cluster)
     }
 
+    /// The old value of a key, unless it is blank.
     fn given(&self, key: &str) -> Option<&'a str> {
         self.old
             .get(key)
@@ -89,28 +93,20 @@ impl<'a> NewCluster<'a> {
         }
     }
 
-    /// Adds the controller to the broker's listeners, and returns the broker's. Before Apache Kafka 3, a host
-    /// and a port could stand in for each list of listeners.
-    fn keep_listeners(&mut self, container: &Container) -> Option<Vec<Endpoint>> {
-        let host = self.given("host.name").unwrap_or_default();
-        // Kubernetes sets KAFKA_PORT too, but not to a number.
-        let port = self.given("port").or(container.variable("KAFKA_PORT"));
-        let port = port.filter(|port| port.parse::<u16>().is_ok()).unwrap_or("9092");
-        let only_listener = format!("PLAINTEXT://{host}:{port}");
-        let advertised = (self.given("advertised.host.name"), self.given("advertised.port"));
-        if self.given("advertised.listeners").is_none() && advertised != (None, None) {
-            let (host, port) = (advertised.0.unwrap_or(host), advertised.1.unwrap_or(port));
-            self.set("advertised.listeners", &format!("PLAINTEXT://{host}:{port}"));
-        }
-
-        let entries = split_text(self.given(PROTOCOL_MAP).unwrap_or(DEFAULT_PROTOCOL_MAP));
-        let mut protocols = parse_security_protocol_map(&entries).ok()?;
-        let entries = split_list(self.given("listeners").unwrap_or(&only_listener));
+    /// Keeps the broker's listeners, adds one for the controller, and makes this node the only voter. Returns
+    /// the broker's listeners, or `None` if they cannot be parsed or no port is free.
+    fn add_controller(&mut self, container: &Container) -> Option<Vec<Endpoint>> {
+        let default_listener = self.translate_host_and_port(container);
+        let map_entries = split_text(self.given(PROTOCOL_MAP).unwrap_or(DEFAULT_PROTOCOL_MAP));
+        let mut protocols = parse_security_protocol_map(&map_entries).ok()?;
+        let entries = split_list(self.given("listeners").unwrap_or(&default_listener));
         let listeners = parse_endpoints("listeners", &entries, &protocols).ok()?;
         let is_listener = |name: &String| listeners.iter().any(|listener| listener.listener_name == *name);
         if self.given(PROTOCOL_MAP).is_none() {
             protocols.retain(|name, _| is_listener(name));
         }
+
+        // The controller's listener gets the first free name of CONTROLLER, CONTROLLER2 and so on.
         let numbered = (2..).map(|number: usize| format!("CONTROLLER{number}"));
         let mut names = std::iter::once("CONTROLLER".to_owned()).chain(numbered);
         let name = names.find(|name| !is_listener(name))?;
@@ -118,28 +114,52 @@ impl<'a> NewCluster<'a> {
         self.set("listeners", &format!("{},{name}://{address}", entries.join(",")));
         self.set("controller.listener.names", &name);
         protocols.insert(name, SecurityProtocol::Plaintext);
-        let entries = protocols
+        let map_entries = protocols
             .iter()
             .map(|(name, protocol)| format!("{name}:{}", protocol.name()));
-        self.set(PROTOCOL_MAP, &Vec::from_iter(entries).join(","));
+        self.set(PROTOCOL_MAP, &Vec::from_iter(map_entries).join(","));
+        self.become_sole_voter(&address);
+        Some(listeners)
+    }
 
-        // With -1, ZooKeeper chose the id.
+    /// Before Apache Kafka 3, a host and a port could stand in for each list of listeners. This turns
+    /// `advertised.host.name` and `advertised.port` into `advertised.listeners`. It returns the listener that
+    /// `host.name` and `port` stand for.
+    fn translate_host_and_port(&mut self, container: &Container) -> String {
+        let host = self.given("host.name").unwrap_or_default();
+        // Kubernetes sets KAFKA_PORT too, but not to a number.
+        let port = self.given("port").or(container.variable("KAFKA_PORT"));
+        let port = port.filter(|port| port.parse::<u16>().is_ok()).unwrap_or("9092");
+        let advertised_host = self.given("advertised.host.name");
+        let advertised_port = self.given("advertised.port");
+        let has_old_form = advertised_host.is_some() || advertised_port.is_some();
+        if has_old_form && self.given("advertised.listeners").is_none() {
+            let (host, port) = (advertised_host.unwrap_or(host), advertised_port.unwrap_or(port));
+            self.set("advertised.listeners", &format!("PLAINTEXT://{host}:{port}"));
+        }
+        format!("PLAINTEXT://{host}:{port}")
+    }
+
+    fn become_sole_voter(&mut self, controller_address: &str) {
+        // The broker keeps its id. If it has none, or has -1 so that ZooKeeper chose one, it becomes node 1.
         let id = self.given("node.id").or(self.given("broker.id"));
         let id = id
             .filter(|id| id.parse::<i32>().is_ok_and(|id| id >= 0))
             .unwrap_or("1");
         self.set("node.id", id);
         self.set("process.roles", "broker,controller");
-        self.set("controller.quorum.voters", &format!("{id}@{address}"));
-        Some(listeners)
+        self.set("controller.quorum.voters", &format!("{id}@{controller_address}"));
     }
 
-    /// The port must not be advertised either, nor be that of the metrics, the console or a Java agent.
+    /// The first port from 9093 on that no listener has and no setting mentions. A setting may name a port
+    /// that is advertised, or that of the metrics, the console or a Java agent.
     fn unused_port(&self, container: &Container, listeners: &[Endpoint]) -> Option<u16> {
         let mut texts = Vec::from_iter(self.keys.values());
         for (name, text) in self.old.iter().chain(container.variables) {
             let ends = ["listeners", "listener", "_OPTS", "EXTRA_ARGS"];
-            texts.extend(ends.iter().any(|end| name.ends_with(end)).then_some(text));
+            if ends.iter().any(|end| name.ends_with(end)) {
+                texts.push(text);
+            }
         }
         (9093..=u16::MAX).find(|port| {
             listeners.iter().all(|listener| listener.port != *port)
@@ -147,7 +167,9 @@ impl<'a> NewCluster<'a> {
         })
     }
 
-    /// Kafka's default is the listener PLAINTEXT, and Bitnami's scripts used to choose INTERNAL.
+    /// Names a listener unless the old keys do. The best is one that is advertised. Among those, it prefers
+    /// PLAINTEXT (Kafka's default), then INTERNAL (which Bitnami's scripts used to choose), and then one
+    /// without security.
     fn choose_inter_broker_listener(&mut self, listeners: &[Endpoint]) {
         let keys = ["inter.broker.listener.name", "security.inter.broker.protocol"];
         if keys.iter().any(|key| self.given(key).is_some()) {
@@ -165,6 +187,7 @@ impl<'a> NewCluster<'a> {
                 .iter()
                 .any(|entry| entry.split(':').next() == Some(name));
             let is_secured = listener.security_protocol != SecurityProtocol::Plaintext;
+            // `false` sorts first.
             (
                 !is_advertised,
                 name != "PLAINTEXT",
@@ -172,26 +195,30 @@ impl<'a> NewCluster<'a> {
                 is_secured,
             )
         });
-        if let Some(best) = best.filter(|best| best.listener_name != "PLAINTEXT") {
+        if let Some(best) = best
+            && best.listener_name != "PLAINTEXT"
+        {
             self.set("inter.broker.listener.name", &best.listener_name);
         }
     }
 
-    /// The broker needs rights at its controller, where it is anonymous. It becomes a super user only if no
-    /// client can be anonymous too: with a SASL listener alone it does, and beside a PLAINTEXT one it does
-    /// not.
-    fn replace_authorizer(&mut self, listeners: &[Endpoint]) -> Option<()> {
+    /// Puts the standard authorizer in place of ZooKeeper's. Returns false if the old one is another class,
+    /// or if the broker could get no rights at its controller, where it is anonymous.
+    ///
+    /// If every listener demands a login, no client is anonymous, so that user becomes a super user.
+    /// Otherwise the broker depends on `allow.everyone.if.no.acl.found`.
+    fn replace_authorizer(&mut self, listeners: &[Endpoint]) -> bool {
         let Some(class) = self.given("authorizer.class.name") else {
-            return Some(());
+            return true;
         };
         if class != STANDARD_AUTHORIZER && !ZOOKEEPER_AUTHORIZERS.contains(&class) {
-            return None;
+            return false;
         }
         self.set("authorizer.class.name", STANDARD_AUTHORIZER);
         let users = self.given("super.users").unwrap_or_default();
         let mut users = Vec::from_iter(users.split(';').map(str::trim).filter(|user| !user.is_empty()));
         if users.contains(&ANONYMOUS) {
-            return Some(());
+            return true;
         }
         if listeners.iter().all(|listener| self.demands_login(listener)) {
             users.push(ANONYMOUS);
@@ -200,15 +227,15 @@ impl<'a> NewCluster<'a> {
                 "The broker is {ANONYMOUS} at its controller on {LOOPBACK}. So is every program that shares the\n  \
                  container's network, and every client of a listener without a login, so add no such listener."
             ));
-            return Some(());
+            return true;
         }
         self.notes.push(format!(
             "The broker is {ANONYMOUS} at its controller. Once the cluster resource has an ACL, that user\n  \
              needs one for ClusterAction. Limit it with --allow-host {LOOPBACK}, because that right also lets a\n  \
              client without a login read every topic."
         ));
-        let allows_everyone = self.given("allow.everyone.if.no.acl.found")?;
-        allows_everyone.eq_ignore_ascii_case("true").then_some(())
+        let allows_everyone = self.given("allow.everyone.if.no.acl.found");
+        allows_everyone.is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
     fn demands_login(&self, listener: &Endpoint) -> bool {
@@ -223,6 +250,7 @@ impl<'a> NewCluster<'a> {
     }
 
     fn keep_one_replica(&mut self) {
+        // The keys for the internal topics are those that a node for development sets too.
         for key in development_properties().keys() {
             if key.ends_with("replication.factor") || key.ends_with("min.isr") {
                 self.set(key, "1");
@@ -235,7 +263,9 @@ impl<'a> NewCluster<'a> {
         }
     }
 
-    /// The image wurstmeister/kafka runs as root, and so can write where this one cannot.
+    /// Uses an empty volume of wurstmeister/kafka if no folder is named. That image runs as root and kavka's
+    /// does not, so the folders may not be writable. If one is on a volume, the user is told to change its
+    /// owner. Otherwise `log.dirs` is dropped in favor of the default.
     fn choose_data_folder(&mut self, container: &Container) {
         let files = container.files;
         let mut folders = split_list(self.given("log.dirs").unwrap_or_default());
@@ -277,10 +307,9 @@ impl<'a> NewCluster<'a> {
                 "KAFKA_CREATE_TOPICS" => "Create the topics with kafka-topics --create",
                 _ => "Write its result into the variable that needs it",
             };
-            let note = container
-                .variable(name)
-                .map(|_| format!("{name} has no effect. {instead}."));
-            self.notes.extend(note);
+            if container.variable(name).is_some() {
+                self.notes.push(format!("{name} has no effect. {instead}."));
+            }
         }
     }
 }

@@ -57,40 +57,49 @@ pub(super) fn describe(
     }
     for (name, text) in container.variables {
         match key_of_variable(name) {
-            // The image cp-kafka sets it to nothing, and the official one takes that for not set.
+            // The image cp-kafka sets this variable to an empty text. In the official image that means unset.
             Some(key) if key == "advertised.listeners" && text.is_empty() => {}
             Some(key) => container.set(node, name, &key, text)?,
             None => {}
         }
     }
-    // Like the official image, kavka drops the defaults as soon as one of Kafka's keys is set.
+    // Like the official image, kavka uses the defaults only if none of Kafka's keys is set.
     if node.properties.keys().all(|key| key.starts_with("kavka.")) {
-        let own = std::mem::take(&mut node.properties);
-        match container.files.exists(Path::new(DEFAULT_PROPERTIES)) {
-            true => node.properties = container.files.properties(Path::new(DEFAULT_PROPERTIES))?,
-            false => (node.properties, node.source) = (single_node(), Source::SingleNode),
+        let kavka_keys = std::mem::take(&mut node.properties);
+        if container.files.exists(Path::new(DEFAULT_PROPERTIES)) {
+            node.properties = container.files.properties(Path::new(DEFAULT_PROPERTIES))?;
+        } else {
+            node.properties = single_node();
+            node.source = Source::SingleNode;
         }
-        node.properties.extend(own);
+        node.properties.extend(kavka_keys);
     }
     listen_where_advertised(&mut node.properties);
     leave_out_confluents_keys(node);
     resolve_secret_files(container, node)
 }
 
-/// KAFKA_SSL_*_FILENAME names a store, and KAFKA_SSL_*_CREDENTIALS a file with a password.
+/// KAFKA_SSL_*_FILENAME names a store, and KAFKA_SSL_*_CREDENTIALS a file with a password. These variables
+/// have become keys that Kafka lacks, such as `ssl.keystore.filename`. This replaces them by Kafka's keys.
 fn resolve_secret_files(container: &Container, node: &mut Description) -> Result<(), CliError> {
     let secrets = Path::new(SECRETS_DIR);
     let mut take = |key: String| node.properties.remove(&key).filter(|name| !name.is_empty());
-    let stores = ["keystore", "truststore"].map(|store| (store, take(format!("ssl.{store}.filename"))));
-    let passwords =
-        ["key", "keystore", "truststore"].map(|part| (part, take(format!("ssl.{part}.credentials"))));
+    let (mut stores, mut passwords) = (Vec::new(), Vec::new());
+    for store in ["keystore", "truststore"] {
+        if let Some(name) = take(format!("ssl.{store}.filename")) {
+            stores.push((store, name));
+        }
+    }
+    for part in ["key", "keystore", "truststore"] {
+        if let Some(name) = take(format!("ssl.{part}.credentials")) {
+            passwords.push((part, name));
+        }
+    }
     for (store, name) in stores {
-        let Some(name) = name else { continue };
         let location = secrets.join(name).display().to_string();
         node.properties.insert(format!("ssl.{store}.location"), location);
     }
     for (part, name) in passwords {
-        let Some(name) = name else { continue };
         let text = container.files.text(&secrets.join(name))?;
         let variable = format!("the file of KAFKA_SSL_{}_CREDENTIALS", part.to_uppercase());
         container.set(node, &variable, &format!("ssl.{part}.password"), text.trim())?;
@@ -98,14 +107,16 @@ fn resolve_secret_files(container: &Container, node: &mut Description) -> Result
     Ok(())
 }
 
-/// Compose files for Confluent's images carry many of these, so they get one warning together.
+/// Compose files for Confluent's images carry many `confluent.` keys, so these get one warning together.
 fn leave_out_confluents_keys(node: &mut Description) {
-    let mut left_out = Vec::new();
-    node.properties.retain(|key, _| {
-        let is_confluents = key.starts_with("confluent.");
-        left_out.extend(is_confluents.then(|| key.clone()));
-        !is_confluents
-    });
+    let is_confluents = |key: &str| key.starts_with("confluent.");
+    let left_out: Vec<String> = node
+        .properties
+        .keys()
+        .filter(|key| is_confluents(key))
+        .cloned()
+        .collect();
+    node.properties.retain(|key, _| !is_confluents(key));
     if !left_out.is_empty() {
         node.warnings.push(format!(
             "These keys of Confluent Platform are ignored, as Apache Kafka ignores them: {}.",
@@ -115,18 +126,17 @@ fn leave_out_confluents_keys(node: &mut Description) {
 }
 
 /// As in the official image, a broker without `listeners` binds its advertised ports on every interface.
-fn listen_where_advertised(node: &mut Settings) {
-    let is_controller_only = node
+fn listen_where_advertised(settings: &mut Settings) {
+    let is_controller_only = settings
         .get("process.roles")
         .is_some_and(|roles| roles.trim() == "controller");
-    if is_controller_only
-        || node
-            .get("listeners")
-            .is_some_and(|listeners| !listeners.is_empty())
-    {
+    let has_listeners = settings
+        .get("listeners")
+        .is_some_and(|listeners| !listeners.is_empty());
+    if is_controller_only || has_listeners {
         return;
     }
-    let Some(advertised) = node
+    let Some(advertised) = settings
         .get("advertised.listeners")
         .filter(|advertised| !advertised.is_empty())
     else {
@@ -141,13 +151,14 @@ fn listen_where_advertised(node: &mut Settings) {
             },
         )
         .collect();
-    node.insert("listeners".to_owned(), listeners.join(","));
+    settings.insert("listeners".to_owned(), listeners.join(","));
 }
 
 /// The development defaults, changed so that clients can connect through a published port.
 fn single_node() -> Settings {
-    let mut node = development_properties();
-    node.remove("log.dirs");
+    let mut settings = development_properties();
+    // `data_folder::choose` picks the folder in a container, but only if none is set.
+    settings.remove("log.dirs");
     for (key, value) in [
         ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
         (
@@ -155,9 +166,9 @@ fn single_node() -> Settings {
             "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093",
         ),
     ] {
-        node.insert(key.to_owned(), value.to_owned());
+        settings.insert(key.to_owned(), value.to_owned());
     }
-    node
+    settings
 }
 
 /// The configuration key that a variable stands for, if any.
@@ -169,7 +180,8 @@ pub(super) fn key_of_variable(name: &str) -> Option<String> {
 pub(in crate::cli) fn key_after_prefix(prefix: &str, name: &str) -> Option<String> {
     let key = name.strip_prefix(prefix)?.to_ascii_lowercase();
     let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
-    // Kubernetes sets these in every pod beside a Service named `kafka` or `schema-registry`.
+    // Beside a Service named `kafka` or `schema-registry`, Kubernetes sets variables such as KAFKA_PORT and
+    // KAFKA_SERVICE_HOST in every pod. They stand for no key.
     let is_service_link = matches!(key.split('.').next(), Some("port" | "service"));
     (!is_service_link).then_some(key)
 }

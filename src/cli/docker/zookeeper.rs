@@ -22,8 +22,9 @@ const BITNAMIS_OWN: [&str; 4] = [
     "KAFKA_CFG_ZOOKEEPER_CONNECT",
 ];
 
-/// Fails if `node` is for ZooKeeper, and there is more to say than the check of any configuration says.
-/// `has_flags` is true if the command line sets keys, which no variable can change.
+/// Refuses a `node` that is for ZooKeeper, with a warning about its data or with advice on its variables.
+/// If neither applies, this returns `Ok`, and the parsing of the configuration refuses the node later.
+/// `has_flags` is true if the command line sets keys. No variable can change those, so there is no advice.
 pub(super) fn check(container: &Container, node: &Description, has_flags: bool) -> Result<(), CliError> {
     if !support::is_for_zookeeper(&node.properties) {
         return Ok(());
@@ -35,7 +36,10 @@ pub(super) fn check(container: &Container, node: &Description, has_flags: bool) 
             folder.display()
         );
     }
-    match Advice::of(container).filter(|_| !has_flags) {
+    if has_flags {
+        return Ok(());
+    }
+    match Advice::of(container) {
         Some(advice) => Err(CliError::new(advice.text())),
         None => Ok(()),
     }
@@ -51,7 +55,7 @@ struct Advice {
 }
 
 impl Advice {
-    /// Returns `None` if variables alone cannot make a new cluster that is guarded as the old one was.
+    /// Returns `None` if variables alone cannot make a new cluster that is as secure as the old one was.
     fn of(container: &Container) -> Option<Self> {
         let old = as_the_old_image_read_it(container)?;
         let cluster = NewCluster::in_place_of(container, &old.properties)?;
@@ -62,45 +66,57 @@ impl Advice {
             removed: BTreeSet::new(),
             notes: cluster.notes,
         };
-        // Under Bitnami's rules, variables name the first users.
+        // Under Bitnami's rules, variables name the first SCRAM users, so only other images need this note.
         let uses_scram =
             |(key, text): (&String, &String)| key.ends_with("mechanisms") && text.contains("SCRAM");
         if old.source != Source::Bitnami && old.properties.iter().any(uses_scram) {
             let note = "Give the first SCRAM users to the container's command, as docker-run --add-scram.";
             advice.notes.push(note.to_owned());
         }
-        let mut missing = cluster.keys.clone();
+        advice.spell_as_variables(container, &cluster.keys, &cluster.dropped_keys);
+        advice.works(container, &cluster.keys).then_some(advice)
+    }
+
+    /// Notes which variables must be changed or added to set `keys`, and which must be removed.
+    fn spell_as_variables(&mut self, container: &Container, keys: &Settings, dropped_keys: &[&str]) {
+        let mut missing = keys.clone();
         for name in container.variables.keys() {
-            let key = match old.source {
+            let key = match self.source {
                 Source::Bitnami => bitnami::key_of_any_name(name),
                 _ => official::key_of_variable(name),
             };
             let key = key.unwrap_or_default();
-            if let Some(value) = cluster.keys.get(&key) {
+            if let Some(value) = keys.get(&key) {
                 missing.remove(&key);
-                advice.changed.insert(name.clone(), value.clone());
-            } else if cluster.dropped_keys.contains(&key.as_str()) || is_only_for_zookeeper(name) {
-                advice.removed.insert(name.clone());
+                self.changed.insert(name.clone(), value.clone());
+            } else if dropped_keys.contains(&key.as_str()) || is_only_for_zookeeper(name) {
+                self.removed.insert(name.clone());
             }
         }
-        let prefix = match old.source {
+        let prefix = match self.source {
             Source::Bitnami => bitnami::PREFIX,
             _ => "KAFKA_",
         };
         for (key, value) in missing {
             let name = format!("{prefix}{}", key.to_uppercase().replace('.', "_"));
-            advice.added.insert(name, value);
+            self.added.insert(name, value);
         }
-        // Under Bitnami's rules, a mounted file leaves the variables without effect.
-        let new = Container {
-            variables: &advice.applied_to(container.variables),
+    }
+
+    /// Tries the advice out, and returns true if the container then has all `keys`. It may not: under
+    /// Bitnami's rules, for example, a mounted file leaves the variables without effect.
+    fn works(&self, container: &Container, keys: &Settings) -> bool {
+        let variables = self.applied_to(container.variables);
+        let changed = Container {
+            variables: &variables,
             files: container.files,
-        }
-        .describe(None)
-        .ok()?;
+        };
+        let Ok(new) = changed.describe(None) else {
+            return false;
+        };
         let holds =
             |(key, value): (&String, &String)| can_be_pasted(value) && new.properties.get(key) == Some(value);
-        (new.source == old.source && cluster.keys.iter().all(holds)).then_some(advice)
+        new.source == self.source && keys.iter().all(holds)
     }
 
     fn applied_to(&self, variables: &Settings) -> Settings {
@@ -149,22 +165,28 @@ impl Advice {
     }
 }
 
-/// Without roles, one stray KAFKA_CFG_* is enough for Bitnami's rules, which would drop most variables of a
-/// file for Confluent's image. Returns `None` if the rules that are chosen here would pass over a guard.
+/// Describes the node by the rules of the image that its variables were written for. `describe` alone would
+/// choose Bitnami's rules for a single stray KAFKA_CFG_*, and so drop most variables of Confluent's image.
+///
+/// Returns `None` if an authorizer or client authentication is set in the other image's spelling. The chosen
+/// rules would ignore that variable, and the new cluster would be more open than the user meant.
 fn as_the_old_image_read_it(container: &Container) -> Option<Description> {
     if container.is_bitnami_image() {
         return container.describe(None).ok();
     }
     let is_for_bitnami = BITNAMIS_OWN.iter().any(|name| container.variable(name).is_some());
-    let is_passed_over = |name: &String| {
-        let is_guard = name.ends_with("_AUTHORIZER_CLASS_NAME") || name.ends_with("_SSL_CLIENT_AUTH");
-        is_guard && name.starts_with(bitnami::PREFIX) != is_for_bitnami
+    let is_ignored_protection = |name: &String| {
+        let protects = name.ends_with("_AUTHORIZER_CLASS_NAME") || name.ends_with("_SSL_CLIENT_AUTH");
+        let has_bitnamis_spelling = name.starts_with(bitnami::PREFIX);
+        protects && has_bitnamis_spelling != is_for_bitnami
     };
-    if container.variables.keys().any(is_passed_over) {
+    if container.variables.keys().any(is_ignored_protection) {
         return None;
     }
     let mut variables = container.variables.clone();
-    variables.retain(|name, _| is_for_bitnami || !name.starts_with(bitnami::PREFIX));
+    if !is_for_bitnami {
+        variables.retain(|name, _| !name.starts_with(bitnami::PREFIX));
+    }
     let without_strays = Container {
         variables: &variables,
         files: container.files,

@@ -1,6 +1,7 @@
 //! `kafka-server-stop.sh` sends a signal to nodes on this machine, and does not wait for them.
 //!
-//! It must never hit a tool, or a node of another user or container.
+//! The signal must never reach a tool, or a node of another user or container. `running_nodes::find` leaves
+//! those processes out.
 
 use std::collections::BTreeMap;
 
@@ -56,19 +57,24 @@ fn run(call: &Call) -> ToolResult {
     let nodes = running_nodes::find()?;
     let mut chosen = Vec::new();
     for node in &nodes {
+        if node_id.is_none() && roles.is_none() {
+            chosen.push(node.pid);
+            continue;
+        }
         match &node.properties {
-            _ if node_id.is_none() && roles.is_none() => chosen.push(node.pid),
-            Ok(properties) => chosen.extend(is_chosen(properties, node_id, roles).then_some(node.pid)),
+            Ok(properties) if is_chosen(properties, node_id, roles) => chosen.push(node.pid),
+            Ok(_) => {}
             Err(error) => fail!("Cannot tell which node process {} is: {}", node.pid, error.0),
         }
     }
-    // Kafka's script is silent if nodes run but none is chosen.
+    // Kafka's script is silent if nodes run but none is chosen. So only `kavka server-stop` reports that.
     if nodes.is_empty() || (chosen.is_empty() && call.manner == Manner::Kavka) {
         say!(call, "No kafka server to stop");
         return Err(ToolError::Exit(1));
     }
     for pid in chosen {
         match kill_process(pid, signal) {
+            // With SRCH, the process has ended meanwhile.
             Ok(()) | Err(rustix::io::Errno::SRCH) => {}
             Err(error) => fail!("Cannot stop process {pid}: {error}"),
         }
@@ -76,6 +82,7 @@ fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
+/// $SIGNAL may be a name, with or without `SIG`, or a number.
 fn signal() -> ToolResult<Signal> {
     let text = std::env::var("SIGNAL").unwrap_or_default().to_uppercase();
     let wanted = match text.trim_start_matches("SIG") {

@@ -3,7 +3,7 @@
 use clap::Command;
 use serde_json::json;
 
-use crate::cli::storage;
+use crate::cli::{CliError, storage};
 use crate::common::ids::directory_id_text;
 use crate::tools::cluster::features;
 use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
@@ -39,8 +39,8 @@ fn run(call: &Call) -> ToolResult {
     let result = storage::run(name, &call.flags, &mut printed);
     call.out.print(&String::from_utf8_lossy(&printed));
     match result {
-        // `info` has printed its problems.
-        Err(error) if error.0.is_empty() => Err(ToolError::Exit(1)),
+        // An empty message means that `info` has printed its problems already.
+        Err(CliError(ref message)) if message.is_empty() => Err(ToolError::Exit(1)),
         result => Ok(result?),
     }
 }
@@ -52,12 +52,13 @@ fn print_json(call: &Call, subcommand: &str) -> ToolResult {
         "feature-dependencies" => return features::feature_dependencies(call),
         _ => misuse!("{subcommand} describes nothing, so it has no JSON."),
     };
+    // `first` has the ids of the first directory that is formatted.
     let (ids, found) = (info.first.as_ref(), info.found.iter());
     call.out.json(&json!({
         "log_dirs": found.map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
-        "cluster_id": ids.map(|it| &it.cluster_id),
-        "node_id": ids.map(|it| it.node_id),
-        "directory_id": ids.and_then(|it| it.directory_id).map(directory_id_text),
+        "cluster_id": ids.map(|ids| &ids.cluster_id),
+        "node_id": ids.map(|ids| ids.node_id),
+        "directory_id": ids.and_then(|ids| ids.directory_id).map(directory_id_text),
         "problems": info.problems,
     }));
     match info.problems.is_empty() {

@@ -39,12 +39,12 @@ fn run(call: &Call) -> ToolResult {
         .flat_map(|name| [format!("kafka-{name}.sh"), format!("kafka-{name}")])
         .map(|name| folder.join(name))
         .collect();
-    let missing = links
-        .iter()
-        .filter(|link| !link.canonicalize().is_ok_and(|it| it == program));
-    let missing: Vec<&PathBuf> = missing.collect();
+    let leads_to_program = |link: &Path| link.canonicalize().is_ok_and(|target| target == program);
+    let missing: Vec<&PathBuf> = links.iter().filter(|link| !leads_to_program(link)).collect();
     let foreign: Vec<_> = missing.iter().filter(|link| is_foreign(link)).collect();
-    if let (Some(first), false) = (foreign.first(), call.flags.has("force")) {
+    if !call.flags.has("force")
+        && let Some(first) = foreign.first()
+    {
         fail!(
             "{} exists and is not a link to kavka, so nothing was changed. --force replaces all such files ({}).",
             first.display(),
@@ -70,14 +70,22 @@ fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
-/// A link to another copy of kavka is not foreign, even if that copy is gone.
+/// True if something is at `path` that is no link to kavka. A link to another copy of kavka is not foreign,
+/// even if that copy is gone.
 fn is_foreign(path: &Path) -> bool {
-    path.symlink_metadata().is_ok() && !fs::read_link(path).is_ok_and(|target| target.ends_with("kavka"))
+    let exists = path.symlink_metadata().is_ok();
+    let leads_to_kavka = fs::read_link(path).is_ok_and(|target| target.ends_with("kavka"));
+    exists && !leads_to_kavka
 }
 
-/// A script that runs meanwhile finds the old file or the new link.
+/// The link is made under another name and then renamed, so that a script that runs meanwhile finds either
+/// the old file or the new link.
 fn replace(link: &Path, target: &Path) -> io::Result<()> {
     let new = link.with_file_name(format!(".kavka-link-{:x}", crate::io::random()));
     symlink(target, &new)?;
-    fs::rename(&new, link).inspect_err(|_| drop(fs::remove_file(&new)))
+    let renamed = fs::rename(&new, link);
+    if renamed.is_err() {
+        let _ = fs::remove_file(&new);
+    }
+    renamed
 }

@@ -8,7 +8,7 @@ use crate::cluster_client::ClusterError;
 use crate::tools::shell::connection::cluster_of_partial_line;
 use crate::tools::shell::{Call, ToolResult};
 
-/// The shell stands still meanwhile.
+/// The user's shell stands still while the cluster is asked, so this is short.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
@@ -16,12 +16,13 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 pub(super) async fn print(call: &Call) -> ToolResult {
     let line = std::io::read_to_string(std::io::stdin().take(LINE_BYTES_MAX))?;
     let words = split(&line, &std::env::var("HOME").unwrap_or_default());
+    // The line's tool says which older spellings of flags, such as those for the address, it may have.
     let tool = words.iter().find_map(|word| tool_named(word));
     let cluster = cluster_of_partial_line(words, tool.map_or(&[], |tool| tool.old_spellings))?;
     let metadata = tokio::time::timeout(TIMEOUT, cluster.metadata(None)).await;
     let metadata =
         metadata.map_err(|_| ClusterError::TimedOut("the cluster has not listed its topics".into()))??;
-    // The shell puts the chosen name into the line unquoted, and a node can send any text.
+    // Only legal names are listed: a node can send any text, and the shell puts it into the line unquoted.
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     for (name, _) in metadata
         .known_topics()
@@ -34,13 +35,17 @@ pub(super) async fn print(call: &Call) -> ToolResult {
 
 /// Splits a line as a shell would, but expands nothing except `~/`.
 fn split(line: &str, home: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None::<char>);
     let mut letters = line.chars().peekable();
     while let Some(letter) = letters.next() {
         match (letter, quote) {
-            _ if quote == Some(letter) => quote = None,
+            (_, Some(open)) if letter == open => quote = None,
             ('\'' | '"', None) => quote = Some(letter),
-            ('\\', None | Some('"')) => word.extend(letters.next().filter(|next| *next != '\n')),
+            // A backslash takes the next letter as it is. Before a line end, it only joins the lines.
+            ('\\', None | Some('"')) => match letters.next() {
+                Some('\n') | None => {}
+                Some(escaped) => word.push(escaped),
+            },
             ('~', None) if word.is_empty() && letters.peek() == Some(&'/') => word.push_str(home),
             (_, None) if letter.is_whitespace() => words.push(std::mem::take(&mut word)),
             _ => word.push(letter),

@@ -23,8 +23,11 @@ use crate::security::tls::HttpsServerTls;
 use crate::server::NodeProgress;
 
 pub(super) struct AgentPorts<'a> {
+    /// The address at which the operator asks.
     pub(super) operator: &'a str,
+    /// The address at which the readiness probe asks.
     pub(super) probe: &'a str,
+    /// Only the operator's port uses TLS.
     pub(super) tls: Option<HttpsServerTls>,
 }
 
@@ -73,7 +76,7 @@ impl AgentPorts<'_> {
     }
 }
 
-/// The operator refuses an answer with any further field.
+/// The answer must have just these fields, because the operator refuses one with any other.
 fn broker_state(progress: &NodeProgress) -> Response {
     let answer = match progress.recovery() {
         Some(recovery) => json!({
@@ -95,16 +98,23 @@ fn broker_state(progress: &NodeProgress) -> Response {
 /// Reads the node's certificate and the cluster's CA from their Secrets.
 pub(super) fn tls_of_pod(folder: &Path, variables: &Settings) -> Result<Option<HttpsServerTls>, CliError> {
     let path = folder.join("agent.config");
-    let agent_config = path.exists().then(|| properties::read(&path)).transpose()?;
-    let tls = |keys: Settings| {
-        HttpsServerTls::new(&keys, None)
-            .map_err(|error| CliError(format!("Strimzi's agent cannot start. {error}")))
+    let agent_config = match path.exists() {
+        true => Some(properties::read(&path)?),
+        false => None,
     };
-    ssl_keys(agent_config, variables)?.map(tls).transpose()
+    let Some(keys) = ssl_keys(agent_config, variables)? else {
+        return Ok(None);
+    };
+    let tls = HttpsServerTls::new(&keys, None)
+        .map_err(|error| CliError(format!("Strimzi's agent cannot start. {error}")))?;
+    Ok(Some(tls))
 }
 
-/// Up to Strimzi 1.2, the names of the pod and of the cluster give those of the Secrets. Later versions name
-/// them in `agent.config`. They leave out the trusted one, or both, if the cluster's nodes do without.
+/// The `ssl.*` keys of the operator's port, or `None` if it has no TLS. They refer to two Secrets: the node's
+/// `own` certificate, and the `trusted` CA.
+///
+/// Up to Strimzi 1.2, the names of the Secrets follow from those of the pod and the cluster. Later versions
+/// name them in `agent.config`, and leave out the trusted one, or both, if the cluster's nodes do without.
 fn ssl_keys(agent_config: Option<Settings>, variables: &Settings) -> Result<Option<Settings>, CliError> {
     let variable = |name: &str| match variables.get(name) {
         Some(text) => Ok(text.clone()),
@@ -124,6 +134,7 @@ fn ssl_keys(agent_config: Option<Settings>, variables: &Settings) -> Result<Opti
     };
     let Some(own) = own else { return Ok(None) };
     let prefix = namespace.map(|namespace| namespace + "/").unwrap_or_default();
+    // The config provider `secrets` resolves such a reference.
     let from = |secret: &str, key: &str| format!("${{secrets:{prefix}{secret}:{key}}}");
     let mut keys = vec![
         ("config.providers", "secrets".to_owned()),

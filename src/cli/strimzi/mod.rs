@@ -78,7 +78,8 @@ fn run(flags: &Flags) -> Result<(), CliError> {
         .thread_name("kavka-agent")
         .enable_all()
         .build()?;
-    // Process 1 of a container ignores SIGTERM unless it listens for it, and the next steps can take long.
+    // Process 1 of a container ignores SIGTERM unless it listens for it, and the next steps can take long. So
+    // listening begins now, and the node takes the listener over when it starts.
     runtime
         .block_on(async { StopSignals::listen() })?
         .keep_for_the_node();
@@ -101,8 +102,10 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     start::run_node(config, Launch::WithFile, progress)
 }
 
-/// The operator always sets some of these variables, so only other values show a wish of the user.
+/// The fields of the user's `Kafka` resource that ask something of a JVM. The operator passes each on as a
+/// variable, and sets some of them in any case. So only a value other than the usual one counts.
 fn fields_without_effect(variables: &Settings) -> impl Iterator<Item = &'static str> {
+    // Each row has the variable, its usual value, and the field.
     let fields = [
         ("STRIMZI_JMX_ENABLED", "false", "jmxOptions"),
         ("KAFKA_HEAP_OPTS", "-Xms128M", "The heap size in jvmOptions"),

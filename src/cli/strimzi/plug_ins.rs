@@ -37,11 +37,11 @@ pub(in crate::cli) fn advice_for(text: &str) -> Option<String> {
     let mut all: Vec<&str> = Vec::new();
     for word in text.split([',', ' ']) {
         let found = PLUG_INS.iter().find(|(class, _)| word.starts_with(class));
-        all.extend(
-            found
-                .map(|(_, advice)| *advice)
-                .filter(|advice| !all.contains(advice)),
-        );
+        if let Some((_, advice)) = found
+            && !all.contains(advice)
+        {
+            all.push(advice);
+        }
     }
     (!all.is_empty()).then(|| all.join(" "))
 }

@@ -1,7 +1,8 @@
 //! Makes the pod's volumes ready for the node.
 //!
-//! Strimzi's script deletes the metadata log when its volume changes, and `quorum-state` at every other
-//! start. The one may be the last copy, and the other holds the node's vote, so both are kept here.
+//! Strimzi's script deletes the metadata log when the user assigns it to another volume. That may be the last
+//! copy, so here it is moved instead. At all other starts the script deletes `quorum-state`. That holds the
+//! node's vote, so here it is kept.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,11 +30,11 @@ pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliErro
     };
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let metadata_move = MetadataMove::new(&*disk, &config.log_dirs, &config.metadata_log_dir);
-    // The volumes are formatted as if the log stayed where it is. Otherwise its new one would get the first
-    // records of a new cluster.
+    // The volumes are formatted as if the metadata log stayed where it is, and it moves afterwards. Otherwise
+    // formatting would put the first records of a new cluster on the log's new volume.
     let mut before_move = config.clone();
     match metadata_move.current_dir()? {
-        Some(dir) => dir.clone_into(&mut before_move.metadata_log_dir),
+        Some(dir) => before_move.metadata_log_dir = dir.to_owned(),
         None => check_start_without_log(&*disk, config)?,
     }
     let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
@@ -49,8 +50,9 @@ pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliErro
     Ok(metadata_move.run()?)
 }
 
-/// A broker fetches the metadata log again. A controller may do so only if there are others, and if its own
-/// log and vote are surely gone.
+/// Checks that a node may start although no volume has a metadata log. A broker just fetches it again. A
+/// controller that has run before needs other controllers for that. And all its volumes must be readable, so
+/// that its own log and vote are surely gone.
 fn check_start_without_log(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
     if !config.is_controller() {
         return Ok(());

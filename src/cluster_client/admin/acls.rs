@@ -30,14 +30,14 @@ impl Cluster {
             check(response.error_code, response.error_message.as_ref())?;
             let mut acls = BTreeSet::new();
             for resource in &response.resources {
-                acls.extend(resource.acls.iter().map(|it| AccessControlEntry {
+                acls.extend(resource.acls.iter().map(|acl| AccessControlEntry {
                     resource_type: resource.resource_type,
                     resource_name: resource.resource_name.as_str().into(),
                     pattern_type: resource.pattern_type,
-                    principal: it.principal.as_str().into(),
-                    host: it.host.as_str().into(),
-                    operation: it.operation,
-                    permission_type: it.permission_type,
+                    principal: acl.principal.as_str().into(),
+                    host: acl.host.as_str().into(),
+                    operation: acl.operation,
+                    permission_type: acl.permission_type,
                 }));
             }
             Ok(acls)
@@ -60,10 +60,12 @@ impl Cluster {
         let request = |_| CreateAclsRequest::default().with_creations(acls.iter().map(encode).collect());
         let read = |response: CreateAclsResponse| {
             let mut results = response.results.iter();
-            acls.iter().try_for_each(|_| {
+            // The response must have a result for each ACL.
+            for _ in acls {
                 let result = results.next().ok_or_else(|| ClusterError::left_out("an ACL"))?;
-                check(result.error_code, result.error_message.as_ref())
-            })
+                check(result.error_code, result.error_message.as_ref())?;
+            }
+            Ok(())
         };
         self.call(Route::Any, request, read).await
     }
@@ -88,16 +90,16 @@ impl Cluster {
             let mut deleted = BTreeSet::new();
             for result in &response.filter_results {
                 check(result.error_code, result.error_message.as_ref())?;
-                for it in &result.matching_acls {
-                    check(it.error_code, it.error_message.as_ref())?;
+                for acl in &result.matching_acls {
+                    check(acl.error_code, acl.error_message.as_ref())?;
                     deleted.insert(AccessControlEntry {
-                        resource_type: it.resource_type,
-                        resource_name: it.resource_name.as_str().into(),
-                        pattern_type: it.pattern_type,
-                        principal: it.principal.as_str().into(),
-                        host: it.host.as_str().into(),
-                        operation: it.operation,
-                        permission_type: it.permission_type,
+                        resource_type: acl.resource_type,
+                        resource_name: acl.resource_name.as_str().into(),
+                        pattern_type: acl.pattern_type,
+                        principal: acl.principal.as_str().into(),
+                        host: acl.host.as_str().into(),
+                        operation: acl.operation,
+                        permission_type: acl.permission_type,
                     });
                 }
             }

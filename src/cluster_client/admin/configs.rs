@@ -1,4 +1,6 @@
 //! Describes and changes the configs of topics, brokers, loggers, groups and subscriptions to metrics.
+//!
+//! A call has one closure that builds the request, and one that reads the response.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,6 +35,12 @@ pub(crate) const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.repli
 pub(crate) type ConfigEntry = DescribeConfigsResourceResult;
 pub(crate) type ByResource<T> = BTreeMap<ConfigResource, ClusterResult<T>>;
 
+/// What one node has answered, and the error that ended the requests to it, if any.
+struct NodeAnswers<T> {
+    answers: ByResource<T>,
+    failure: Option<ClusterError>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ConfigChange {
     Set(String, String),
@@ -59,12 +67,11 @@ impl Cluster {
         // Only `request` learns the version that the node speaks, so it leaves this note for `read`.
         let lacks_kind = AtomicBool::new(false);
         let request = |version| {
-            lacks_kind.store(
-                version == 0 && kind != ConfigResourceType::ClientMetrics,
-                Ordering::Relaxed,
-            );
-            let kinds = (version > 0).then_some(kind.id());
-            ListConfigResourcesRequest::default().with_resource_types(Vec::from_iter(kinds))
+            // Version 0 has no field for the type. It always lists the subscriptions.
+            let is_unlistable = version == 0 && kind != ConfigResourceType::ClientMetrics;
+            lacks_kind.store(is_unlistable, Ordering::Relaxed);
+            let kinds = if version == 0 { Vec::new() } else { vec![kind.id()] };
+            ListConfigResourcesRequest::default().with_resource_types(kinds)
         };
         let read = |response: ListConfigResourcesResponse| {
             if lacks_kind.load(Ordering::Relaxed) {
@@ -74,7 +81,9 @@ impl Cluster {
             }
             check(response.error_code, None)?;
             let resources = response.config_resources.iter();
-            Ok(resources.map(|it| it.resource_name.to_string()).collect())
+            Ok(resources
+                .map(|resource| resource.resource_name.to_string())
+                .collect())
         };
         self.call(Route::Any, request, read).await
     }
@@ -93,9 +102,9 @@ impl Cluster {
                 .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
         };
         let read = |response: DescribeConfigsResponse| {
-            let results = response.results.into_iter().map(|it| {
-                let result = check(it.error_code, it.error_message.as_ref()).map(|()| it.configs);
-                (resource_of(it.resource_type, &it.resource_name), result)
+            let results = response.results.into_iter().map(|answer| {
+                let result = check(answer.error_code, answer.error_message.as_ref()).map(|()| answer.configs);
+                (resource_of(answer.resource_type, &answer.resource_name), result)
             });
             results.collect()
         };
@@ -104,13 +113,17 @@ impl Cluster {
                 .with_resources(some.iter().map(encode).collect())
                 .with_include_synonyms(with_synonyms)
         };
-        self.call_nodes(by_node(resources, |_| true), build, read).await
+        // The configs of a broker and its loggers are always described by that broker.
+        let asks_its_node = |_: &ConfigResource| true;
+        self.call_nodes(by_node(resources, asks_its_node), build, read)
+            .await
     }
 
     /// Describes all configs of one resource, with their synonyms.
     pub(crate) async fn configs_of(&self, resource: &ConfigResource) -> ClusterResult<Vec<ConfigEntry>> {
         let resources = std::slice::from_ref(resource);
-        only(self.describe_configs(resources, None, true).await?)
+        let (keys, with_synonyms) = (None, true);
+        only(self.describe_configs(resources, keys, with_synonyms).await?)
     }
 
     /// The changes of each resource are made together or not at all.
@@ -125,9 +138,9 @@ impl Cluster {
                 .with_configs(changes[*resource].iter().map(ConfigChange::encode).collect())
         };
         let read = |response: IncrementalAlterConfigsResponse| {
-            let results = response.responses.iter().map(|it| {
-                let result = check(it.error_code, it.error_message.as_ref());
-                (resource_of(it.resource_type, &it.resource_name), result)
+            let results = response.responses.iter().map(|answer| {
+                let result = check(answer.error_code, answer.error_message.as_ref());
+                (resource_of(answer.resource_type, &answer.resource_name), result)
             });
             results.collect()
         };
@@ -152,41 +165,69 @@ impl Cluster {
         only(self.alter_configs(&[(resource.clone(), changes)].into()).await?)
     }
 
-    /// Asks the nodes side by side. Each resource has an entry in the result, which holds the error of its
-    /// node if that has failed. The call as a whole fails only if no response came at all.
+    /// Asks the nodes side by side. The resources under the key `None` go to any node.
+    ///
+    /// Each resource has an entry in the result, which holds the error of its node if that has failed. The
+    /// call as a whole fails only if no response came at all.
     async fn call_nodes<R: Request, T>(
         &self,
         by_node: BTreeMap<Option<i32>, Vec<&ConfigResource>>,
         build: impl Fn(&[&ConfigResource]) -> R,
         read: impl Fn(R::Response) -> ByResource<T>,
     ) -> ClusterResult<ByResource<T>> {
-        let (build, read) = (&build, &|response| unless_misrouted(read(response)));
-        let calls = by_node.iter().map(|(node, resources)| async move {
-            let (route, mut answers) = (node.map_or(Route::Any, Route::Node), ByResource::new());
-            for some in resources.chunks(RESOURCES_PER_REQUEST) {
-                match self.call(route, |_| build(some), read).await {
-                    Ok(more) => answers.extend(more),
-                    Err(error) => return (answers, Some(error)),
-                }
-            }
-            (answers, None)
-        });
+        let mut calls = Vec::new();
+        for (node, resources) in &by_node {
+            let route = node.map_or(Route::Any, Route::Node);
+            calls.push(self.ask_in_chunks(route, resources, &build, &read));
+        }
         let outcomes = join_all(calls).await;
-        if let Some((_, Some(error))) = outcomes.first()
-            && outcomes.iter().all(|(answers, _)| answers.is_empty())
-        {
+        let has_no_answers = outcomes.iter().all(|outcome| outcome.answers.is_empty());
+        let failure_of_first = outcomes.first().and_then(|outcome| outcome.failure.as_ref());
+        if has_no_answers && let Some(error) = failure_of_first {
             return Err(error.clone());
         }
         let mut results = ByResource::new();
-        for (resources, (mut answers, failure)) in by_node.values().zip(outcomes) {
-            for resource in resources {
-                let left_out = || ClusterError::left_out(format_args!("the resource '{}'", resource.name));
-                let missing = || Err(failure.clone().unwrap_or_else(left_out));
-                let answer = || answers.remove(*resource).unwrap_or_else(missing);
-                results.entry((*resource).clone()).or_insert_with(answer);
+        for (resources, mut outcome) in by_node.values().zip(outcomes) {
+            for &resource in resources {
+                // A resource may be listed twice, but its answer can be taken only once.
+                if !results.contains_key(resource) {
+                    results.insert(resource.clone(), outcome.take(resource));
+                }
             }
         }
         Ok(results)
+    }
+
+    /// Asks one node, with as many requests as the resources need. It stops at the first that fails.
+    async fn ask_in_chunks<R: Request, T>(
+        &self,
+        route: Route<'_>,
+        resources: &[&ConfigResource],
+        build: &impl Fn(&[&ConfigResource]) -> R,
+        read: &impl Fn(R::Response) -> ByResource<T>,
+    ) -> NodeAnswers<T> {
+        let read = |response| unless_misrouted(read(response));
+        let (mut answers, mut failure) = (ByResource::new(), None);
+        for chunk in resources.chunks(RESOURCES_PER_REQUEST) {
+            match self.call(route, |_| build(chunk), &read).await {
+                Ok(more) => answers.extend(more),
+                Err(error) => {
+                    failure = Some(error);
+                    break;
+                }
+            }
+        }
+        NodeAnswers { answers, failure }
+    }
+}
+
+impl<T> NodeAnswers<T> {
+    fn take(&mut self, resource: &ConfigResource) -> ClusterResult<T> {
+        if let Some(answer) = self.answers.remove(resource) {
+            return answer;
+        }
+        let left_out = || ClusterError::left_out(format_args!("the resource '{}'", resource.name));
+        Err(self.failure.clone().unwrap_or_else(left_out))
     }
 }
 
@@ -206,11 +247,12 @@ fn by_node<'a>(
             resource.resource_type,
             ConfigResourceType::Broker | ConfigResourceType::BrokerLogger
         );
-        let node = resource
-            .name
-            .parse()
-            .ok()
-            .filter(|_| is_node && asks_its_node(resource));
+        // The name of such a resource is the broker's id, or empty for the defaults of all brokers.
+        let node = if is_node && asks_its_node(resource) {
+            resource.name.parse().ok()
+        } else {
+            None
+        };
         by_node.entry(node).or_default().push(resource);
     }
     by_node
@@ -218,11 +260,17 @@ fn by_node<'a>(
 
 /// Turns a routing error of one resource into an error of the whole call, which is then repeated.
 fn unless_misrouted<T>(results: ByResource<T>) -> ClusterResult<ByResource<T>> {
-    let mut errors = results.values().filter_map(|result| result.as_ref().err());
-    let misrouted = errors.find(|error| error.is_misrouted()).cloned();
-    misrouted.map_or(Ok(results), Err)
+    for result in results.values() {
+        if let Err(error) = result
+            && error.is_misrouted()
+        {
+            return Err(error.clone());
+        }
+    }
+    Ok(results)
 }
 
+/// The result of a call that was about one resource.
 fn only<T>(results: ByResource<T>) -> ClusterResult<T> {
     let missing = || ClusterError::left_out("the resource");
     results.into_values().next().ok_or_else(missing)?

@@ -29,7 +29,8 @@ impl Cluster {
         validate_only: bool,
     ) -> BTreeMap<String, ClusterResult<()>> {
         let mut updates: Vec<_> = levels.iter().collect();
-        // Java's order decides which failure is reported, because the controller stops at the first.
+        // The controller stops at the first update that fails. So the updates are sent in the order of Java's
+        // client, which makes this tool report the same failure.
         crate::config::java_order::sort_as_java_hash_map(&mut updates, |(name, _)| name);
         let request = |_| {
             let updates = updates.iter().map(|(name, level)| {
@@ -43,13 +44,14 @@ impl Cluster {
                 .with_validate_only(validate_only)
                 .with_feature_updates(updates.collect())
         };
-        let read =
-            |it: UpdateFeaturesResponse| check(it.error_code, it.error_message.as_ref()).map(|()| it.results);
+        let read = |response: UpdateFeaturesResponse| {
+            check(response.error_code, response.error_message.as_ref()).map(|()| response.results)
+        };
         let results = self.call(Route::Any, request, read).await;
         let result_of = |name: &str| {
             let results = results.as_ref().map_err(Clone::clone)?;
-            match results.iter().find(|it| it.feature.as_str() == name) {
-                Some(it) => check(it.error_code, it.error_message.as_ref()),
+            match results.iter().find(|result| result.feature.as_str() == name) {
+                Some(result) => check(result.error_code, result.error_message.as_ref()),
                 // From version 2 on, the response has only the overall error, and lists no features.
                 None if results.is_empty() => Ok(()),
                 None => Err(ClusterError::left_out(name)),

@@ -1,7 +1,12 @@
 //! Describes classic, consumer and share groups with their members, and removes members.
+//!
+//! A call has one closure that builds the request, and one that reads the response. `call_coordinators` gives
+//! the first the version and the groups of one coordinator, and the second that coordinator's node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use crate::cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
 use crate::common::{TopicPartition, embedded_protocol};
@@ -15,8 +20,9 @@ use crate::protocol::messages::{
 };
 use crate::stable_sort::CollectByInsert;
 
+const ANY_VERSION: i16 = i16::MAX;
 const TOPIC_NAME_BYTES_MAX: usize = 249;
-/// In ConsumerGroupDescribe, the type of a member is 0 for classic and -1 if it is unknown.
+/// The type of a member that speaks the consumer protocol. A classic member has 0, and -1 means unknown.
 const CONSUMER_MEMBER_TYPE: i8 = 1;
 
 #[derive(Debug, Clone)]
@@ -52,40 +58,46 @@ pub(crate) fn is_consumer_protocol(protocol_type: &str) -> bool {
 impl Cluster {
     /// Describes consumer and classic groups. Kafka 3.9 calls a group that does not exist `Dead`.
     pub(crate) async fn describe_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
-        let request = |_, groups| ConsumerGroupDescribeRequest::default().with_group_ids(groups);
-        let read = |response: ConsumerGroupDescribeResponse, node: &Node| {
-            let groups = response.groups.iter();
-            groups
-                .map(|it| (it.group_id.to_string(), consumer_group(it, node)))
-                .collect()
-        };
-        let mut described = self.call_coordinators(i16::MAX, groups, request, read).await;
-        let has_failed = |result: &ClusterResult<_>, code| {
-            result
-                .as_ref()
-                .is_err_and(|error: &ClusterError| error.code() == code)
-        };
-        let is_missing =
-            |result: &ClusterResult<GroupDescription>| has_failed(result, ErrorCode::GroupIdNotFound);
+        let mut described = self.describe_as_consumer_groups(groups).await;
         // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic one.
-        let others = described
-            .iter()
-            .filter(|(_, it)| is_missing(it) || has_failed(it, ErrorCode::UnsupportedVersion));
-        let others: Vec<String> = others.map(|(group, _)| group.clone()).collect();
-        let request = |_, groups| DescribeGroupsRequest::default().with_groups(groups);
-        let read = |response: DescribeGroupsResponse, node: &Node| {
-            let groups = response.groups.iter();
-            groups
-                .map(|it| (it.group_id.to_string(), classic_group(it, node)))
-                .collect()
-        };
-        for (group, result) in self.call_coordinators(i16::MAX, &others, request, read).await {
-            // The first answer says better why a group of another type was not found.
-            if !(is_missing(&result) && described.get(&group).is_some_and(is_missing)) {
+        let mut maybe_classic = Vec::new();
+        for (group, result) in &described {
+            if is_not_found(result) || has_failed_with(result, ErrorCode::UnsupportedVersion) {
+                maybe_classic.push(group.clone());
+            }
+        }
+        for (group, result) in self.describe_as_classic_groups(&maybe_classic).await {
+            // If neither request finds the group, the first error stays. For a group of a third type, its
+            // message says better why.
+            let is_found_by_neither =
+                is_not_found(&result) && described.get(&group).is_some_and(is_not_found);
+            if !is_found_by_neither {
                 described.insert(group, result);
             }
         }
         described
+    }
+
+    async fn describe_as_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
+        let request = |_, groups| ConsumerGroupDescribeRequest::default().with_group_ids(groups);
+        let read = |response: ConsumerGroupDescribeResponse, node: &Node| {
+            let groups = response.groups.iter();
+            groups
+                .map(|group| (group.group_id.to_string(), consumer_group(group, node)))
+                .collect()
+        };
+        self.call_coordinators(ANY_VERSION, groups, request, read).await
+    }
+
+    async fn describe_as_classic_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
+        let request = |_, groups| DescribeGroupsRequest::default().with_groups(groups);
+        let read = |response: DescribeGroupsResponse, node: &Node| {
+            let groups = response.groups.iter();
+            groups
+                .map(|group| (group.group_id.to_string(), classic_group(group, node)))
+                .collect()
+        };
+        self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 
     pub(crate) async fn describe_share_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
@@ -93,10 +105,10 @@ impl Cluster {
         let read = |response: ShareGroupDescribeResponse, node: &Node| {
             let groups = response.groups.iter();
             groups
-                .map(|it| (it.group_id.to_string(), share_group(it, node)))
+                .map(|group| (group.group_id.to_string(), share_group(group, node)))
                 .collect()
         };
-        self.call_coordinators(i16::MAX, groups, request, read).await
+        self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 
     /// Removes members from a classic or consumer group. A member that has already left is no failure.
@@ -119,8 +131,16 @@ impl Cluster {
             let mut codes = codes.filter(|code| *code != ErrorCode::UnknownMemberId.code());
             codes.try_for_each(|code| check(code, None))
         };
-        self.call_coordinator(i16::MAX, group, request, read).await
+        self.call_coordinator(ANY_VERSION, group, request, read).await
     }
+}
+
+fn has_failed_with(result: &ClusterResult<GroupDescription>, code: ErrorCode) -> bool {
+    result.as_ref().is_err_and(|error| error.code() == code)
+}
+
+fn is_not_found(result: &ClusterResult<GroupDescription>) -> bool {
+    has_failed_with(result, ErrorCode::GroupIdNotFound)
 }
 
 fn partitions_of<'a>(topics: impl Iterator<Item = (&'a str, &'a Vec<i32>)>) -> BTreeSet<TopicPartition> {
@@ -140,17 +160,17 @@ fn consumer_group(
     check(group.error_code, group.error_message.as_ref())?;
     let partitions = |assignment: &consumer_group_describe_response::Assignment| {
         let topics = assignment.topic_partitions.iter();
-        partitions_of(topics.map(|it| (it.topic_name.as_str(), &it.partitions)))
+        partitions_of(topics.map(|topic| (topic.topic_name.as_str(), &topic.partitions)))
     };
-    let members = group.members.iter().map(|it| GroupMember {
-        member_id: it.member_id.to_string(),
-        instance_id: it.instance_id.as_ref().map(ToString::to_string),
-        client_id: it.client_id.to_string(),
-        host: it.client_host.to_string(),
-        epoch: Some(it.member_epoch),
-        assignment: partitions(&it.assignment),
-        target_assignment: Some(partitions(&it.target_assignment)),
-        is_upgraded: (it.member_type >= 0).then_some(it.member_type == CONSUMER_MEMBER_TYPE),
+    let members = group.members.iter().map(|member| GroupMember {
+        member_id: member.member_id.to_string(),
+        instance_id: member.instance_id.as_ref().map(ToString::to_string),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        epoch: Some(member.member_epoch),
+        assignment: partitions(&member.assignment),
+        target_assignment: Some(partitions(&member.target_assignment)),
+        is_upgraded: (member.member_type >= 0).then_some(member.member_type == CONSUMER_MEMBER_TYPE),
     });
     Ok(GroupDescription {
         state: group.group_state.to_string(),
@@ -168,24 +188,16 @@ fn classic_group(
     coordinator: &Node,
 ) -> ClusterResult<GroupDescription> {
     check(group.error_code, group.error_message.as_ref())?;
-    let members = group.members.iter().map(|it| {
+    let members = group.members.iter().map(|described| {
         let mut member = GroupMember {
-            member_id: it.member_id.to_string(),
-            instance_id: it.group_instance_id.as_ref().map(ToString::to_string),
-            client_id: it.client_id.to_string(),
-            host: it.client_host.to_string(),
+            member_id: described.member_id.to_string(),
+            instance_id: described.group_instance_id.as_ref().map(ToString::to_string),
+            client_id: described.client_id.to_string(),
+            host: described.client_host.to_string(),
             ..GroupMember::default()
         };
-        if is_consumer_protocol(&group.protocol_type) && !it.member_assignment.is_empty() {
-            let malformed =
-                || ClusterError::Invalid(format!("The assignment of {} is malformed.", member.member_id));
-            let assignment = embedded_protocol::assignment(&it.member_assignment).map_err(|_| malformed())?;
-            let topics = assignment.assigned_partitions.iter();
-            // No broker has checked these bytes, and a name is printed once for each of its partitions.
-            if topics.clone().any(|it| it.topic.len() > TOPIC_NAME_BYTES_MAX) {
-                return Err(malformed());
-            }
-            member.assignment = partitions_of(topics.map(|it| (it.topic.as_str(), &it.partitions)));
+        if is_consumer_protocol(&group.protocol_type) && !described.member_assignment.is_empty() {
+            member.assignment = classic_assignment(&member.member_id, &described.member_assignment)?;
         }
         Ok(member)
     });
@@ -200,19 +212,36 @@ fn classic_group(
     })
 }
 
+fn classic_assignment(member_id: &str, bytes: &Bytes) -> ClusterResult<BTreeSet<TopicPartition>> {
+    let malformed = || ClusterError::Invalid(format!("The assignment of {member_id} is malformed."));
+    let assignment = embedded_protocol::assignment(bytes).map_err(|_| malformed())?;
+    let topics = assignment.assigned_partitions.iter();
+    // No broker has checked these bytes. An overlong name is refused, because it would be printed once for
+    // each of its partitions.
+    if topics
+        .clone()
+        .any(|entry| entry.topic.len() > TOPIC_NAME_BYTES_MAX)
+    {
+        return Err(malformed());
+    }
+    Ok(partitions_of(
+        topics.map(|entry| (entry.topic.as_str(), &entry.partitions)),
+    ))
+}
+
 fn share_group(
     group: &share_group_describe_response::DescribedGroup,
     coordinator: &Node,
 ) -> ClusterResult<GroupDescription> {
     check(group.error_code, group.error_message.as_ref())?;
-    let members = group.members.iter().map(|it| {
-        let topics = it.assignment.topic_partitions.iter();
+    let members = group.members.iter().map(|member| {
+        let topics = member.assignment.topic_partitions.iter();
         GroupMember {
-            member_id: it.member_id.to_string(),
-            client_id: it.client_id.to_string(),
-            host: it.client_host.to_string(),
-            epoch: Some(it.member_epoch),
-            assignment: partitions_of(topics.map(|it| (it.topic_name.as_str(), &it.partitions))),
+            member_id: member.member_id.to_string(),
+            client_id: member.client_id.to_string(),
+            host: member.client_host.to_string(),
+            epoch: Some(member.member_epoch),
+            assignment: partitions_of(topics.map(|topic| (topic.topic_name.as_str(), &topic.partitions))),
             ..GroupMember::default()
         }
     });

@@ -1,7 +1,7 @@
 //! Lists and deletes groups of all types, and reads and changes their committed offsets.
 //!
 //! Each call has a closure that builds the request for the negotiated version, and one that reads the
-//! response. A number before them is the highest version to use, so `i16::MAX` allows any.
+//! response. `by_topic` groups pairs of a partition and its entry by topic, as requests list them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -28,6 +28,7 @@ use crate::protocol::messages::{
     OffsetFetchResponse,
 };
 
+const ANY_VERSION: i16 = i16::MAX;
 /// Later versions of OffsetFetch and OffsetCommit name topics by their ids.
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 
@@ -55,22 +56,24 @@ impl Cluster {
     /// The groups of all brokers, each once, in the order of the responses.
     pub(crate) async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
         let brokers = self.nodes().await?;
-        Ok(each_once(
-            try_join_all(brokers.iter().map(|broker| self.groups_of(broker.id))).await?,
-        ))
+        let lists = try_join_all(brokers.iter().map(|broker| self.groups_of(broker.id))).await?;
+        Ok(each_once(lists))
     }
 
-    /// Like [`Self::list_groups`], but it asks each broker once, and also returns those that have failed.
+    /// Like [`Self::list_groups`], but without retries. It also returns the error of each broker that failed.
     pub(crate) async fn list_reachable_groups(
         &self,
     ) -> ClusterResult<(Vec<ListedGroup>, BTreeMap<i32, ClusterError>)> {
         let brokers = self.nodes().await?;
         let ask = async |broker: &Node| self.only_at(broker.address.clone()).groups_of(broker.id).await;
+        let answers = join_all(brokers.iter().map(ask)).await;
         let (mut lists, mut failures) = (Vec::new(), BTreeMap::new());
-        for (broker, answer) in brokers.iter().zip(join_all(brokers.iter().map(ask)).await) {
+        for (broker, answer) in brokers.iter().zip(answers) {
             match answer {
                 Ok(list) => lists.push(list),
-                Err(error) => drop(failures.insert(broker.id, error)),
+                Err(error) => {
+                    failures.insert(broker.id, error);
+                }
             }
         }
         Ok((each_once(lists), failures))
@@ -79,11 +82,11 @@ impl Cluster {
     async fn groups_of(&self, broker: i32) -> ClusterResult<Vec<ListedGroup>> {
         let read = |response: ListGroupsResponse| {
             check(response.error_code, None)?;
-            let groups = response.groups.iter().map(|it| ListedGroup {
-                group_id: it.group_id.to_string(),
-                protocol_type: it.protocol_type.to_string(),
-                state: it.group_state.to_string(),
-                group_type: it.group_type.to_string(),
+            let groups = response.groups.iter().map(|group| ListedGroup {
+                group_id: group.group_id.to_string(),
+                protocol_type: group.protocol_type.to_string(),
+                state: group.group_state.to_string(),
+                group_type: group.group_type.to_string(),
             });
             Ok(groups.collect())
         };
@@ -99,27 +102,21 @@ impl Cluster {
         partitions: Option<&[TopicPartition]>,
         require_stable: bool,
     ) -> ClusterResult<BTreeMap<TopicPartition, CommittedOffset>> {
-        let topics = partitions.map(|partitions| {
-            let topics = by_topic(partitions.iter().map(|it| (it, it.partition)));
-            let topics = topics.map(|(name, indexes)| {
-                OffsetFetchRequestTopics::default()
-                    .with_name(name)
-                    .with_partition_indexes(indexes)
-            });
-            topics.collect()
-        });
         let wanted = OffsetFetchRequestGroup::default()
             .with_group_id(GroupId(text(group)))
-            .with_topics(topics);
+            .with_topics(partitions.map(topics_to_fetch));
         let request = |_| offset_fetch_request(vec![wanted.clone()]).with_require_stable(require_stable);
         let read = |response: OffsetFetchResponse| {
             let found = response
                 .groups
                 .first()
                 .ok_or(ErrorCode::CoordinatorNotAvailable)?;
-            let offsets = offsets_of(found)?.into_iter();
-            require_answers(found, partitions.unwrap_or_default())?;
+            let offsets = offsets_of(found)?;
+            if let Some(partitions) = partitions {
+                require_answers(found, partitions)?;
+            }
             offsets
+                .into_iter()
                 .map(|(partition, offset)| Ok((partition, offset?)))
                 .collect::<ClusterResult<_>>()
         };
@@ -148,7 +145,7 @@ impl Cluster {
         let read = |response: OffsetFetchResponse, _: &Node| {
             let groups = response.groups.iter();
             groups
-                .map(|it| (it.group_id.to_string(), offsets_of(it)))
+                .map(|group| (group.group_id.to_string(), offsets_of(group)))
                 .collect()
         };
         self.call_coordinators(LAST_VERSION_WITH_TOPIC_NAMES, groups, request, read)
@@ -178,13 +175,15 @@ impl Cluster {
         let read = |response: OffsetCommitResponse| {
             let mut results = ByPartition::new();
             for topic in &response.topics {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                    match check(it.error_code, None) {
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                    match check(answer.error_code, None) {
                         // The coordinator may have moved. Failing the whole attempt makes the call retry.
                         Err(error) if error.is_misrouted() => return Err(error),
-                        result => results.insert(partition, result),
-                    };
+                        result => {
+                            results.insert(partition, result);
+                        }
+                    }
                 }
             }
             Ok(with_left_out(results, offsets))
@@ -200,12 +199,14 @@ impl Cluster {
     ) -> ClusterResult<ByPartition<()>> {
         let request = |_| {
             let entry = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
-            let topics =
-                by_topic(partitions.iter().map(|it| (it, entry(it.partition)))).map(|(name, entries)| {
-                    OffsetDeleteRequestTopic::default()
-                        .with_name(name)
-                        .with_partitions(entries)
-                });
+            let entries = partitions
+                .iter()
+                .map(|partition| (partition, entry(partition.partition)));
+            let topics = by_topic(entries).map(|(name, entries)| {
+                OffsetDeleteRequestTopic::default()
+                    .with_name(name)
+                    .with_partitions(entries)
+            });
             OffsetDeleteRequest::default()
                 .with_group_id(GroupId(text(group)))
                 .with_topics(topics.collect())
@@ -214,14 +215,14 @@ impl Cluster {
             check(response.error_code, None)?;
             let mut results = ByPartition::new();
             for topic in &response.topics {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                    results.insert(partition, check(it.error_code, None));
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                    results.insert(partition, check(answer.error_code, None));
                 }
             }
             Ok(results)
         };
-        self.call_coordinator(i16::MAX, group, request, read).await
+        self.call_coordinator(ANY_VERSION, group, request, read).await
     }
 
     /// The coordinator refuses to delete a group that has members.
@@ -230,18 +231,23 @@ impl Cluster {
         let read = |response: DeleteGroupsResponse, _: &Node| {
             let results = response.results.iter();
             results
-                .map(|it| (it.group_id.to_string(), check(it.error_code, None)))
+                .map(|result| (result.group_id.to_string(), check(result.error_code, None)))
                 .collect()
         };
-        self.call_coordinators(i16::MAX, groups, request, read).await
+        self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 }
 
 /// While a coordinator moves, two brokers may list its groups.
 fn each_once(lists: Vec<Vec<ListedGroup>>) -> Vec<ListedGroup> {
-    let mut seen = HashSet::new();
-    let groups = lists.into_iter().flatten();
-    groups.filter(|it| seen.insert(it.group_id.clone())).collect()
+    let (mut groups, mut seen) = (Vec::new(), HashSet::new());
+    for group in lists.into_iter().flatten() {
+        let is_new = seen.insert(group.group_id.clone());
+        if is_new {
+            groups.push(group);
+        }
+    }
+    groups
 }
 
 /// Adds an error for each of the `changes` that a response does not mention.
@@ -257,21 +263,33 @@ pub(super) fn with_left_out(
     results
 }
 
-/// Fails if the response does not mention one of `partitions`, which must not pass for having no commit.
+/// Fails if the response does not mention one of `partitions`. The caller would otherwise conclude that the
+/// group has no commit for it.
 fn require_answers(group: &OffsetFetchResponseGroup, partitions: &[TopicPartition]) -> ClusterResult<()> {
     let mut answered = HashSet::new();
     for topic in &group.topics {
-        answered.extend(
-            topic
-                .partitions
-                .iter()
-                .map(|it| (topic.name.as_str(), it.partition_index)),
-        );
+        for answer in &topic.partitions {
+            answered.insert((topic.name.as_str(), answer.partition_index));
+        }
     }
-    let missing = partitions
+    for partition in partitions {
+        if !answered.contains(&(&*partition.topic, partition.partition)) {
+            return Err(ClusterError::left_out(partition));
+        }
+    }
+    Ok(())
+}
+
+fn topics_to_fetch(partitions: &[TopicPartition]) -> Vec<OffsetFetchRequestTopics> {
+    let indexes = partitions
         .iter()
-        .find(|it| !answered.contains(&(&*it.topic, it.partition)));
-    missing.map_or(Ok(()), |partition| Err(ClusterError::left_out(partition)))
+        .map(|partition| (partition, partition.partition));
+    let topics = by_topic(indexes).map(|(name, indexes)| {
+        OffsetFetchRequestTopics::default()
+            .with_name(name)
+            .with_partition_indexes(indexes)
+    });
+    topics.collect()
 }
 
 fn offset_fetch_request(groups: Vec<OffsetFetchRequestGroup>) -> OffsetFetchRequest {
@@ -283,14 +301,15 @@ fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<GroupOffsets<Co
     let mut offsets = Vec::new();
     for topic in &group.topics {
         let name = Arc::<str>::from(topic.name.as_str());
-        for it in &topic.partitions {
-            let offset = check(it.error_code, None).map(|()| CommittedOffset {
-                offset: it.committed_offset,
-                leader_epoch: it.committed_leader_epoch,
-                metadata: it.metadata.as_deref().unwrap_or_default().to_owned(),
+        for answer in &topic.partitions {
+            let offset = check(answer.error_code, None).map(|()| CommittedOffset {
+                offset: answer.committed_offset,
+                leader_epoch: answer.committed_leader_epoch,
+                metadata: answer.metadata.as_deref().unwrap_or_default().to_owned(),
             });
-            if offset.is_err() || it.committed_offset >= 0 {
-                offsets.push((TopicPartition::new(name.clone(), it.partition_index), offset));
+            let has_commit = answer.committed_offset >= 0;
+            if has_commit || offset.is_err() {
+                offsets.push((TopicPartition::new(name.clone(), answer.partition_index), offset));
             }
         }
     }

@@ -10,6 +10,7 @@ use crate::cluster_client::{
 };
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::list_groups_response::ListedGroup;
 use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
@@ -70,12 +71,15 @@ impl Cluster {
         let mut commits = Commits::default();
         for (id, groups, result) in join_all(brokers.iter().map(ask)).await {
             commits.groups.extend(groups);
-            commits.failures.extend(result.err().map(|error| (id, error)));
+            if let Err(error) = result {
+                commits.failures.insert(id, error);
+            }
         }
         commits
     }
 
-    /// `self` must be bound to one broker by `only_at`. What was read before a failure stays in `groups`.
+    /// Adds the groups of one broker. `self` must come from `only_at`, which sends all requests to that
+    /// broker whatever their route. What was read before a failure stays in `groups`.
     async fn add_commits(&self, groups: &mut BTreeMap<String, GroupCommits>) -> ClusterResult<()> {
         let read = |response: ListGroupsResponse| check(response.error_code, None).map(|()| response.groups);
         let mut listed = self
@@ -83,39 +87,40 @@ impl Cluster {
             .await?;
         listed.retain(|group| !group.group_type.eq_ignore_ascii_case("share"));
         let mut result = Ok(());
-        for some in listed.chunks(GROUPS_PER_REQUEST) {
-            let listings: BTreeMap<_, _> = some.iter().map(|it| (&it.group_id, it)).collect_by_insert();
-            let request = |_| {
-                let all_offsets = OffsetFetchRequestGroup::default().with_topics(None);
-                let wanted = some
-                    .iter()
-                    .map(|it| all_offsets.clone().with_group_id(it.group_id.clone()));
-                OffsetFetchRequest::default().with_groups(wanted.collect())
-            };
-            for group in self
-                .call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, Route::Any, request, Ok)
-                .await?
-                .groups
-            {
+        for chunk in listed.chunks(GROUPS_PER_REQUEST) {
+            let listings: BTreeMap<_, _> = chunk
+                .iter()
+                .map(|listing| (&listing.group_id, listing))
+                .collect_by_insert();
+            for group in self.fetch_all_offsets(chunk).await? {
                 match check(group.error_code, None) {
                     Ok(()) => {
-                        let listing = listings.get(&group.group_id);
-                        let commits = GroupCommits {
-                            state: listing
-                                .map(|listing| listing.group_state.to_string())
-                                .unwrap_or_default(),
-                            is_streams_group: listing
-                                .is_some_and(|listing| listing.group_type.eq_ignore_ascii_case("streams")),
-                            offsets: commits_in(&group),
-                        };
-                        groups.insert(group.group_id.to_string(), commits);
+                        let listing = listings.get(&group.group_id).copied();
+                        groups.insert(group.group_id.to_string(), GroupCommits::of(&group, listing));
                     }
+                    // The group was deleted after it had been listed.
                     Err(error) if error.code() == ErrorCode::GroupIdNotFound => {}
+                    // The other groups are still read.
                     Err(error) => result = Err(error),
                 }
             }
         }
         result
+    }
+
+    async fn fetch_all_offsets(
+        &self,
+        groups: &[ListedGroup],
+    ) -> ClusterResult<Vec<OffsetFetchResponseGroup>> {
+        let request = |_| {
+            let all_offsets = OffsetFetchRequestGroup::default().with_topics(None);
+            let wanted = groups
+                .iter()
+                .map(|group| all_offsets.clone().with_group_id(group.group_id.clone()));
+            OffsetFetchRequest::default().with_groups(wanted.collect())
+        };
+        let response = self.call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, Route::Any, request, Ok);
+        Ok(response.await?.groups)
     }
 
     /// The groups with the most lag come first. `is_reachable` gets the id of a leader, and says whether to
@@ -130,10 +135,9 @@ impl Cluster {
         let mut partitions: BTreeSet<_> = committed
             .map(|(partition, _)| partition.clone())
             .collect_by_insert();
-        partitions.retain(|it| {
-            metadata
-                .partition(it)
-                .is_ok_and(|it| it.leader.is_some_and(&is_reachable))
+        partitions.retain(|partition| {
+            let leader = metadata.partition(partition).ok().and_then(|state| state.leader);
+            leader.is_some_and(&is_reachable)
         });
         let offsets_at = |time| self.list_offsets(partitions.clone(), time, IsolationLevel::ReadUncommitted);
         let (starts, ends) = try_join(offsets_at(EARLIEST), offsets_at(LATEST)).await?;
@@ -147,10 +151,12 @@ impl Cluster {
         Ok(lags)
     }
 
-    /// The offsets of a group were read before the starts of its logs. In between, Kafka Streams may have
-    /// committed newer ones and deleted the records before them.
+    /// Reads again the commits that lie before the start of their log, because they may merely be outdated.
+    /// The commits were read earlier than the starts of the logs. In between, Kafka Streams may have
+    /// committed newer offsets and deleted the records before them.
     async fn confirm_positions_before_start(&self, lags: &mut [GroupLag]) {
         let is_before_start = |position: &Position| position.committed < position.log_start;
+        // An empty group has no member that could have committed meanwhile.
         let doubtful = lags
             .iter_mut()
             .filter(|group| group.state != "Empty" && group.positions.iter().any(is_before_start));
@@ -164,15 +170,13 @@ impl Cluster {
             let Some(Ok(offsets)) = newer.get(&group.group_id) else {
                 continue;
             };
-            for position in group
-                .positions
-                .iter_mut()
-                .filter(|position| is_before_start(position))
-            {
-                if let Some((_, Ok(newer))) = offsets
-                    .iter()
-                    .find(|(partition, _)| *partition == position.partition)
+            for position in &mut group.positions {
+                if is_before_start(position)
+                    && let Some((_, Ok(newer))) = offsets
+                        .iter()
+                        .find(|(partition, _)| *partition == position.partition)
                 {
+                    // The end of the log was read before this commit, which may therefore lie beyond it.
                     position.committed = newer.offset.min(position.log_end);
                 }
             }
@@ -184,18 +188,28 @@ fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<(TopicPartition, i64)> {
     let mut offsets = Vec::new();
     for topic in &group.topics {
         let name = std::sync::Arc::<str>::from(topic.name.as_str());
-        let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
-        offsets.extend(committed.map(|it| {
-            (
-                TopicPartition::new(name.clone(), it.partition_index),
-                it.committed_offset,
-            )
-        }));
+        for answer in &topic.partitions {
+            if answer.committed_offset >= 0 {
+                let partition = TopicPartition::new(name.clone(), answer.partition_index);
+                offsets.push((partition, answer.committed_offset));
+            }
+        }
     }
     offsets
 }
 
 impl GroupCommits {
+    fn of(group: &OffsetFetchResponseGroup, listing: Option<&ListedGroup>) -> Self {
+        Self {
+            state: listing
+                .map(|listing| listing.group_state.to_string())
+                .unwrap_or_default(),
+            is_streams_group: listing
+                .is_some_and(|listing| listing.group_type.eq_ignore_ascii_case("streams")),
+            offsets: commits_in(group),
+        }
+    }
+
     fn lag(&self, group_id: &str, starts: &ByPartition<i64>, ends: &ByPartition<i64>) -> GroupLag {
         let mut group = GroupLag {
             group_id: group_id.to_owned(),
@@ -209,7 +223,9 @@ impl GroupCommits {
                 group.partitions_without_end += 1;
                 continue;
             };
-            let unread = end.saturating_sub(*committed.max(start)).max(0);
+            // Records before the start of the log are deleted, so they are not left to read.
+            let first_unread = *committed.max(start);
+            let unread = end.saturating_sub(first_unread).max(0);
             group.lag = group.lag.saturating_add(unread);
             group.positions.push(Position {
                 partition: partition.clone(),

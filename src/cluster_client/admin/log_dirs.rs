@@ -48,10 +48,8 @@ pub(crate) struct ReplicaLocation {
 impl LogDir {
     /// How much of its file system is used, from 0 to 1.
     pub(crate) fn used_share(&self) -> Option<f64> {
-        let (total, usable) = self
-            .total_bytes
-            .filter(|total| *total > 0)
-            .zip(self.usable_bytes)?;
+        let total = self.total_bytes.filter(|total| *total > 0)?;
+        let usable = self.usable_bytes?;
         Some(total.saturating_sub(usable) as f64 / total as f64)
     }
 
@@ -59,16 +57,17 @@ impl LogDir {
         let mut replicas = Vec::new();
         for topic in &result.topics {
             let name = std::sync::Arc::<str>::from(topic.name.as_str());
-            replicas.extend(topic.partitions.iter().map(|it| StoredReplica {
-                partition: TopicPartition::new(name.clone(), it.partition_index),
-                size_bytes: it.partition_size,
-                offset_lag: it.offset_lag,
-                is_future: it.is_future_key,
+            replicas.extend(topic.partitions.iter().map(|stored| StoredReplica {
+                partition: TopicPartition::new(name.clone(), stored.partition_index),
+                size_bytes: stored.partition_size,
+                offset_lag: stored.offset_lag,
+                is_future: stored.is_future_key,
             }));
         }
         Self {
             path: result.log_dir.to_string(),
             error: check(result.error_code, None).err(),
+            // A size that the broker does not know is negative.
             total_bytes: result.total_bytes.try_into().ok(),
             usable_bytes: result.usable_bytes.try_into().ok(),
             is_cordoned: result.is_cordoned,
@@ -89,7 +88,10 @@ impl Cluster {
         broker: i32,
         partitions: &[&TopicPartition],
     ) -> ClusterResult<Vec<LogDir>> {
-        let topics = by_topic(partitions.iter().map(|it| (*it, it.partition))).map(|(name, indexes)| {
+        let indexes = partitions
+            .iter()
+            .map(|&partition| (partition, partition.partition));
+        let topics = by_topic(indexes).map(|(name, indexes)| {
             DescribableLogDirTopic::default()
                 .with_topic(name)
                 .with_partitions(indexes)
@@ -143,24 +145,18 @@ impl Cluster {
         for (partition, path) in targets {
             by_path.entry(path).or_default().push(partition);
         }
-        let encode = |(path, partitions): (&&str, &Vec<&TopicPartition>)| {
-            let topics = by_topic(partitions.iter().map(|it| (*it, it.partition))).map(|(name, indexes)| {
-                AlterReplicaLogDirTopic::default()
-                    .with_name(name)
-                    .with_partitions(indexes)
-            });
-            AlterReplicaLogDir::default()
-                .with_path(text(path))
-                .with_topics(topics.collect())
+        let request = |_| {
+            let dirs = by_path
+                .iter()
+                .map(|(path, partitions)| target_dir(path, partitions));
+            AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
         };
-        let request =
-            |_| AlterReplicaLogDirsRequest::default().with_dirs(by_path.iter().map(encode).collect());
         let read = |response: AlterReplicaLogDirsResponse| {
             let mut results = ByPartition::new();
             for topic in &response.results {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
-                    results.insert(partition, check(it.error_code, None));
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.topic_name.as_str(), answer.partition_index);
+                    results.insert(partition, check(answer.error_code, None));
                 }
             }
             // A partition that the response does not mention gets an error.
@@ -168,4 +164,18 @@ impl Cluster {
         };
         self.call(Route::Node(broker), request, read).await
     }
+}
+
+fn target_dir(path: &str, partitions: &[&TopicPartition]) -> AlterReplicaLogDir {
+    let indexes = partitions
+        .iter()
+        .map(|&partition| (partition, partition.partition));
+    let topics = by_topic(indexes).map(|(name, indexes)| {
+        AlterReplicaLogDirTopic::default()
+            .with_name(name)
+            .with_partitions(indexes)
+    });
+    AlterReplicaLogDir::default()
+        .with_path(text(path))
+        .with_topics(topics.collect())
 }

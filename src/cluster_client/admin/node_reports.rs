@@ -1,4 +1,6 @@
 //! Asks a broker for what only it knows of its troubles.
+//!
+//! This is an extension of kavka. The question and the report travel in a tagged field of its own.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +11,8 @@ use crate::common::node_report::NodeReport;
 use crate::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 impl Cluster {
-    /// `self` must be bound to one broker by `only_at`. There is no report from Apache Kafka, from an older
-    /// kavka, or for a user who may not describe the cluster.
+    /// `self` must come from `only_at`, which sends all requests to one broker whatever their route. There is
+    /// no report from Apache Kafka, from an older kavka, or for a user who may not describe the cluster.
     pub(crate) async fn node_report(&self) -> ClusterResult<Option<NodeReport>> {
         let request = |_| {
             let mut request = DescribeClusterRequest::default();

@@ -5,6 +5,8 @@ use crate::common::TopicPartition;
 use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
 
+const CONSUMER_REPLICA_ID: i32 = -1;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IsolationLevel {
     ReadUncommitted = 0,
@@ -21,16 +23,19 @@ impl Cluster {
     ) -> ClusterResult<ByPartition<i64>> {
         let build = |_, partitions: &[TopicPartition]| {
             let wanted = ListOffsetsPartition::default().with_timestamp(timestamp);
-            let entries = partitions
-                .iter()
-                .map(|it| (it, wanted.clone().with_partition_index(it.partition)));
+            let entries = partitions.iter().map(|partition| {
+                (
+                    partition,
+                    wanted.clone().with_partition_index(partition.partition),
+                )
+            });
             let topics = by_topic(entries).map(|(name, entries)| {
                 ListOffsetsTopic::default()
                     .with_name(name)
                     .with_partitions(entries)
             });
             ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(-1))
+                .with_replica_id(BrokerId(CONSUMER_REPLICA_ID))
                 .with_isolation_level(isolation_level as i8)
                 .with_topics(topics.collect())
                 .with_timeout_ms(self.timeout_ms())
@@ -38,9 +43,9 @@ impl Cluster {
         let read = |response: ListOffsetsResponse| {
             let mut offsets = ByPartition::new();
             for topic in &response.topics {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                    offsets.insert(partition, check(it.error_code, None).map(|()| it.offset));
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                    offsets.insert(partition, check(answer.error_code, None).map(|()| answer.offset));
                 }
             }
             offsets

@@ -48,10 +48,12 @@ impl Quorum {
 
 impl Cluster {
     pub(crate) async fn describe_quorum(&self) -> ClusterResult<Quorum> {
-        Ok(self.ask_for_quorum(BTreeMap::new()).await?.0)
+        let (quorum, _report) = self.ask_for_quorum(BTreeMap::new()).await?;
+        Ok(quorum)
     }
 
-    /// Like [`Self::describe_quorum`], with the report of the active controller if it gives one.
+    /// Like [`Self::describe_quorum`], and asks the active controller for a report of its troubles. That is
+    /// an extension of kavka, which travels in a tagged field.
     pub(crate) async fn describe_quorum_with_report(&self) -> ClusterResult<(Quorum, Option<NodeReport>)> {
         self.ask_for_quorum(NodeReport::question()).await
     }
@@ -114,7 +116,9 @@ impl Cluster {
                 .with_voter_directory_id(directory_id)
                 .with_listeners(listeners.iter().map(encode).collect())
         };
-        let read = |it: AddRaftVoterResponse| check_at_leader(it.error_code, it.error_message.as_ref());
+        let read = |response: AddRaftVoterResponse| {
+            check_at_leader(response.error_code, response.error_message.as_ref())
+        };
         self.call(Route::Any, request, read).await
     }
 
@@ -125,12 +129,15 @@ impl Cluster {
                 .with_voter_id(id)
                 .with_voter_directory_id(directory_id)
         };
-        let read = |it: RemoveRaftVoterResponse| check_at_leader(it.error_code, it.error_message.as_ref());
+        let read = |response: RemoveRaftVoterResponse| {
+            check_at_leader(response.error_code, response.error_message.as_ref())
+        };
         self.call(Route::Any, request, read).await
     }
 }
 
-/// A controller that does not lead the quorum answers as the follower of a partition would.
+/// A controller that does not lead the quorum answers NOT_LEADER_OR_FOLLOWER. This becomes NOT_CONTROLLER,
+/// after which `call` looks for the active controller and tries again.
 fn check_at_leader(error_code: i16, message: Option<&StrBytes>) -> ClusterResult<()> {
     match ErrorCode::from_code(error_code) {
         ErrorCode::NotLeaderOrFollower => Err(ErrorCode::NotController.into()),

@@ -84,10 +84,10 @@ impl Cluster {
 
 fn decode(entry: &describe_client_quotas_response::EntryData) -> EntityQuotas {
     let parts = entry.entity.iter();
-    let parts = parts.map(|it| {
+    let parts = parts.map(|part| {
         (
-            it.entity_type.to_string(),
-            it.entity_name.as_deref().map(str::to_owned),
+            part.entity_type.to_string(),
+            part.entity_name.as_deref().map(str::to_owned),
         )
     });
     EntityQuotas {
@@ -95,7 +95,7 @@ fn decode(entry: &describe_client_quotas_response::EntryData) -> EntityQuotas {
         values: entry
             .values
             .iter()
-            .map(|it| (it.key.to_string(), it.value))
+            .map(|quota| (quota.key.to_string(), quota.value))
             .collect(),
     }
 }

@@ -43,14 +43,14 @@ impl Cluster {
             check(response.error_code, response.error_message.as_ref())?;
             let mut reassignments = BTreeMap::new();
             for topic in &response.topics {
-                for it in &topic.partitions {
+                for ongoing in &topic.partitions {
                     let reassignment = Reassignment {
-                        replicas: broker_ids(&it.replicas),
-                        adding: broker_ids(&it.adding_replicas),
-                        removing: broker_ids(&it.removing_replicas),
+                        replicas: broker_ids(&ongoing.replicas),
+                        adding: broker_ids(&ongoing.adding_replicas),
+                        removing: broker_ids(&ongoing.removing_replicas),
                     };
                     reassignments.insert(
-                        TopicPartition::new(topic.name.as_str(), it.partition_index),
+                        TopicPartition::new(topic.name.as_str(), ongoing.partition_index),
                         reassignment,
                     );
                 }
@@ -66,15 +66,14 @@ impl Cluster {
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allows_replication_factor_change: bool,
     ) -> ClusterResult<ByPartition<()>> {
-        let lacks_the_guard = AtomicBool::new(false);
+        // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing may
+        // move then. Only `request` learns the version, so it sends an empty request and sets this flag,
+        // which makes `read` fail.
+        let is_broker_too_old = AtomicBool::new(false);
         let request = |version| {
-            // Version 0 cannot forbid a change of the replication factor, so nothing may move. The version is
-            // known only here, so an empty request is sent, and the flag makes `read` fail.
-            lacks_the_guard.store(
-                version == 0 && !allows_replication_factor_change,
-                Ordering::Relaxed,
-            );
-            if lacks_the_guard.load(Ordering::Relaxed) {
+            let is_too_old = version == 0 && !allows_replication_factor_change;
+            is_broker_too_old.store(is_too_old, Ordering::Relaxed);
+            if is_too_old {
                 return AlterPartitionReassignmentsRequest::default();
             }
             let entries = targets.iter().map(|(partition, target)| {
@@ -95,7 +94,7 @@ impl Cluster {
                 .with_topics(topics.collect())
         };
         let read = |response: AlterPartitionReassignmentsResponse| {
-            if lacks_the_guard.load(Ordering::Relaxed) {
+            if is_broker_too_old.load(Ordering::Relaxed) {
                 let message = "The broker does not support the AllowReplicationFactorChange option for the \
                     AlterPartitionReassignments API. Consider re-sending the request without the option or \
                     updating the server version";
@@ -104,11 +103,12 @@ impl Cluster {
             check(response.error_code, response.error_message.as_ref())?;
             let mut results = ByPartition::new();
             for topic in &response.responses {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                    results.insert(partition, check(it.error_code, it.error_message.as_ref()));
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                    results.insert(partition, check(answer.error_code, answer.error_message.as_ref()));
                 }
             }
+            // A partition that the response does not mention gets an error.
             Ok(completed(results, targets.keys().cloned()))
         };
         self.call(Route::Any, request, read).await
@@ -131,43 +131,51 @@ impl Cluster {
         partitions: Option<&[TopicPartition]>,
     ) -> ClusterResult<Vec<(TopicPartition, ClusterResult<()>)>> {
         let request = |_| {
-            let topics = partitions.map(|partitions| {
-                by_topic(partitions.iter().map(|it| (it, it.partition)))
-                    .map(|(name, indexes)| {
-                        TopicPartitions::default()
-                            .with_topic(name)
-                            .with_partitions(indexes)
-                    })
-                    .collect()
-            });
             ElectLeadersRequest::default()
                 .with_election_type(election_type as i8)
-                .with_topic_partitions(topics)
+                .with_topic_partitions(partitions.map(topics_to_elect))
                 .with_timeout_ms(self.timeout_ms())
         };
         let read = |response: ElectLeadersResponse| {
             check(response.error_code, None)?;
             let mut results = Vec::new();
             for topic in &response.replica_election_results {
-                for it in &topic.partition_result {
-                    if it.error_code == ErrorCode::NotController.code() {
+                for answer in &topic.partition_result {
+                    // Failing the whole attempt makes the call retry.
+                    if answer.error_code == ErrorCode::NotController.code() {
                         return Err(ClusterError::from(ErrorCode::NotController));
                     }
-                    let partition = TopicPartition::new(topic.topic.as_str(), it.partition_id);
-                    results.push((partition, check(it.error_code, it.error_message.as_ref())));
+                    let partition = TopicPartition::new(topic.topic.as_str(), answer.partition_id);
+                    results.push((partition, check(answer.error_code, answer.error_message.as_ref())));
                 }
             }
-            let mut left_out: BTreeSet<_> = partitions.into_iter().flatten().collect_by_insert();
-            for (partition, _) in &results {
-                left_out.remove(partition);
+            if let Some(asked) = partitions {
+                add_errors_for_left_out(&mut results, asked);
             }
-            results.extend(
-                left_out
-                    .into_iter()
-                    .map(|it| (it.clone(), Err(ClusterError::left_out(it)))),
-            );
             Ok(results)
         };
         self.call(Route::Any, request, read).await
+    }
+}
+
+fn topics_to_elect(partitions: &[TopicPartition]) -> Vec<TopicPartitions> {
+    let indexes = partitions
+        .iter()
+        .map(|partition| (partition, partition.partition));
+    let topics = by_topic(indexes).map(|(name, indexes)| {
+        TopicPartitions::default()
+            .with_topic(name)
+            .with_partitions(indexes)
+    });
+    topics.collect()
+}
+
+fn add_errors_for_left_out(results: &mut Vec<(TopicPartition, ClusterResult<()>)>, asked: &[TopicPartition]) {
+    let mut left_out: BTreeSet<&TopicPartition> = asked.iter().collect_by_insert();
+    for (partition, _) in results.iter() {
+        left_out.remove(partition);
+    }
+    for partition in left_out {
+        results.push((partition.clone(), Err(ClusterError::left_out(partition))));
     }
 }

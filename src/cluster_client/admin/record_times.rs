@@ -16,16 +16,37 @@ use crate::protocol::messages::FetchRequest;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::record::{BatchHeader, RecordError, records_of_bounded};
 
+const ANY_VERSION: i16 = i16::MAX;
 const TIME_MAX: Duration = Duration::from_millis(600);
 const FETCHED_BYTES_MAX: usize = 16 << 20;
 const INFLATED_BYTES_MAX: usize = 8 << 20;
 const FETCHES_IN_FLIGHT: usize = 4;
 
+/// The searches of all partitions share one budget.
+struct SearchBudget {
+    deadline: Instant,
+    fetched_bytes: Cell<usize>,
+}
+
+impl SearchBudget {
+    fn is_used_up(&self) -> bool {
+        self.fetched_bytes.get() >= FETCHED_BYTES_MAX || Instant::now() >= self.deadline
+    }
+}
+
+/// What one batch tells about the first record from an offset on.
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
     Time(i64),
-    /// The batch is a transaction's marker, or compaction has taken its records. The next begins here.
+    /// The batch is a transaction's marker, or compaction has taken its records. The next batch begins here.
     Next(i64),
+}
+
+/// How the search of one range has ended.
+enum SearchEnd {
+    Time(i64),
+    NoRecord,
+    BudgetUsedUp,
 }
 
 impl Cluster {
@@ -36,33 +57,54 @@ impl Cluster {
         metadata: &Metadata,
         ranges: &BTreeMap<TopicPartition, Range<i64>>,
     ) -> ByPartition<Option<i64>> {
-        let (deadline, fetched_bytes) = (Instant::now() + TIME_MAX, &Cell::new(0));
+        let budget = &SearchBudget {
+            deadline: Instant::now() + TIME_MAX,
+            fetched_bytes: Cell::new(0),
+        };
         let search = |(partition, range): (&TopicPartition, &Range<i64>)| {
-            let (partition, mut range) = (partition.clone(), range.clone());
+            let (partition, range) = (partition.clone(), range.clone());
             async move {
-                while !range.is_empty() {
-                    if fetched_bytes.get() >= FETCHED_BYTES_MAX || Instant::now() >= deadline {
-                        return None;
-                    }
-                    let fetch = self.fetch_batch(metadata, &partition, range.start);
-                    let finding = timeout_at(deadline, fetch).await.ok()?.and_then(|bytes| {
-                        fetched_bytes.set(fetched_bytes.get() + bytes.len());
-                        look_into(&bytes, range.start)
-                            .map_err(|error| ClusterError::Invalid(error.to_string()))
-                    });
-                    match finding {
-                        Ok(Finding::Time(time_ms)) => return Some((partition, Ok(Some(time_ms)))),
-                        Ok(Finding::Next(offset)) => range.start = offset.max(range.start + 1),
-                        Err(error) => return Some((partition, Err(error))),
-                    }
-                }
-                Some((partition, Ok(None)))
+                let time = match self.first_record_time(metadata, &partition, range, budget).await {
+                    Ok(SearchEnd::Time(time_ms)) => Ok(Some(time_ms)),
+                    Ok(SearchEnd::NoRecord) => Ok(None),
+                    Ok(SearchEnd::BudgetUsedUp) => return None,
+                    Err(error) => Err(error),
+                };
+                Some((partition, time))
             }
         };
         let searches = stream::iter(ranges)
             .map(search)
             .buffer_unordered(FETCHES_IN_FLIGHT);
         searches.collect::<Vec<_>>().await.into_iter().flatten().collect()
+    }
+
+    /// Goes through `range` batch by batch.
+    async fn first_record_time(
+        &self,
+        metadata: &Metadata,
+        partition: &TopicPartition,
+        mut range: Range<i64>,
+        budget: &SearchBudget,
+    ) -> ClusterResult<SearchEnd> {
+        while !range.is_empty() {
+            if budget.is_used_up() {
+                return Ok(SearchEnd::BudgetUsedUp);
+            }
+            let fetch = self.fetch_batch(metadata, partition, range.start);
+            let Ok(fetched) = timeout_at(budget.deadline, fetch).await else {
+                return Ok(SearchEnd::BudgetUsedUp);
+            };
+            let bytes = fetched?;
+            budget.fetched_bytes.set(budget.fetched_bytes.get() + bytes.len());
+            match look_into(&bytes, range.start) {
+                Ok(Finding::Time(time_ms)) => return Ok(SearchEnd::Time(time_ms)),
+                // The search moves on by at least one offset, whatever the batch says.
+                Ok(Finding::Next(offset)) => range.start = offset.max(range.start + 1),
+                Err(error) => return Err(ClusterError::Invalid(error.to_string())),
+            }
+        }
+        Ok(SearchEnd::NoRecord)
     }
 
     /// Fetches only the batch at `offset`, by asking for one byte. A broker sends the first batch of a
@@ -85,10 +127,15 @@ impl Cluster {
             .with_topic_id(metadata.topic(&partition.topic)?.id)
             .with_partitions(vec![wanted]);
         let request = FetchRequest::default().with_max_bytes(1).with_topics(vec![topic]);
-        // `i16::MAX` sets no limit on the version of the request.
-        let response = self.send_once(i16::MAX, Route::Node(leader), |_| request).await?;
+        let response = self
+            .send_once(ANY_VERSION, Route::Node(leader), |_| request)
+            .await?;
         check(response.error_code, None)?;
-        let answer = response.responses.into_iter().flat_map(|it| it.partitions).next();
+        let answer = response
+            .responses
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .next();
         let answer = answer.ok_or_else(|| ClusterError::left_out(partition))?;
         check(answer.error_code, None)?;
         let records = answer.records.filter(|bytes| !bytes.is_empty());

@@ -15,9 +15,9 @@ impl Cluster {
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> ClusterResult<ByPartition<i64>> {
         let build = |_, partitions: &[TopicPartition]| {
-            let entries = partitions.iter().filter_map(|it| {
-                let entry = DeleteRecordsPartition::default().with_partition_index(it.partition);
-                Some((it, entry.with_offset(*offsets.get(it)?)))
+            let entries = partitions.iter().filter_map(|partition| {
+                let entry = DeleteRecordsPartition::default().with_partition_index(partition.partition);
+                Some((partition, entry.with_offset(*offsets.get(partition)?)))
             });
             let topics = by_topic(entries).map(|(name, entries)| {
                 DeleteRecordsTopic::default()
@@ -31,9 +31,12 @@ impl Cluster {
         let read = |response: DeleteRecordsResponse| {
             let mut low_watermarks = ByPartition::new();
             for topic in &response.topics {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                    low_watermarks.insert(partition, check(it.error_code, None).map(|()| it.low_watermark));
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                    low_watermarks.insert(
+                        partition,
+                        check(answer.error_code, None).map(|()| answer.low_watermark),
+                    );
                 }
             }
             low_watermarks

@@ -14,11 +14,11 @@ const FIRST_VERSION_WITH_FENCED_BROKERS: i16 = 2;
 #[derive(Debug, Clone)]
 pub(crate) struct Registrations {
     pub(crate) cluster_id: String,
-    /// Only the controllers name the active one. A broker names any broker.
+    /// This is the active controller only if a controller was asked. A broker puts any broker's id here.
     pub(crate) controller_id: Option<i32>,
-    /// The brokers, or the controllers for a client of the controllers.
+    /// The brokers, or the controllers if the client's bootstrap addresses are those of controllers.
     pub(crate) nodes: Vec<Registration>,
-    /// False unless they were asked for. Apache Kafka 3.9 cannot list them.
+    /// True if `nodes` has the fenced brokers too. They must be asked for, and Kafka 3.9 cannot list them.
     pub(crate) includes_fenced: bool,
 }
 
@@ -45,10 +45,10 @@ impl Cluster {
         };
         let read = |response: DescribeClusterResponse| {
             check(response.error_code, response.error_message.as_ref())?;
-            let nodes = response.brokers.iter().map(|it| {
+            let nodes = response.brokers.iter().map(|broker| {
                 Ok(Registration {
-                    node: Node::new(it.broker_id, &it.host, it.port, it.rack.as_ref())?,
-                    is_fenced: it.is_fenced,
+                    node: Node::new(broker.broker_id, &broker.host, broker.port, broker.rack.as_ref())?,
+                    is_fenced: broker.is_fenced,
                 })
             });
             Ok(Registrations {
@@ -63,13 +63,16 @@ impl Cluster {
 
     pub(crate) async fn unregister_broker(&self, id: i32) -> ClusterResult<()> {
         let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        let read = |it: UnregisterBrokerResponse| check(it.error_code, it.error_message.as_ref());
+        let read =
+            |response: UnregisterBrokerResponse| check(response.error_code, response.error_message.as_ref());
         self.call(Route::Any, request, read).await
     }
 
     pub(crate) async fn unregister_controller(&self, id: i32) -> ClusterResult<()> {
         let request = |_| UnregisterControllerRequest::default().with_controller_id(id);
-        let read = |it: UnregisterControllerResponse| check(it.error_code, it.error_message.as_ref());
+        let read = |response: UnregisterControllerResponse| {
+            check(response.error_code, response.error_message.as_ref())
+        };
         self.call(Route::Any, request, read).await
     }
 }

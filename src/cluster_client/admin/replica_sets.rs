@@ -10,6 +10,7 @@ use super::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use crate::common::{ConfigResource, TopicPartition};
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use crate::stable_sort::CollectByInsert;
 
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
@@ -20,7 +21,7 @@ const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The replicas of a partition, or the voters of the quorum.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ReplicaSet {
-    /// The quorum has none.
+    /// `None` for the quorum.
     pub(crate) partition: Option<TopicPartition>,
     pub(crate) leader: Option<i32>,
     /// This leaves out the replicas that a reassignment is still filling.
@@ -42,23 +43,50 @@ impl ReplicaSet {
         let mut sets = Vec::new();
         for (name, topic) in metadata.known_topics() {
             let (required, name) = (min_isr(name), std::sync::Arc::<str>::from(name));
-            for it in &topic.partitions {
-                let partition = TopicPartition::new(name.clone(), it.index);
+            for state in &topic.partitions {
+                let partition = TopicPartition::new(name.clone(), state.index);
                 let reassignment = reassignments.get(&partition);
-                let mut members = it.replicas.clone();
-                members.retain(|id| reassignment.is_none_or(|moving| !moving.adding.contains(id)));
+                let mut members = state.replicas.clone();
+                if let Some(reassignment) = reassignment {
+                    members.retain(|id| !reassignment.adding.contains(id));
+                }
                 sets.push(Self {
                     partition: Some(partition),
-                    leader: it.leader,
+                    leader: state.leader,
                     members,
-                    in_sync: it.isr.clone(),
-                    offline: it.offline_replicas.clone(),
+                    in_sync: state.isr.clone(),
+                    offline: state.offline_replicas.clone(),
                     required,
                     is_reassigning: reassignment.is_some(),
                 });
             }
         }
         sets
+    }
+
+    /// The quorum as it concerns the controller `node`. `is_in_sync` judges each member.
+    fn of_quorum(quorum: PartitionData, node: i32, is_in_sync: impl Fn(&ReplicaState) -> bool) -> Self {
+        let voters: Vec<i32> = quorum
+            .current_voters
+            .iter()
+            .map(|voter| voter.replica_id.0)
+            .collect();
+        let (members, required, mut replicas) = if voters.contains(&node) {
+            let majority = voters.len() / 2 + 1;
+            (voters, majority, quorum.current_voters)
+        } else {
+            // A controller without a vote forms a set of its own. The quorum does not need it, but the caller
+            // still learns whether it has caught up.
+            (vec![node], 0, quorum.observers)
+        };
+        replicas.retain(|replica| members.contains(&replica.replica_id.0) && is_in_sync(replica));
+        Self {
+            leader: Some(quorum.leader_id.0),
+            required,
+            members,
+            in_sync: replicas.iter().map(|replica| replica.replica_id.0).collect(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn name(&self) -> String {
@@ -86,7 +114,11 @@ impl Cluster {
     ) -> ClusterResult<BTreeMap<String, usize>> {
         let resources: Vec<_> = topics.map(ConfigResource::topic).collect();
         let mut values = BTreeMap::new();
-        for (topic, configs) in self.describe_configs(&resources, Some(&[MIN_ISR]), false).await? {
+        let with_synonyms = false;
+        for (topic, configs) in self
+            .describe_configs(&resources, Some(&[MIN_ISR]), with_synonyms)
+            .await?
+        {
             let configs = match configs {
                 Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition => continue,
                 Err(error) => {
@@ -106,8 +138,8 @@ impl Cluster {
         Ok(values)
     }
 
-    /// The topics in `log_dirs` that this client may not describe. A list of all topics leaves them out
-    /// without a word, but a broker lists all its replicas.
+    /// The topics in `log_dirs` that this client may not describe. Metadata for all topics silently leaves
+    /// them out, but a broker's log directories show all its replicas.
     pub(crate) async fn hidden_topics(
         &self,
         metadata: &Metadata,
@@ -115,7 +147,7 @@ impl Cluster {
     ) -> ClusterResult<Vec<String>> {
         let stored = log_dirs
             .flat_map(|directory| &directory.replicas)
-            .map(|it| &*it.partition.topic);
+            .map(|replica| &*replica.partition.topic);
         let unlisted: BTreeSet<&str> = stored
             .filter(|topic| !metadata.topics.contains_key(*topic))
             .collect_by_insert();
@@ -134,7 +166,7 @@ impl Cluster {
     }
 
     /// The quorum as it concerns the controller `node`. A voter that has just stopped still looks up to date,
-    /// so each must fetch again to count as in sync.
+    /// so each must fetch again to count as in sync. This polls until all have, or for `VOTER_PATIENCE`.
     pub(crate) async fn watch_voters(&self, node: i32) -> ClusterResult<ReplicaSet> {
         let (first, started) = (self.describe_quorum().await?.partition, Instant::now());
         // This is the latest fetch before the watch began, by the leader's clock.
@@ -151,29 +183,14 @@ impl Cluster {
             if committed < 0 {
                 committed = quorum.high_watermark;
             }
-            let ids: Vec<i32> = quorum
-                .current_voters
-                .iter()
-                .map(|voter| voter.replica_id.0)
-                .collect();
-            let (mut voters, required, members) = match ids.contains(&node) {
-                true => (quorum.current_voters, ids.len() / 2 + 1, ids),
-                // The quorum does not need a controller without a vote, but that one has to catch up too.
-                false => (quorum.observers, 0, vec![node]),
+            let is_in_sync = |replica: &ReplicaState| {
+                let has_fetched_again = began_ms.is_none_or(|began| replica.last_fetch_timestamp > began);
+                let has_caught_up = committed >= 0 && replica.log_end_offset >= committed;
+                has_fetched_again && has_caught_up
             };
-            voters.retain(|voter| {
-                let has_fetched_again = Some(voter.last_fetch_timestamp) > began_ms;
-                let has_caught_up = (0..=voter.log_end_offset).contains(&committed);
-                members.contains(&voter.replica_id.0) && has_fetched_again && has_caught_up
-            });
-            if voters.len() == members.len() || started.elapsed() >= VOTER_PATIENCE {
-                return Ok(ReplicaSet {
-                    leader: Some(quorum.leader_id.0),
-                    required,
-                    members,
-                    in_sync: voters.iter().map(|voter| voter.replica_id.0).collect(),
-                    ..ReplicaSet::default()
-                });
+            let set = ReplicaSet::of_quorum(quorum, node, is_in_sync);
+            if set.in_sync.len() == set.members.len() || started.elapsed() >= VOTER_PATIENCE {
+                return Ok(set);
             }
         }
     }

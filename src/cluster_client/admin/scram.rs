@@ -41,13 +41,13 @@ impl Cluster {
         };
         let read = |response: DescribeUserScramCredentialsResponse| {
             check(response.error_code, response.error_message.as_ref())?;
-            let decode = |it: &CredentialInfo| (ScramMechanism::from_code(it.mechanism), it.iterations);
+            let decode = |info: &CredentialInfo| (ScramMechanism::from_code(info.mechanism), info.iterations);
             let results = response.results.iter();
-            let found = results.filter(|it| it.error_code != ErrorCode::ResourceNotFound.code());
-            let users = found.map(|it| ScramUser {
-                name: it.user.to_string(),
-                credentials: check(it.error_code, it.error_message.as_ref())
-                    .map(|()| it.credential_infos.iter().map(decode).collect()),
+            let found = results.filter(|result| result.error_code != ErrorCode::ResourceNotFound.code());
+            let users = found.map(|result| ScramUser {
+                name: result.user.to_string(),
+                credentials: check(result.error_code, result.error_message.as_ref())
+                    .map(|()| result.credential_infos.iter().map(decode).collect()),
             });
             Ok(users.collect())
         };
@@ -75,7 +75,7 @@ impl Cluster {
                 return Err(ClusterError::left_out(format_args!("the user {user}")));
             }
             let mut results = response.results.iter();
-            results.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+            results.try_for_each(|result| check(result.error_code, result.error_message.as_ref()))
         };
         self.call(Route::Any, |_| request.clone(), read).await
     }

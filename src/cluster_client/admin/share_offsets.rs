@@ -25,6 +25,8 @@ use crate::protocol::messages::{
 };
 use crate::protocol::private_tags::IN_FLIGHT_TAG;
 
+const ANY_VERSION: i16 = i16::MAX;
+
 /// The values are missing until the group has read the partition or was given an offset.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareOffset {
@@ -46,15 +48,15 @@ impl Cluster {
         let read = |response: DescribeShareGroupOffsetsResponse, _: &Node| {
             let groups = response.groups.iter();
             groups
-                .map(|it| (it.group_id.to_string(), offsets_of(it)))
+                .map(|group| (group.group_id.to_string(), offsets_of(group)))
                 .collect()
         };
-        // `i16::MAX` puts no limit on the version of the request.
-        self.call_coordinators(i16::MAX, groups, request, read).await
+        self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 
-    /// The records in flight at one broker, to which `self` must be bound by `only_at`. There is no answer
-    /// from Apache Kafka or from an older kavka.
+    /// The records in flight at one broker. `self` must come from `only_at`, which sends all requests to that
+    /// broker. The question and the JSON answer travel in a tagged field of kavka's own, so Apache Kafka and
+    /// an older kavka give `None`.
     pub(crate) async fn in_flight(&self, group: &str) -> ClusterResult<Option<InFlight>> {
         let request = |_| {
             // Without topics, the broker looks up no offsets, so it need not be the coordinator.
@@ -104,24 +106,27 @@ impl Cluster {
         };
         let read = |response: AlterShareGroupOffsetsResponse| {
             let mut results = ByPartition::new();
-            // A request that missed the coordinator is repeated. Any other error is that of each partition.
-            match check(response.error_code, response.error_message.as_ref()) {
-                Err(error) if error.is_misrouted() => return Err(error),
-                Err(error) => results.extend(offsets.iter().map(|(it, _)| (it.clone(), Err(error.clone())))),
-                Ok(()) => {}
+            if let Err(error) = check(response.error_code, response.error_message.as_ref()) {
+                // Failing the attempt makes the call look for the coordinator again.
+                if error.is_misrouted() {
+                    return Err(error);
+                }
+                // Any other error of the whole request becomes the result of each partition.
+                for (partition, _) in offsets {
+                    results.insert(partition.clone(), Err(error.clone()));
+                }
             }
             for topic in &response.responses {
-                for it in &topic.partitions {
-                    let partition = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
-                    results
-                        .entry(partition)
-                        .or_insert(check(it.error_code, it.error_message.as_ref()));
+                for answer in &topic.partitions {
+                    let partition = TopicPartition::new(topic.topic_name.as_str(), answer.partition_index);
+                    let result = check(answer.error_code, answer.error_message.as_ref());
+                    results.entry(partition).or_insert(result);
                 }
             }
             // A partition that the response does not mention gets an error.
             Ok(with_left_out(results, offsets))
         };
-        self.call_coordinator(i16::MAX, group, request, read).await
+        self.call_coordinator(ANY_VERSION, group, request, read).await
     }
 
     /// Returns a result for each topic.
@@ -140,15 +145,15 @@ impl Cluster {
         let read = |response: DeleteShareGroupOffsetsResponse| {
             check(response.error_code, response.error_message.as_ref())?;
             let topics = response.responses.iter();
-            let results = topics.map(|it| {
+            let results = topics.map(|topic| {
                 (
-                    it.topic_name.to_string(),
-                    check(it.error_code, it.error_message.as_ref()),
+                    topic.topic_name.to_string(),
+                    check(topic.error_code, topic.error_message.as_ref()),
                 )
             });
             Ok(results.collect())
         };
-        self.call_coordinator(i16::MAX, group, request, read).await
+        self.call_coordinator(ANY_VERSION, group, request, read).await
     }
 }
 
@@ -156,15 +161,15 @@ fn offsets_of(group: &DescribeShareGroupOffsetsResponseGroup) -> ClusterResult<G
     check(group.error_code, group.error_message.as_ref())?;
     let mut offsets = Vec::new();
     for topic in &group.topics {
-        for it in &topic.partitions {
-            let has_begun = it.start_offset >= 0;
-            let offset = check(it.error_code, it.error_message.as_ref()).map(|()| ShareOffset {
-                start_offset: has_begun.then_some(it.start_offset),
-                leader_epoch: (has_begun && it.leader_epoch >= 0).then_some(it.leader_epoch),
-                lag: (has_begun && it.lag >= 0).then_some(it.lag),
+        for answer in &topic.partitions {
+            let has_begun = answer.start_offset >= 0;
+            let offset = check(answer.error_code, answer.error_message.as_ref()).map(|()| ShareOffset {
+                start_offset: has_begun.then_some(answer.start_offset),
+                leader_epoch: (has_begun && answer.leader_epoch >= 0).then_some(answer.leader_epoch),
+                lag: (has_begun && answer.lag >= 0).then_some(answer.lag),
             });
             offsets.push((
-                TopicPartition::new(topic.topic_name.as_str(), it.partition_index),
+                TopicPartition::new(topic.topic_name.as_str(), answer.partition_index),
                 offset,
             ));
         }

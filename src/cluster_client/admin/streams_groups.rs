@@ -6,6 +6,9 @@ use crate::common::TopicPartition;
 use crate::protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology, TaskIds};
 use crate::protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
+const ANY_VERSION: i16 = i16::MAX;
+const FIRST_VERSION_WITH_TOPOLOGY_DESCRIPTION: i16 = 1;
+
 #[derive(Debug, Clone)]
 pub(crate) struct StreamsGroup {
     pub(crate) coordinator: Node,
@@ -20,24 +23,28 @@ impl StreamsGroup {
 
     /// The topics that the application reads and that others write.
     pub(crate) fn input_topics(&self) -> impl Iterator<Item = &str> {
-        let topics = self.subtopologies().flat_map(|it| &it.source_topics);
+        let topics = self
+            .subtopologies()
+            .flat_map(|subtopology| &subtopology.source_topics);
         topics.map(|name| name.as_str())
     }
 
     pub(crate) fn repartition_topics(&self) -> impl Iterator<Item = &str> {
-        let topics = self.subtopologies().flat_map(|it| &it.repartition_source_topics);
+        let topics = self
+            .subtopologies()
+            .flat_map(|subtopology| &subtopology.repartition_source_topics);
         topics.map(|topic| topic.name.as_str())
     }
 
-    /// In the form of the other types of groups. A member is assigned what its active tasks read.
+    /// Describes the group like a consumer group. A member's assignment is what its active tasks read.
     pub(crate) fn description(&self) -> GroupDescription {
-        let members = self.described.members.iter().map(|it| GroupMember {
-            member_id: it.member_id.to_string(),
-            instance_id: it.instance_id.as_ref().map(ToString::to_string),
-            client_id: it.client_id.to_string(),
-            host: it.client_host.to_string(),
-            epoch: Some(it.member_epoch),
-            assignment: it
+        let members = self.described.members.iter().map(|member| GroupMember {
+            member_id: member.member_id.to_string(),
+            instance_id: member.instance_id.as_ref().map(ToString::to_string),
+            client_id: member.client_id.to_string(),
+            host: member.client_host.to_string(),
+            epoch: Some(member.member_epoch),
+            assignment: member
                 .assignment
                 .active_tasks
                 .iter()
@@ -56,28 +63,19 @@ impl StreamsGroup {
         }
     }
 
+    /// A task reads the partition with its own index in each source topic of its subtopology.
     fn read_by(&self, tasks: &TaskIds) -> Vec<TopicPartition> {
         let mut partitions = Vec::new();
-        for it in self
-            .subtopologies()
-            .filter(|it| it.subtopology_id == tasks.subtopology_id)
-        {
-            let repartitioned = it
-                .repartition_source_topics
-                .iter()
-                .map(|topic| topic.name.as_str());
-            for topic in it
-                .source_topics
-                .iter()
-                .map(|name| name.as_str())
-                .chain(repartitioned)
-            {
-                partitions.extend(
-                    tasks
-                        .partitions
-                        .iter()
-                        .map(|index| TopicPartition::new(topic, *index)),
-                );
+        for subtopology in self.subtopologies() {
+            if subtopology.subtopology_id != tasks.subtopology_id {
+                continue;
+            }
+            let inputs = subtopology.source_topics.iter().map(|name| name.as_str());
+            let repartitioned = subtopology.repartition_source_topics.iter();
+            for topic in inputs.chain(repartitioned.map(|topic| topic.name.as_str())) {
+                for index in &tasks.partitions {
+                    partitions.push(TopicPartition::new(topic, *index));
+                }
             }
         }
         partitions
@@ -92,25 +90,23 @@ impl Cluster {
         with_topology_description: bool,
     ) -> ByGroup<StreamsGroup> {
         let request = |version, groups| {
+            let can_describe_topology = version >= FIRST_VERSION_WITH_TOPOLOGY_DESCRIPTION;
             StreamsGroupDescribeRequest::default()
                 .with_group_ids(groups)
-                .with_include_topology_description(with_topology_description && version >= 1)
+                .with_include_topology_description(with_topology_description && can_describe_topology)
         };
         let read = |response: StreamsGroupDescribeResponse, node: &Node| {
             let groups = response.groups.into_iter().map(|described| {
                 let name = described.group_id.to_string();
-                let found = check(described.error_code, described.error_message.as_ref());
-                let coordinator = node.clone();
-                (
-                    name,
-                    found.map(|()| StreamsGroup {
-                        coordinator,
-                        described,
-                    }),
-                )
+                let checked = check(described.error_code, described.error_message.as_ref());
+                let group = StreamsGroup {
+                    coordinator: node.clone(),
+                    described,
+                };
+                (name, checked.map(|()| group))
             });
             groups.collect()
         };
-        self.call_coordinators(i16::MAX, groups, request, read).await
+        self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 }

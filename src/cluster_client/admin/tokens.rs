@@ -18,6 +18,7 @@ use crate::protocol::messages::{
 };
 use crate::security::Principal;
 
+const ANY_VERSION: i16 = i16::MAX;
 /// How long `settle_token` waits. A broker of Apache Kafka that has just started takes seconds to derive the
 /// credentials of its first tokens.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,24 +33,24 @@ pub(crate) struct IssuedToken {
 }
 
 impl IssuedToken {
-    fn of(it: &DescribedDelegationToken) -> Self {
-        let renewers = it
+    fn of(token: &DescribedDelegationToken) -> Self {
+        let renewers = token
             .renewers
             .iter()
-            .map(|it| principal(&it.principal_type, &it.principal_name));
+            .map(|renewer| principal(&renewer.principal_type, &renewer.principal_name));
         Self {
-            id: it.token_id.to_string(),
-            hmac: it.hmac.clone(),
+            id: token.token_id.to_string(),
+            hmac: token.hmac.clone(),
             terms: DelegationToken {
-                owner: principal(&it.principal_type, &it.principal_name),
+                owner: principal(&token.principal_type, &token.principal_name),
                 requester: principal(
-                    &it.token_requester_principal_type,
-                    &it.token_requester_principal_name,
+                    &token.token_requester_principal_type,
+                    &token.token_requester_principal_name,
                 ),
                 renewers: renewers.collect(),
-                issue_timestamp: it.issue_timestamp,
-                max_timestamp: it.max_timestamp,
-                expiration_timestamp: it.expiry_timestamp,
+                issue_timestamp: token.issue_timestamp,
+                max_timestamp: token.max_timestamp,
+                expiration_timestamp: token.expiry_timestamp,
             },
         }
     }
@@ -82,22 +83,25 @@ impl Cluster {
             }
             request
         };
-        let read = |it: CreateDelegationTokenResponse| {
-            check(it.error_code, None)?;
+        let read = |response: CreateDelegationTokenResponse| {
+            check(response.error_code, None)?;
             let terms = DelegationToken {
-                owner: principal(&it.principal_type, &it.principal_name),
+                owner: principal(&response.principal_type, &response.principal_name),
                 requester: principal(
-                    &it.token_requester_principal_type,
-                    &it.token_requester_principal_name,
+                    &response.token_requester_principal_type,
+                    &response.token_requester_principal_name,
                 ),
-                renewers: renewers.iter().map(|it| it.to_string().into()).collect(),
-                issue_timestamp: it.issue_timestamp_ms,
-                max_timestamp: it.max_timestamp_ms,
-                expiration_timestamp: it.expiry_timestamp_ms,
+                renewers: renewers
+                    .iter()
+                    .map(|renewer| renewer.to_string().into())
+                    .collect(),
+                issue_timestamp: response.issue_timestamp_ms,
+                max_timestamp: response.max_timestamp_ms,
+                expiration_timestamp: response.expiry_timestamp_ms,
             };
             Ok(IssuedToken {
-                id: it.token_id.to_string(),
-                hmac: it.hmac,
+                id: response.token_id.to_string(),
+                hmac: response.hmac,
                 terms,
             })
         };
@@ -111,8 +115,9 @@ impl Cluster {
                 .with_hmac(hmac.clone())
                 .with_renew_period_ms(period_ms)
         };
-        let read =
-            |it: RenewDelegationTokenResponse| check(it.error_code, None).map(|()| it.expiry_timestamp_ms);
+        let read = |response: RenewDelegationTokenResponse| {
+            check(response.error_code, None).map(|()| response.expiry_timestamp_ms)
+        };
         self.call(Route::Any, request, read).await
     }
 
@@ -123,8 +128,9 @@ impl Cluster {
                 .with_hmac(hmac.clone())
                 .with_expiry_time_period_ms(period_ms)
         };
-        let read =
-            |it: ExpireDelegationTokenResponse| check(it.error_code, None).map(|()| it.expiry_timestamp_ms);
+        let read = |response: ExpireDelegationTokenResponse| {
+            check(response.error_code, None).map(|()| response.expiry_timestamp_ms)
+        };
         self.call(Route::Any, request, read).await
     }
 
@@ -156,16 +162,17 @@ impl Cluster {
     pub(crate) async fn settle_token(&self, hmac: &Bytes, expiry_ms: Option<i64>) {
         let wait_for = |id: i32| async move {
             let request = |_| DescribeDelegationTokenRequest::default().with_owners(None);
-            while let Ok(response) = self.send_once(i16::MAX, Route::Node(id), request).await {
-                let shown = response.tokens.iter().find(|it| it.hmac == *hmac);
-                if response.error_code != 0 || shown.map(|it| it.expiry_timestamp) == expiry_ms {
+            while let Ok(response) = self.send_once(ANY_VERSION, Route::Node(id), request).await {
+                let shown = response.tokens.iter().find(|token| token.hmac == *hmac);
+                let is_settled = shown.map(|token| token.expiry_timestamp) == expiry_ms;
+                if is_settled || response.error_code != 0 {
                     break;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let wait_for_all = async {
-            // The change was made, so a failure here is none of the caller's.
+            // The change was made, so the caller is not told if the wait fails.
             let nodes = self.nodes().await.unwrap_or_default();
             join_all(nodes.iter().map(|node| wait_for(node.id))).await
         };

@@ -21,8 +21,8 @@ use crate::protocol::messages::describe_topic_partitions_response::{
 };
 use crate::protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest, MetadataRequest,
-    MetadataResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
 };
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::stable_sort::StableSort;
@@ -31,6 +31,9 @@ use crate::stable_sort::StableSort;
 pub(crate) const PARTITIONS_PER_RESPONSE: i32 = 2000;
 /// From this version on, DeleteTopics lists entries that hold a name or an id.
 const FIRST_DELETE_VERSION_WITH_IDS: i16 = 6;
+/// In CreateTopics, these leave the choice to the cluster.
+const DEFAULT_PARTITION_COUNT: i32 = -1;
+const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 
 pub(crate) type ByTopic<T> = BTreeMap<String, ClusterResult<T>>;
 
@@ -64,7 +67,7 @@ pub(crate) struct TopicDescription {
 #[derive(Debug, Clone)]
 pub(crate) struct PartitionDescription {
     pub(crate) state: Partition,
-    /// The eligible leader replicas. Metadata does not tell them.
+    /// The eligible leader replicas. They are `None` if the description comes from a Metadata response.
     pub(crate) elr: Option<Vec<i32>>,
     pub(crate) last_known_elr: Option<Vec<i32>>,
 }
@@ -113,8 +116,8 @@ impl Cluster {
         });
         let creatable = CreatableTopic::default()
             .with_name(topic_name(&topic.name))
-            .with_num_partitions(topic.partitions.unwrap_or(-1))
-            .with_replication_factor(topic.replication_factor.unwrap_or(-1))
+            .with_num_partitions(topic.partitions.unwrap_or(DEFAULT_PARTITION_COUNT))
+            .with_replication_factor(topic.replication_factor.unwrap_or(DEFAULT_REPLICATION_FACTOR))
             .with_assignments(assignments.collect())
             .with_configs(configs.collect());
         let request = |_| {
@@ -139,7 +142,11 @@ impl Cluster {
             CreatePartitionsTopic::default()
                 .with_name(topic_name(name))
                 .with_count(new.count)
-                .with_assignments(new.assignment.as_ref().map(|it| it.iter().map(assign).collect()))
+                .with_assignments(
+                    new.assignment
+                        .as_ref()
+                        .map(|added| added.iter().map(assign).collect()),
+                )
         };
         let request = |_| {
             CreatePartitionsRequest::default()
@@ -150,7 +157,13 @@ impl Cluster {
             let results = response.results.iter();
             by_name(
                 topics.keys(),
-                results.map(|it| (it.name.as_str(), it.error_code, it.error_message.as_ref())),
+                results.map(|result| {
+                    (
+                        result.name.as_str(),
+                        result.error_code,
+                        result.error_message.as_ref(),
+                    )
+                }),
             )
         };
         self.call(Route::Any, request, read).await
@@ -170,11 +183,11 @@ impl Cluster {
             let results = response.responses.iter();
             by_name(
                 names.iter(),
-                results.filter_map(|it| {
+                results.filter_map(|result| {
                     Some((
-                        it.name.as_ref()?.as_str(),
-                        it.error_code,
-                        it.error_message.as_ref(),
+                        result.name.as_ref()?.as_str(),
+                        result.error_code,
+                        result.error_message.as_ref(),
                     ))
                 }),
             )
@@ -210,12 +223,16 @@ impl Cluster {
         match self.describe_in_pages(names, partitions_per_response).await {
             Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
                 let topics = self.metadata(Some(names)).await?.topics.into_iter();
-                Ok(topics.map(|(name, it)| (name, it.map(Into::into))).collect())
+                Ok(topics
+                    .map(|(name, topic)| (name, topic.map(TopicDescription::from)))
+                    .collect())
             }
             described => described,
         }
     }
 
+    /// A response holds at most `limit` partitions. If there are more, its cursor names the topic and the
+    /// partition at which the next request must begin.
     async fn describe_in_pages(
         &self,
         names: &[&str],
@@ -224,33 +241,30 @@ impl Cluster {
         let mut names = names.to_vec();
         names.sort_unstable();
         names.dedup();
-        // Each topic has a partition, so a response could not hold more topics.
+        // Each topic has at least one partition, so a response cannot hold more than `limit` topics.
         let names_per_request = limit.clamp(1, PARTITIONS_PER_RESPONSE).unsigned_abs() as usize;
-        let (mut described, mut left, mut cursor) = (ByTopic::new(), names.as_slice(), None::<Cursor>);
-        while !left.is_empty() {
-            let (asked, later) = left.split_at(left.len().min(names_per_request));
-            let topic = |name: &&str| TopicRequest::default().with_name(topic_name(name));
-            let request = |_| {
-                DescribeTopicPartitionsRequest::default()
-                    .with_topics(asked.iter().map(topic).collect())
-                    .with_response_partition_limit(limit)
-                    .with_cursor(cursor.clone())
-            };
-            let response = self.call(Route::Any, request, Ok).await?;
+        let mut described = ByTopic::new();
+        let mut unfinished = names.as_slice();
+        let mut cursor: Option<Cursor> = None;
+        while !unfinished.is_empty() {
+            let (asked, later) = unfinished.split_at(unfinished.len().min(names_per_request));
+            let response = self.describe_page(asked, limit, cursor.as_ref()).await?;
             for topic in &response.topics {
                 add_page(&mut described, topic);
             }
             let Some(next) = response.next_cursor else {
-                (left, cursor) = (later, None);
+                (unfinished, cursor) = (later, None);
                 continue;
             };
             // The names are sorted, so the topics before the cursor's are complete.
-            let finished = asked.partition_point(|name| *name < next.topic_name.as_str());
-            if finished == 0 && next.partition_index <= cursor.map_or(0, |it| it.partition_index) {
+            let finished_count = asked.partition_point(|name| *name < next.topic_name.as_str());
+            let first_asked_index = cursor.map_or(0, |cursor| cursor.partition_index);
+            let has_advanced = finished_count > 0 || next.partition_index > first_asked_index;
+            if !has_advanced {
                 let message = "The cursor of DescribeTopicPartitions does not advance.";
                 return Err(ClusterError::Invalid(message.to_owned()));
             }
-            left = left.split_at(finished).1;
+            unfinished = &unfinished[finished_count..];
             let at_topic = Cursor::default().with_topic_name(next.topic_name);
             cursor = Some(at_topic.with_partition_index(next.partition_index));
         }
@@ -261,8 +275,25 @@ impl Cluster {
         }
         Ok(described)
     }
+
+    async fn describe_page(
+        &self,
+        names: &[&str],
+        limit: i32,
+        cursor: Option<&Cursor>,
+    ) -> ClusterResult<DescribeTopicPartitionsResponse> {
+        let topic = |name: &&str| TopicRequest::default().with_name(topic_name(name));
+        let request = |_| {
+            DescribeTopicPartitionsRequest::default()
+                .with_topics(names.iter().map(topic).collect())
+                .with_response_partition_limit(limit)
+                .with_cursor(cursor.cloned())
+        };
+        self.call(Route::Any, request, Ok).await
+    }
 }
 
+/// Adds the partitions of one topic in one response. A topic that has had an error keeps it.
 fn add_page(described: &mut ByTopic<TopicDescription>, page: &DescribeTopicPartitionsResponseTopic) {
     let Some(name) = page.name.as_ref().map(|name| name.to_string()) else {
         return;
@@ -300,16 +331,20 @@ fn brokers(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 
-/// Gives each of `asked` its result. A routing error of one topic fails the whole call, which is then
-/// repeated.
+/// Gives each of `asked` its result, or an error if it has none. `results` holds the name, the error code and
+/// the message of each topic. A routing error of one topic fails the whole call, which is then repeated.
 fn by_name<'a>(
     asked: impl Iterator<Item = impl ToString>,
     results: impl Iterator<Item = (&'a str, i16, Option<&'a StrBytes>)>,
 ) -> ClusterResult<ByTopic<()>> {
-    let checked = results.map(|(name, error_code, message)| match check(error_code, message) {
-        Err(error) if error.is_misrouted() => Err(error),
-        result => Ok((name.to_owned(), result)),
-    });
-    let results = checked.collect::<ClusterResult<_>>()?;
-    Ok(completed(results, asked.map(|name| name.to_string())))
+    let mut checked = ByTopic::new();
+    for (name, error_code, message) in results {
+        match check(error_code, message) {
+            Err(error) if error.is_misrouted() => return Err(error),
+            result => {
+                checked.insert(name.to_owned(), result);
+            }
+        }
+    }
+    Ok(completed(checked, asked.map(|name| name.to_string())))
 }

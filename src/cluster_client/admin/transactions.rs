@@ -1,4 +1,7 @@
 //! Lists, describes and aborts transactions, and describes the producers that a partition knows.
+//!
+//! A call has one closure that builds the request for the negotiated version, and one that reads the
+//! response. A client that is *bound* to a broker by `only_at` sends everything there, whatever the route.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +25,7 @@ use crate::protocol::messages::{
 };
 
 const FIRST_VERSION_WITH_PATTERN: i16 = 2;
+const NO_DURATION_FILTER: i64 = -1;
 const UNFINISHED_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
 pub(crate) fn is_unfinished(state: &str) -> bool {
@@ -75,11 +79,14 @@ impl DescribedTransaction {
 
 fn listed_in(response: ListTransactionsResponse) -> ClusterResult<Vec<ListedTransaction>> {
     check(response.error_code, None)?;
-    let listed = response.transaction_states.iter().map(|it| ListedTransaction {
-        transactional_id: it.transactional_id.to_string(),
-        producer_id: it.producer_id.0,
-        state: it.transaction_state.to_string(),
-    });
+    let listed = response
+        .transaction_states
+        .iter()
+        .map(|transaction| ListedTransaction {
+            transactional_id: transaction.transactional_id.to_string(),
+            producer_id: transaction.producer_id.0,
+            state: transaction.transaction_state.to_string(),
+        });
     Ok(listed.collect())
 }
 
@@ -92,7 +99,7 @@ pub(crate) struct AbortMarker {
 }
 
 impl Cluster {
-    /// The transactions by their coordinator, in the order of its response.
+    /// The transactions by the id of their coordinator, each list in the order of that broker's response.
     pub(crate) async fn list_transactions(
         &self,
         filter: &TransactionFilter,
@@ -101,10 +108,12 @@ impl Cluster {
         let is_too_old = AtomicBool::new(false);
         let request = |version| {
             let lacks_pattern = filter.pattern.is_some() && version < FIRST_VERSION_WITH_PATTERN;
-            is_too_old.fetch_or(lacks_pattern, Ordering::Relaxed);
+            if lacks_pattern {
+                is_too_old.store(true, Ordering::Relaxed);
+            }
             ListTransactionsRequest::default()
                 .with_producer_id_filters(filter.producer_ids.iter().copied().map(ProducerId).collect())
-                .with_duration_filter(filter.longer_than_ms.unwrap_or(-1))
+                .with_duration_filter(filter.longer_than_ms.unwrap_or(NO_DURATION_FILTER))
                 .with_transactional_id_pattern(filter.pattern.as_deref().map(text))
         };
         let brokers = self.nodes().await?;
@@ -114,6 +123,7 @@ impl Cluster {
                 .map(|id| self.call(Route::Node(id), request, listed_in)),
         )
         .await;
+        // This is checked before the errors in `lists`, because its message names the cause.
         if is_too_old.load(Ordering::Relaxed) {
             let message = "Brokers filter by a pattern only from Apache Kafka 4.1 on.";
             return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
@@ -171,7 +181,11 @@ impl Cluster {
         let request =
             |_| ListTransactionsRequest::default().with_state_filters(UNFINISHED_STATES.map(text).into());
         let listed = self.call(Route::Any, request, listed_in).await?;
-        let ids = Vec::from_iter(listed.iter().map(|it| it.transactional_id.as_str()));
+        let ids = Vec::from_iter(
+            listed
+                .iter()
+                .map(|transaction| transaction.transactional_id.as_str()),
+        );
         self.describe_own_transactions(&ids).await?.into_iter().collect()
     }
 
@@ -182,7 +196,10 @@ impl Cluster {
         broker: Option<i32>,
     ) -> ClusterResult<ByPartition<Vec<ProducerState>>> {
         let build = |_, partitions: &[TopicPartition]| {
-            let topics = by_topic(partitions.iter().map(|it| (it, it.partition))).map(|(name, indexes)| {
+            let indexes = partitions
+                .iter()
+                .map(|partition| (partition, partition.partition));
+            let topics = by_topic(indexes).map(|(name, indexes)| {
                 TopicRequest::default()
                     .with_name(name)
                     .with_partition_indexes(indexes)
@@ -192,10 +209,10 @@ impl Cluster {
         let read = |response: DescribeProducersResponse| {
             let mut producers = ByPartition::new();
             for topic in response.topics {
-                for it in topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                    let checked = check(it.error_code, it.error_message.as_ref());
-                    producers.insert(partition, checked.map(|()| it.active_producers));
+                for answer in topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                    let checked = check(answer.error_code, answer.error_message.as_ref());
+                    producers.insert(partition, checked.map(|()| answer.active_producers));
                 }
             }
             producers
@@ -207,6 +224,7 @@ impl Cluster {
         let mut producers = self
             .call(Route::Node(broker), request, |response| Ok(read(response)))
             .await?;
+        // A partition that the broker does not mention counts as unknown to it.
         for partition in partitions {
             producers
                 .entry(partition.clone())
@@ -236,10 +254,11 @@ impl Cluster {
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let results = topics.flat_map(|topic| &topic.partitions);
             results
-                .map(|it| (partition.clone(), check(it.error_code, None)))
+                .map(|answer| (partition.clone(), check(answer.error_code, None)))
                 .collect()
         };
-        // After other errors the marker may be in the log, and a second could abort the next transaction.
+        // These errors say that the marker was not written. After any other it may be in the log, and a
+        // second marker could abort the producer's next transaction.
         let may_repeat = |code| {
             matches!(
                 code,
@@ -250,24 +269,21 @@ impl Cluster {
             )
         };
         let results = self.call_leaders_repeating(may_repeat, [partition.clone()], build, read);
+        // The map holds only the result of this partition.
         results.await?.into_values().collect()
     }
 
     /// Takes the transactional id over, which aborts its open transaction and fences its producer.
     pub(crate) async fn fence_producer(&self, id: &str) -> ClusterResult<()> {
+        let timeout_ms = i32::try_from(self.settings().request_timeout.as_millis()).unwrap_or(i32::MAX);
         let request = |_| {
             InitProducerIdRequest::default()
                 .with_transactional_id(Some(TransactionalId(text(id))))
-                .with_transaction_timeout_ms(
-                    self.settings()
-                        .request_timeout
-                        .as_millis()
-                        .try_into()
-                        .unwrap_or(i32::MAX),
-                )
+                .with_transaction_timeout_ms(timeout_ms)
         };
         let read = |response: InitProducerIdResponse| check(response.error_code, None);
         let route = Route::Coordinator(CoordinatorKind::Transaction, id);
+        // The coordinator answers CONCURRENT_TRANSACTIONS until the open transaction has ended.
         let is_ending = |error: &ClusterError| error.code() == ErrorCode::ConcurrentTransactions;
         self.retry()
             .repeat(is_ending, || self.call(route, request, read))

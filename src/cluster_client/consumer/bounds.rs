@@ -40,6 +40,7 @@ impl Cluster {
         let mut starts = self
             .offsets_of_all(ends.keys().cloned().collect(), time_ms, settings)
             .await?;
+        // Both maps have the same partitions. A negative offset means that no record is new enough.
         for (start, end) in starts.values_mut().zip(ends.values()) {
             *start = if *start < 0 { *end } else { (*start).min(*end) };
         }
@@ -49,8 +50,8 @@ impl Cluster {
     /// For each partition, the offset from which a consumer sees its last `count` records before `ends`.
     ///
     /// Markers, aborted records and compaction take offsets too, so the records must be counted. Each round
-    /// reads the window of offsets before the previous one, and twice as long. `patience` limits each wait
-    /// for a broker, not their sum.
+    /// reads a window of offsets that ends where the previous one began, and is twice as long. `patience`
+    /// limits each wait for a broker, not their sum.
     pub(crate) async fn tail_starts(
         &self,
         ends: &Offsets,
@@ -62,29 +63,20 @@ impl Cluster {
         let log_starts = within(patience, log_starts).await?;
         let mut starts = ends.clone();
         // `starts` moves back from the ends, and `missing` counts the records that are still to be found.
-        let mut missing: BTreeMap<TopicPartition, usize> =
-            ends.keys().map(|it| (it.clone(), count)).collect_by_insert();
+        let mut missing: BTreeMap<TopicPartition, usize> = ends
+            .keys()
+            .map(|partition| (partition.clone(), count))
+            .collect_by_insert();
         let mut length = i64::try_from(count).unwrap_or(i64::MAX);
         loop {
-            let mut windows = BTreeMap::new();
-            for ((partition, start), log_start) in starts.iter_mut().zip(log_starts.values()) {
-                if let Some(count) = missing
-                    .get(partition)
-                    .filter(|count| **count > 0 && *start > *log_start)
-                {
-                    let end = std::mem::replace(start, start.saturating_sub(length).max(*log_start));
-                    windows.insert(partition.clone(), Window::new(*start, end, *count));
-                }
-            }
+            let mut windows = windows_before(&starts, length, &log_starts, &missing);
             if windows.is_empty() {
                 return Ok(starts);
             }
             self.scan(&mut windows, settings, patience).await?;
             for (partition, window) in windows {
                 missing.insert(partition.clone(), window.count - window.last_offsets.len());
-                if let Some(first) = window.last_offsets.front().filter(|_| window.is_full()) {
-                    starts.insert(partition, *first);
-                }
+                starts.insert(partition, window.tail_start());
             }
             length = length.saturating_mul(2);
         }
@@ -101,19 +93,20 @@ impl Cluster {
             subscription: Subscription::Partitions(windows.keys().cloned().collect()),
             starts: windows
                 .iter()
-                .map(|(it, window)| (it.clone(), Start::Offset(window.start)))
+                .map(|(partition, window)| (partition.clone(), Start::Offset(window.start)))
                 .collect(),
             ends: Some(
                 windows
                     .iter()
-                    .map(|(it, window)| (it.clone(), window.end))
+                    .map(|(partition, window)| (partition.clone(), window.end))
                     .collect(),
             ),
         };
         let mut settings = settings.clone();
-        // Retention may take the beginning of a window.
-        (settings.group, settings.offset_reset, settings.creates_topics) =
-            (None, OffsetReset::Earliest, false);
+        settings.group = None;
+        settings.creates_topics = false;
+        // Retention may delete the beginning of a window. The scan then goes on at the start of the log.
+        settings.offset_reset = OffsetReset::Earliest;
         let consumer = Consumer::new(self.clone(), settings, plan);
         let counting = async {
             // `ready` returns false at the end of all windows. `Take` only moves on to the next record.
@@ -127,8 +120,10 @@ impl Cluster {
             }
             Ok(())
         };
-        // The consumer fetches for as long as the counting lasts, whose result is the first of the pair.
-        consumer.drive(counting).await.0
+        // The consumer fetches for as long as the counting lasts. Without a group, it has no commit to
+        // report.
+        let (counted, _last_commit) = consumer.drive(counting).await;
+        counted
     }
 
     async fn offsets_of_all(
@@ -152,12 +147,31 @@ impl Cluster {
     }
 }
 
+/// The `length` offsets before each of `starts`, for the partitions that lack records and have earlier
+/// offsets. All three maps have the same partitions.
+fn windows_before(
+    starts: &Offsets,
+    length: i64,
+    log_starts: &Offsets,
+    missing: &BTreeMap<TopicPartition, usize>,
+) -> BTreeMap<TopicPartition, Window> {
+    let mut windows = BTreeMap::new();
+    for ((partition, &end), &log_start) in starts.iter().zip(log_starts.values()) {
+        let count = missing.get(partition).copied().unwrap_or(0);
+        if count > 0 && end > log_start {
+            let start = end.saturating_sub(length).max(log_start);
+            windows.insert(partition.clone(), Window::new(start, end, count));
+        }
+    }
+    windows
+}
+
 async fn within<T>(patience: Duration, work: impl Future<Output = ClusterResult<T>>) -> ClusterResult<T> {
     let silent = |_| ClusterError::TimedOut("a leader has not sent the last records of its log".to_owned());
     tokio::time::timeout(patience, work).await.map_err(silent)?
 }
 
-/// A range of offsets, and the last `count` records in it.
+/// A range of offsets, and the offsets of the last `count` records in it.
 struct Window {
     start: i64,
     end: i64,
@@ -177,6 +191,14 @@ impl Window {
 
     fn is_full(&self) -> bool {
         self.last_offsets.len() == self.count
+    }
+
+    /// The offset of the earliest of the `count` records. If the window has fewer, all of it is needed.
+    fn tail_start(&self) -> i64 {
+        match self.last_offsets.front() {
+            Some(first) if self.is_full() => *first,
+            _ => self.start,
+        }
     }
 
     fn note(&mut self, offset: i64) {

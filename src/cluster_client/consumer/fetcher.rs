@@ -5,6 +5,9 @@
 //!
 //! `Progress` is the state that the parts of the consumer share, with a `Followed` for each partition.
 //! Reading stops at a partition's `end`, which is `i64::MAX` if the caller has set none.
+//!
+//! The fetcher leaves look-ups to other parts of the consumer. It clears a partition's `leader` to have new
+//! metadata fetched, and calls `doubt_end` to have the leader asked whether the log now ends before `end`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -25,9 +28,11 @@ use crate::protocol::messages::fetch_response::PartitionData;
 use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::protocol::{ErrorCode, Request};
 
+const ANY_VERSION: i16 = i16::MAX;
 /// No fetch begins while this much waits to be read. Each leader can add one response to it.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// With the pauses between requests for metadata, a leader has about 15 seconds to learn of a new epoch.
+/// The consumer fails after this many UNKNOWN_LEADER_EPOCH in a row. Each is followed by a pause and a
+/// request for metadata, so a leader has about 15 seconds to learn of a new epoch.
 const UNKNOWN_EPOCH_COUNT_MAX: u32 = 20;
 
 /// One partition of a fetch, as it stood when the fetch was planned.
@@ -37,51 +42,61 @@ struct Wanted {
     topic_id: Uuid,
     leader_epoch: i32,
     position: Position,
+    /// The lower this is, the longer ago the partition last got records.
     last_served: u64,
-    /// The leader is only asked whether the position is still in its log.
+    /// No more records are wanted. The fetch only asks whether the position is still in the leader's log.
     is_at_end: bool,
 }
 
-/// What an answer means beyond the state of its partition.
+/// What is left to do in `Progress` after an answer has been applied to its `Followed`.
 enum Outcome {
     Nothing,
     Records(Box<Fetched>),
     Truncated(Position),
 }
 
+struct FinishedFetch {
+    broker: i32,
+    /// The connection, unless it has broken.
+    peer: Option<Peer>,
+    /// An error means that the consumer cannot go on.
+    result: ClusterResult<()>,
+}
+
 impl Consumer {
     pub(super) async fn keep_fetching(&self) -> ClusterResult<()> {
+        // By broker id: the connections that are not in use, and the brokers with a fetch in flight.
         let (mut idle, mut busy) = (HashMap::<i32, Peer>::new(), BTreeSet::new());
         let mut fetches = FuturesUnordered::new();
         loop {
             tokio::select! {
+                // `found` waits until `plan` returns something to fetch.
                 planned = self.progress.found(|progress| plan(progress, &busy)) => {
                     for (broker, wanted) in planned {
                         busy.insert(broker);
                         fetches.push(self.fetch(broker, idle.remove(&broker), wanted));
                     }
                 }
-                Some((broker, peer, result)) = fetches.next() => {
+                Some(FinishedFetch { broker, peer, result }) = fetches.next() => {
                     busy.remove(&broker);
-                    idle.extend(peer.map(|peer| (broker, peer)));
+                    if let Some(peer) = peer {
+                        idle.insert(broker, peer);
+                    }
                     result?;
                 }
             }
         }
     }
 
-    async fn fetch(
-        &self,
-        broker: i32,
-        mut peer: Option<Peer>,
-        wanted: Vec<Wanted>,
-    ) -> (i32, Option<Peer>, ClusterResult<()>) {
+    /// Sends one fetch, and applies its response to the progress.
+    async fn fetch(&self, broker: i32, mut peer: Option<Peer>, wanted: Vec<Wanted>) -> FinishedFetch {
         let request = request(&self.settings, &wanted);
         let wait_ms = self.settings.fetch_max_wait_ms;
         let began = Instant::now();
         let response = send_to_broker(&self.cluster, broker, &mut peer, wait_ms, |_| request).await;
-        if let Some((partition, error)) =
-            first_failure(&wanted, &response).filter(|(_, error)| is_retried(error))
+        // A failure that is retried never reaches the caller, so the delay reporter is told of it.
+        if let Some((partition, error)) = first_failure(&wanted, &response)
+            && is_retried(&error)
         {
             let cause = format!("{partition}: {}", error.lasting_cause());
             self.cluster.note_delay(began.elapsed(), &cause);
@@ -89,7 +104,7 @@ impl Consumer {
         let result = self
             .progress
             .update(|progress| receive(progress, wanted, response));
-        (broker, peer, result)
+        FinishedFetch { broker, peer, result }
     }
 }
 
@@ -106,7 +121,7 @@ pub(super) async fn send_to_broker<R: Request>(
         None => cluster.connect(Route::Node(broker)).await?,
     };
     let timeout = cluster.settings().request_timeout + milliseconds(wait_ms);
-    let response = peer.call(i16::MAX, timeout, build).await?;
+    let response = peer.call(ANY_VERSION, timeout, build).await?;
     *kept = Some(peer);
     Ok(response)
 }
@@ -140,26 +155,28 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
     }
     // A response is limited in size, so the partitions that have waited longest for records come first.
     for wanted in planned.values_mut() {
-        wanted.sort_by_key(|it| it.last_served);
+        wanted.sort_by_key(|each| each.last_served);
     }
     (!planned.is_empty()).then_some(planned)
 }
 
 fn request(settings: &ConsumerSettings, wanted: &[Wanted]) -> FetchRequest {
-    let partition = |it: &Wanted| {
+    let partition = |asked: &Wanted| {
         FetchPartition::default()
-            .with_partition(it.partition.partition)
-            .with_current_leader_epoch(it.leader_epoch)
-            .with_fetch_offset(it.position.offset)
-            .with_last_fetched_epoch(it.position.leader_epoch)
+            .with_partition(asked.partition.partition)
+            .with_current_leader_epoch(asked.leader_epoch)
+            .with_fetch_offset(asked.position.offset)
+            .with_last_fetched_epoch(asked.position.leader_epoch)
             .with_partition_max_bytes(settings.partition_max_bytes)
     };
+    // The request must keep the order of `wanted`, so only neighbours share the entry of their topic.
     let topics = wanted.chunk_by(|a, b| a.topic_id == b.topic_id).map(|run| {
         FetchTopic::default()
             .with_topic_id(run[0].topic_id)
             .with_partitions(run.iter().map(partition).collect())
     });
-    let may_wait = !wanted.iter().any(|it| it.is_at_end);
+    // A partition at its end needs only a check of its position, which must not wait for records.
+    let may_wait = !wanted.iter().any(|each| each.is_at_end);
     FetchRequest::default()
         .with_max_wait_ms(if may_wait { settings.fetch_max_wait_ms } else { 0 })
         .with_min_bytes(settings.fetch_min_bytes)
@@ -169,20 +186,21 @@ fn request(settings: &ConsumerSettings, wanted: &[Wanted]) -> FetchRequest {
         .with_topics(topics.collect())
 }
 
-/// The first partition for which a fetch has failed, with its error.
+/// The first partition for which a fetch has failed, with its error. A failure of the whole fetch is put down
+/// to the first partition that was wanted.
 fn first_failure<'a>(
     wanted: &'a [Wanted],
     response: &ClusterResult<FetchResponse>,
 ) -> Option<(&'a TopicPartition, ClusterError)> {
     let first = &wanted.first()?.partition;
-    let topics = match response {
+    let response = match response {
+        Ok(response) => response,
         Err(error) => return Some((first, error.clone())),
-        Ok(response) if response.error_code != 0 => {
-            return Some((first, check(response.error_code, None).err()?));
-        }
-        Ok(response) => &response.responses,
     };
-    topics.iter().find_map(|topic| {
+    if let Err(error) = check(response.error_code, None) {
+        return Some((first, error));
+    }
+    response.responses.iter().find_map(|topic| {
         let answer = topic.partitions.iter().find(|answer| answer.error_code != 0)?;
         let key = (topic.topic_id, answer.partition_index);
         let failed = wanted
@@ -201,62 +219,73 @@ fn receive(
     wanted: Vec<Wanted>,
     response: ClusterResult<FetchResponse>,
 ) -> ClusterResult<()> {
-    let response = response.and_then(|it| check(it.error_code, None).map(|()| it));
-    let mut answers = HashMap::new();
-    for topic in unless_transient(response)?
-        .into_iter()
-        .flat_map(|it| it.responses)
-    {
-        let id = topic.topic_id;
-        answers.extend(
-            topic
-                .partitions
-                .into_iter()
-                .map(|it| ((id, it.partition_index), it)),
-        );
-    }
+    let mut answers = answers_by_partition(response)?;
     let mut has_seen_bytes = false;
-    for it in wanted {
-        let answer = answers.remove(&(it.topic_id, it.partition.partition));
-        let has_bytes = answer
-            .iter()
-            .flat_map(|it| &it.records)
-            .any(|bytes| !bytes.is_empty());
+    for asked in wanted {
+        let answer = answers.remove(&(asked.topic_id, asked.partition.partition));
+        let records = answer.as_ref().and_then(|answer| answer.records.as_ref());
+        let has_bytes = records.is_some_and(|bytes| !bytes.is_empty());
         // A broker exceeds the limits of a fetch only for the first batch of its response. So the first
         // partition with bytes must bring a whole batch, while a later one may be cut off.
-        let owes_batch = has_bytes && !std::mem::replace(&mut has_seen_bytes, true);
-        // A rebalance, or the response of a new leader, may have overtaken this response.
-        let is_current = |followed: &&mut Followed| {
-            followed.next == Next::At(it.position) && followed.topic_id == it.topic_id && !followed.is_revoked
-        };
-        let Some(followed) = progress.partitions.get_mut(&it.partition).filter(is_current) else {
-            continue;
-        };
-        let outcome = match answer {
-            Some(answer) => apply(followed, &it, answer, owes_batch, &progress.settings)?,
-            None => {
-                followed.leader = None;
-                Outcome::Nothing
-            }
-        };
-        progress.needs_metadata |= followed.leader.is_none();
-        progress.needs_positions |= followed.needs_look_up();
-        match outcome {
-            Outcome::Nothing => {}
-            Outcome::Records(fetched) => {
-                progress.served_count += 1;
-                followed.last_served = progress.served_count;
-                progress.enqueue(*fetched);
-            }
-            Outcome::Truncated(position) => progress.seek(&it.partition, position)?,
-        }
+        let owes_batch = has_bytes && !has_seen_bytes;
+        has_seen_bytes |= has_bytes;
+        receive_partition(progress, &asked, answer, owes_batch)?;
     }
     Ok(())
 }
 
-/// Updates a partition by the broker's answer. Clearing its `leader` makes it wait for new metadata.
-/// `doubt_end` notes that the log may now be shorter than its `end`. With `owes_batch`, an answer without a
-/// new whole batch is an error.
+/// The answers by topic id and partition index. There are none if the whole fetch has failed for now.
+fn answers_by_partition(
+    response: ClusterResult<FetchResponse>,
+) -> ClusterResult<HashMap<(Uuid, i32), PartitionData>> {
+    let response = response.and_then(|response| check(response.error_code, None).map(|()| response));
+    let mut answers = HashMap::new();
+    if let Some(response) = unless_transient(response)? {
+        for topic in response.responses {
+            for answer in topic.partitions {
+                answers.insert((topic.topic_id, answer.partition_index), answer);
+            }
+        }
+    }
+    Ok(answers)
+}
+
+fn receive_partition(
+    progress: &mut Progress,
+    wanted: &Wanted,
+    answer: Option<PartitionData>,
+    owes_batch: bool,
+) -> ClusterResult<()> {
+    let Some(followed) = progress.partitions.get_mut(&wanted.partition) else {
+        return Ok(());
+    };
+    // A rebalance, or the response of a new leader, may have overtaken this response.
+    let is_as_planned = followed.next == Next::At(wanted.position) && followed.topic_id == wanted.topic_id;
+    if !is_as_planned || followed.is_revoked {
+        return Ok(());
+    }
+    let outcome = match answer {
+        Some(answer) => apply(followed, wanted, answer, owes_batch, &progress.settings)?,
+        None => {
+            followed.leader = None;
+            Outcome::Nothing
+        }
+    };
+    progress.needs_metadata |= followed.leader.is_none();
+    progress.needs_positions |= followed.needs_look_up();
+    match outcome {
+        Outcome::Nothing => {}
+        Outcome::Records(fetched) => {
+            progress.served_count += 1;
+            followed.last_served = progress.served_count;
+            progress.enqueue(*fetched);
+        }
+        Outcome::Truncated(position) => progress.seek(&wanted.partition, position)?,
+    }
+    Ok(())
+}
+
+/// Updates a partition by the broker's answer.
 fn apply(
     followed: &mut Followed,
     wanted: &Wanted,
@@ -265,18 +294,22 @@ fn apply(
     settings: &ConsumerSettings,
 ) -> ClusterResult<Outcome> {
     let (partition, offset) = (&wanted.partition, wanted.position.offset);
-    // If what we have read diverges from the broker's log, `shared_end` is where they part, and else -1.
-    let (checked, shared_end) = (check(answer.error_code, None), answer.diverging_epoch.end_offset);
-    // An error or a divergence that a follower reports is not trusted. The leader is asked instead.
-    if followed.read_replica.is_some() && (checked.is_err() || shared_end >= 0) {
+    let checked = check(answer.error_code, None);
+    // If what we have read diverges from the broker's log, `shared_end` is where they part.
+    let shared_end = answer.diverging_epoch.end_offset;
+    let has_diverged = shared_end >= 0;
+    // An error or a divergence that a follower reports is not trusted. New metadata leads back to the leader.
+    if followed.read_replica.is_some() && (checked.is_err() || has_diverged) {
         followed.leader = None;
         return Ok(Outcome::Nothing);
     }
     if let Err(error) = checked {
-        return recover(followed, wanted, error, settings).map(|()| Outcome::Nothing);
+        recover(followed, wanted, error, settings)?;
+        return Ok(Outcome::Nothing);
     }
-    (followed.is_unchecked, followed.unknown_epoch_count) = (false, 0);
-    if shared_end >= 0 {
+    followed.is_unchecked = false;
+    followed.unknown_epoch_count = 0;
+    if has_diverged {
         if shared_end < offset && settings.offset_reset == OffsetReset::None {
             let message = format!("{partition} was truncated from {offset} to {shared_end}.");
             return Err(ClusterError::api(ErrorCode::OffsetOutOfRange, message));
@@ -294,6 +327,19 @@ fn apply(
     if offset >= followed.end {
         return Ok(Outcome::Nothing);
     }
+    take_records(followed, wanted, answer, owes_batch, settings)
+}
+
+/// Moves the next fetch behind the whole batches of the answer. With `owes_batch`, an answer without a new
+/// whole batch is an error.
+fn take_records(
+    followed: &mut Followed,
+    wanted: &Wanted,
+    answer: PartitionData,
+    owes_batch: bool,
+    settings: &ConsumerSettings,
+) -> ClusterResult<Outcome> {
+    let (partition, offset) = (&wanted.partition, wanted.position.offset);
     let hides_aborted = settings.isolation_level == IsolationLevel::ReadCommitted;
     let log_end = if hides_aborted {
         answer.last_stable_offset
@@ -312,7 +358,8 @@ fn apply(
     )?;
     if hides_aborted {
         let aborted = answer.aborted_transactions.iter().flatten();
-        fetched.hide_aborted(aborted.map(|it| (it.first_offset, it.producer_id.0)));
+        fetched
+            .hide_aborted(aborted.map(|transaction| (transaction.first_offset, transaction.producer_id.0)));
     }
     if fetched.next_fetch.offset > offset {
         followed.next = Next::At(fetched.next_fetch);
@@ -342,8 +389,10 @@ fn recover(
         }
         ErrorCode::OffsetOutOfRange => followed.next = Next::Reset(settings.offset_reset),
         ErrorCode::CorruptMessage => return fail(format!("{partition} is corrupt at offset {offset}.")),
+        // The position has a newer epoch than our metadata, and the leader does not know that epoch either.
         ErrorCode::UnknownLeaderEpoch if leader_epoch > followed.leader_epoch => {
-            (followed.leader, followed.unknown_epoch_count) = (None, followed.unknown_epoch_count + 1);
+            followed.leader = None;
+            followed.unknown_epoch_count += 1;
             if followed.unknown_epoch_count >= UNKNOWN_EPOCH_COUNT_MAX {
                 return fail(format!(
                     "The committed offset {offset} of {partition} has the leader epoch {leader_epoch}, but \

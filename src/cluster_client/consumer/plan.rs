@@ -29,9 +29,9 @@ pub(crate) enum Start {
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) subscription: Subscription,
-    /// Other partitions begin at the group's offset, or by `auto.offset.reset`.
+    /// A partition without an entry here begins at the group's offset, or by `auto.offset.reset`.
     pub(crate) starts: BTreeMap<TopicPartition, Start>,
-    /// If there are ends, nothing is read from them on, and nothing of other partitions.
+    /// The offsets before which reading stops. If this is set, a partition without an entry is not read.
     pub(crate) ends: Option<BTreeMap<TopicPartition, i64>>,
 }
 
@@ -52,7 +52,7 @@ impl Subscription {
             Self::Topic(name) => Some(vec![name]),
             Self::Pattern(_) => None,
             Self::Partitions(partitions) => {
-                let mut names: Vec<&str> = partitions.iter().map(|it| &*it.topic).collect();
+                let mut names: Vec<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
                 names.dedup();
                 Some(names)
             }
@@ -67,40 +67,57 @@ impl Subscription {
     ) -> ClusterResult<BTreeMap<Arc<str>, Topic>> {
         let mut topics = BTreeMap::new();
         for (name, topic) in metadata.topics {
-            match (self, topic) {
-                (Self::Pattern(pattern), _) if !pattern.is_match(name.as_bytes()) => {}
-                (Self::Pattern(_), Ok(topic)) if topic.is_internal && settings.excludes_internal_topics => {}
-                (_, Ok(topic)) => drop(topics.insert(name.into(), topic)),
-                (_, Err(error)) if is_transient(&error) => {}
-                (_, Err(error)) => return Err(about_topic(error, &name)),
+            if !self.covers_topic(&name) {
+                continue;
+            }
+            let hides_internal = matches!(self, Self::Pattern(_)) && settings.excludes_internal_topics;
+            match topic {
+                Ok(topic) if topic.is_internal && hides_internal => {}
+                Ok(topic) => {
+                    topics.insert(name.into(), topic);
+                }
+                Err(error) if is_transient(&error) => {}
+                Err(error) => return Err(about_topic(error, &name)),
             }
         }
         Ok(topics)
     }
 
-    /// Names a topic or a partition of ours that cannot be read, according to `metadata`.
+    /// Tells the user why a topic or a partition of ours cannot be read, if `metadata` shows such a one.
     pub(super) fn obstacle(&self, metadata: &Metadata) -> Option<String> {
-        metadata
-            .topics
-            .iter()
-            .find_map(|(name, topic)| match (self, topic) {
-                (Self::Pattern(pattern), _) if !pattern.is_match(name.as_bytes()) => None,
-                (_, Err(error)) => Some(about_topic(error.clone(), name).lasting_cause()),
-                (_, Ok(topic)) => {
-                    let leaderless = topic
-                        .partitions
-                        .iter()
-                        .filter(|partition| partition.leader.is_none());
-                    let mut partitions =
-                        leaderless.map(|partition| TopicPartition::new(name.as_str(), partition.index));
-                    let ours = partitions.find(|partition| match self {
-                        Self::Partitions(chosen) => chosen.contains(partition),
-                        _ => true,
-                    })?;
+        for (name, topic) in &metadata.topics {
+            if !self.covers_topic(name) {
+                continue;
+            }
+            let topic = match topic {
+                Ok(topic) => topic,
+                Err(error) => return Some(about_topic(error.clone(), name).lasting_cause()),
+            };
+            for leaderless in topic.partitions.iter().filter(|state| state.leader.is_none()) {
+                let partition = TopicPartition::new(name.as_str(), leaderless.index);
+                if self.covers_partition(&partition) {
                     let cause = ClusterError::from(ErrorCode::LeaderNotAvailable).lasting_cause();
-                    Some(format!("{ours}: {cause}"))
+                    return Some(format!("{partition}: {cause}"));
                 }
-            })
+            }
+        }
+        None
+    }
+
+    /// For a topic in the answer to [`Self::names`]. Only a pattern asks for more topics than it reads.
+    fn covers_topic(&self, name: &str) -> bool {
+        match self {
+            Self::Pattern(pattern) => pattern.is_match(name.as_bytes()),
+            Self::Topic(_) | Self::Partitions(_) => true,
+        }
+    }
+
+    /// For a partition of one of our topics.
+    fn covers_partition(&self, partition: &TopicPartition) -> bool {
+        match self {
+            Self::Partitions(chosen) => chosen.contains(partition),
+            Self::Topic(_) | Self::Pattern(_) => true,
+        }
     }
 
     pub(super) fn partitions(&self, topics: &BTreeMap<Arc<str>, Topic>) -> Vec<TopicPartition> {
@@ -111,7 +128,7 @@ impl Subscription {
             topic
                 .partitions
                 .iter()
-                .map(|it| TopicPartition::new(name.clone(), it.index))
+                .map(|state| TopicPartition::new(name.clone(), state.index))
         });
         all.collect()
     }

@@ -20,19 +20,23 @@ use uuid::Uuid;
 use super::group::Membership;
 use super::records::{ConsumerRecord, Fetched, Position, Verdict};
 use super::{ConsumerSettings, OffsetReset, Plan, Start, Subscription};
-use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Topic};
+use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Partition, Topic};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::record::NO_PARTITION_LEADER_EPOCH;
 use crate::stable_sort::CollectByInsert;
 
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.
 const DENIALS_OF_A_DELETED_TOPIC: u32 = 10;
+/// The `end` of each partition if the plan has no ends.
+const NO_END: i64 = i64::MAX;
 
-/// Where the next fetch of a partition begins. The offsets of the first two must be asked for before it can
-/// be sent.
+/// Where the next fetch of a partition begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
+    /// At the group's committed offset, which must be looked up first.
     Committed,
+    /// At the offset that this policy gives, which must be looked up first.
     Reset(OffsetReset),
     At(Position),
 }
@@ -48,18 +52,19 @@ pub(super) struct Followed {
     pub(super) read_replica: Option<i32>,
     pub(super) next: Next,
     pub(super) consumed: Option<Position>,
-    /// Reading stops before this offset. It is `i64::MAX` if the plan has no ends.
+    /// Reading stops before this offset. It is `NO_END` if the plan has no ends.
     pub(super) end: i64,
     /// The log may have become shorter than `end`, so its end must be asked for again.
     pub(super) is_end_in_doubt: bool,
-    /// No leader has checked the position yet. It may lie in a part of the log that was truncated, so it is
-    /// fetched even at the end.
+    /// No leader has checked the position yet. The position may lie in a part of the log that was truncated,
+    /// so the partition is fetched even if it has reached `end`.
     pub(super) is_unchecked: bool,
     /// How often in a row the leader has not known the leader epoch of the position.
     pub(super) unknown_epoch_count: u32,
-    /// The partition only waits for its last commit.
+    /// The member is giving the partition up. It is no longer read, and only waits for its last commit.
     pub(super) is_revoked: bool,
-    /// Partitions that had to wait longest come first in a fetch, whose size is limited.
+    /// The `served_count` when the partition last got records. A fetch is limited in size, so it lists the
+    /// partitions with the lowest values first.
     pub(super) last_served: u64,
     /// How often in a row the metadata has lacked the topic.
     denials: u32,
@@ -71,15 +76,19 @@ pub(super) struct Progress {
     pub(super) settings: ConsumerSettings,
     /// The subscribed topics that exist.
     pub(super) topics: BTreeMap<Arc<str>, Topic>,
-    /// The topics of which no metadata has yet said whether they exist.
+    /// The topics that have had an error other than "unknown topic" in every metadata so far. They may have
+    /// existed before the consumer started.
     undecided_topics: BTreeSet<String>,
     /// How often in a row the metadata has lacked a partition that has an end.
     end_denials: u32,
+    /// Counts the metadata responses that were taken in.
     pub(super) metadata_count: u64,
+    /// These two wake the loops of the consumer that ask for metadata, and that look up offsets.
     pub(super) needs_metadata: bool,
     pub(super) needs_positions: bool,
     pub(super) partitions: BTreeMap<TopicPartition, Followed>,
-    /// Counts the removals of partitions and topics, so that an offset from before one is not used.
+    /// Counts the removals of partitions and topics. A look-up of offsets discards its answer if this has
+    /// changed meanwhile.
     pub(super) removal_count: u64,
     /// False while more partitions are expected, as in a rebalance.
     pub(super) is_assigned: bool,
@@ -99,6 +108,7 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(plan: Plan, settings: ConsumerSettings, membership: Membership) -> Self {
         Self {
+            // With an empty set of ends there is nothing to read, so no partitions are expected.
             is_assigned: plan.ends.as_ref().is_some_and(BTreeMap::is_empty),
             plan,
             settings,
@@ -131,18 +141,12 @@ impl Progress {
 
     /// Takes in new metadata. A consumer without a group also begins to follow the partitions that it finds.
     pub(super) fn learn(&mut self, metadata: Metadata) -> ClusterResult<()> {
-        let is_first = self.metadata_count == 0;
-        let undecided = metadata.topics.iter().filter(|(name, topic)| {
-            let is_undecided = topic
-                .as_ref()
-                .is_err_and(|it| it.code() != ErrorCode::UnknownTopicOrPartition);
-            is_undecided && (is_first || self.undecided_topics.contains(*name))
-        });
-        let undecided = undecided.map(|(name, _)| name.clone()).collect();
+        let undecided = self.still_undecided(&metadata);
         let were_undecided = std::mem::replace(&mut self.undecided_topics, undecided);
         self.topics = self.plan.subscription.select(metadata, &self.settings)?;
         self.needs_metadata = self.topics.is_empty();
         for (partition, followed) in &mut self.partitions {
+            // The next fetch goes to the leader, which may name a follower again.
             followed.read_replica = None;
             followed.denials = match self.topics.contains_key(&partition.topic) {
                 true => 0,
@@ -150,56 +154,74 @@ impl Progress {
             };
         }
         if self.settings.group.is_none() {
-            for partition in self.plan.subscription.partitions(&self.topics) {
-                // All records of a partition that appears later are newer than the consumer.
-                let is_new = !is_first && !were_undecided.contains(&*partition.topic);
-                let reset = match self.settings.offset_reset {
-                    OffsetReset::Latest if is_new => OffsetReset::Earliest,
-                    reset => reset,
-                };
-                self.follow([partition], Next::Reset(reset));
-            }
-            self.is_assigned = true;
+            self.follow_subscription(&were_undecided);
         }
         self.metadata_count += 1;
         self.find_leaders();
         self.drop_deleted_topics();
-        self.expect_ends()
+        self.check_partitions_with_ends_exist()
     }
 
-    /// Only a consumer of a pattern without a group decides by itself to stop reading a deleted topic.
+    /// The value of `undecided_topics` after this metadata.
+    fn still_undecided(&self, metadata: &Metadata) -> BTreeSet<String> {
+        let mut undecided = BTreeSet::new();
+        for (name, topic) in &metadata.topics {
+            let was_undecided = self.metadata_count == 0 || self.undecided_topics.contains(name);
+            let is_undecided = topic
+                .as_ref()
+                .is_err_and(|error| error.code() != ErrorCode::UnknownTopicOrPartition);
+            if was_undecided && is_undecided {
+                undecided.insert(name.clone());
+            }
+        }
+        undecided
+    }
+
+    /// Follows all partitions of the subscription, as a consumer without a group does.
+    fn follow_subscription(&mut self, were_undecided: &BTreeSet<String>) {
+        for partition in self.plan.subscription.partitions(&self.topics) {
+            // A partition that earlier metadata lacked was created after the consumer started. All its
+            // records are new to the consumer, so even `latest` must not skip them.
+            let is_new = self.metadata_count > 0 && !were_undecided.contains(&*partition.topic);
+            let reset = match self.settings.offset_reset {
+                OffsetReset::Latest if is_new => OffsetReset::Earliest,
+                reset => reset,
+            };
+            self.follow([partition], Next::Reset(reset));
+        }
+        self.is_assigned = true;
+    }
+
+    /// Stops reading deleted topics, but only in a consumer that has a pattern and no group. A topic that was
+    /// asked for by name is still waited for, and a member's partitions are for its group to decide.
     fn drop_deleted_topics(&mut self) {
         let deleted = self
             .partitions
             .iter()
-            .filter(|(_, it)| it.denials >= DENIALS_OF_A_DELETED_TOPIC);
-        let deleted: BTreeSet<TopicPartition> = deleted.map(|(it, _)| it.clone()).collect_by_insert();
+            .filter(|(_, followed)| followed.denials >= DENIALS_OF_A_DELETED_TOPIC);
+        let deleted: BTreeSet<TopicPartition> = deleted
+            .map(|(partition, _)| partition.clone())
+            .collect_by_insert();
         let is_pattern = matches!(self.plan.subscription, Subscription::Pattern(_));
         if is_pattern && self.settings.group.is_none() && !deleted.is_empty() {
             self.remove(&deleted);
         }
     }
 
-    /// Fails if a partition stays away whose end must be reached.
-    fn expect_ends(&mut self) -> ClusterResult<()> {
+    /// Counts a denial if a partition that has an end does not exist. After too many in a row it fails,
+    /// because that end can never be reached.
+    fn check_partitions_with_ends_exist(&mut self) -> ClusterResult<()> {
         let exists = |partition: &TopicPartition| {
-            let topic = self
-                .topics
-                .get(&partition.topic)
-                .zip(usize::try_from(partition.partition).ok());
-            topic.is_some_and(|(topic, index)| index < topic.partitions.len())
+            let topic = self.topics.get(&partition.topic);
+            topic.is_some_and(|topic| partition_at(topic, partition.partition).is_some())
         };
-        let Some(missing) = self
-            .plan
-            .ends
-            .iter()
-            .flat_map(BTreeMap::keys)
-            .find(|it| !exists(it))
-        else {
+        let mut with_end = self.plan.ends.iter().flat_map(BTreeMap::keys);
+        let Some(missing) = with_end.find(|partition| !exists(partition)) else {
             self.end_denials = 0;
             return Ok(());
         };
-        (self.end_denials, self.needs_metadata) = (self.end_denials + 1, true);
+        self.end_denials += 1;
+        self.needs_metadata = true;
         if self.end_denials < DENIALS_OF_A_DELETED_TOPIC {
             return Ok(());
         }
@@ -221,12 +243,15 @@ impl Progress {
                 Some(Start::Reset(reset)) => Next::Reset(reset),
                 None => default,
             };
-            let end_in = |ends: &BTreeMap<_, i64>| ends.get(&partition).copied().unwrap_or(0);
-            let end = self.plan.ends.as_ref().map_or(i64::MAX, end_in);
+            let end = match &self.plan.ends {
+                // A partition that the ends leave out is not read at all.
+                Some(ends) => ends.get(&partition).copied().unwrap_or(0),
+                None => NO_END,
+            };
             self.partitions.entry(partition).or_insert(Followed {
                 topic_id: Uuid::nil(),
                 leader: None,
-                leader_epoch: -1,
+                leader_epoch: NO_PARTITION_LEADER_EPOCH,
                 read_replica: None,
                 next,
                 consumed: None,
@@ -246,7 +271,7 @@ impl Progress {
         let mut created_again = BTreeSet::new();
         for (partition, followed) in &mut self.partitions {
             let old_id = followed.topic_id;
-            followed.find_leader(partition.partition, self.topics.get(&partition.topic));
+            followed.update_from_topic(partition.partition, self.topics.get(&partition.topic));
             if !old_id.is_nil() && old_id != followed.topic_id {
                 created_again.insert(partition.clone());
             }
@@ -260,10 +285,15 @@ impl Progress {
 
     /// Sets the position that a look-up has found, or to which a truncation leads.
     pub(super) fn seek(&mut self, partition: &TopicPartition, position: Position) -> ClusterResult<()> {
-        let Some(followed) = self.partitions.get_mut(partition).filter(|it| !it.is_revoked) else {
+        let Some(followed) = self
+            .partitions
+            .get_mut(partition)
+            .filter(|followed| !followed.is_revoked)
+        else {
             return Ok(());
         };
         followed.next = Next::At(position);
+        // A leader can find a truncation by the position's epoch, or by an offset beyond the end of its log.
         followed.is_unchecked = position.leader_epoch >= 0 || position.offset > followed.end;
         if followed.consumed.is_none() {
             followed.consumed = Some(position);
@@ -271,13 +301,15 @@ impl Progress {
         }
         // Records from before the jump may still wait, so the new position is consumed after them: it joins
         // the queue as a fetch without records.
-        let mut nothing = Fetched::new(partition.clone(), position.offset..i64::MAX, Bytes::new(), false)?;
-        nothing.position = position;
-        self.enqueue(nothing);
+        let (offsets, checks_crcs) = (position.offset..NO_END, false);
+        let mut jump = Fetched::new(partition.clone(), offsets, Bytes::new(), checks_crcs)?;
+        jump.position = position;
+        self.enqueue(jump);
         Ok(())
     }
 
-    /// A failure may have left a hole in the queue, and nothing behind a hole may be consumed.
+    /// Nothing is queued after a failure. The failure may have dropped records from the queue, and consuming
+    /// later ones would commit an offset beyond records that were never read.
     pub(super) fn enqueue(&mut self, fetched: Fetched) {
         if self.failure.is_none() {
             self.queued_bytes += fetched.size;
@@ -320,21 +352,23 @@ impl Progress {
         let Some(ends) = &self.plan.ends else {
             return false;
         };
-        let is_at_end =
-            |it: &Followed| !it.is_unchecked && matches!(it.next, Next::At(next) if next.offset >= it.end);
         // A member without partitions is at the end only when the rest of its group is.
         let waits_for_others = self.partitions.is_empty() && !ends.is_empty() && !self.is_group_at_end;
-        self.is_assigned
-            && self.end_denials == 0
-            && !waits_for_others
-            && self.queue.is_empty()
-            && self.partitions.values().all(is_at_end)
+        let knows_all_partitions = self.is_assigned && self.end_denials == 0;
+        if waits_for_others || !knows_all_partitions {
+            return false;
+        }
+        self.queue.is_empty() && self.partitions.values().all(Followed::is_fetched_to_end)
     }
 
-    /// The ends that a member without partitions waits for. A member that has died may still hold them.
+    /// The ends that the group's commits must reach before a member without partitions may stop. It has to
+    /// wait for that, because the partitions may be held by a member that has died.
     pub(super) fn ends_of_others(&self) -> Option<&BTreeMap<TopicPartition, i64>> {
-        let is_idle = self.is_assigned && self.partitions.is_empty() && !self.is_group_at_end;
-        self.plan.ends.as_ref().filter(|ends| is_idle && !ends.is_empty())
+        let is_idle = self.is_assigned && self.partitions.is_empty();
+        if !is_idle || self.is_group_at_end {
+            return None;
+        }
+        self.plan.ends.as_ref().filter(|ends| !ends.is_empty())
     }
 
     /// No more records of these partitions are read.
@@ -359,7 +393,7 @@ impl Progress {
         self.forget_offsets(partitions);
     }
 
-    /// Drops all that is on its way to being consumed.
+    /// Drops the queued records and the unconfirmed positions of these partitions.
     fn forget_offsets(&mut self, partitions: &BTreeSet<TopicPartition>) {
         self.drop_queued(partitions);
         self.unconfirmed
@@ -383,27 +417,37 @@ impl Followed {
         self.is_end_in_doubt || !matches!(self.next, Next::At(_))
     }
 
-    pub(super) fn doubt_end(&mut self) {
-        self.is_end_in_doubt = self.end != i64::MAX;
+    fn is_fetched_to_end(&self) -> bool {
+        !self.is_unchecked && matches!(self.next, Next::At(next) if next.offset >= self.end)
     }
 
-    fn find_leader(&mut self, index: i32, topic: Option<&Topic>) {
+    pub(super) fn doubt_end(&mut self) {
+        self.is_end_in_doubt = self.end != NO_END;
+    }
+
+    /// Takes the topic id and the leader from the metadata. If the id has changed, reading starts over.
+    fn update_from_topic(&mut self, index: i32, topic: Option<&Topic>) {
         self.leader = None;
-        let found = topic.zip(usize::try_from(index).ok());
-        let Some((id, partition)) = found.and_then(|(it, index)| Some((it.id, it.partitions.get(index)?)))
-        else {
+        let Some(topic) = topic else { return };
+        let Some(partition) = partition_at(topic, index) else {
             return;
         };
-        if !self.topic_id.is_nil() && self.topic_id != id {
+        if !self.topic_id.is_nil() && self.topic_id != topic.id {
             // The topic was deleted and created again.
-            (self.next, self.leader_epoch) = (Next::Reset(OffsetReset::Earliest), -1);
+            self.next = Next::Reset(OffsetReset::Earliest);
+            self.leader_epoch = NO_PARTITION_LEADER_EPOCH;
             self.consumed = None;
             self.doubt_end();
         }
-        self.topic_id = id;
-        // A deposed leader lacks the newest records, and would call our position out of range.
+        self.topic_id = topic.id;
+        // Metadata with an older epoch is ignored. Its leader lacks the newest records, and would call our
+        // position out of range.
         if partition.leader_epoch >= self.leader_epoch {
             (self.leader, self.leader_epoch) = (partition.leader, partition.leader_epoch);
         }
     }
+}
+
+fn partition_at(topic: &Topic, index: i32) -> Option<&Partition> {
+    topic.partitions.get(usize::try_from(index).ok()?)
 }

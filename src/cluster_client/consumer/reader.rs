@@ -3,6 +3,8 @@
 //! The parts are the loops that `run` starts. They share `Progress`, and wait for each other's changes of it.
 //! A `Pace` adds a growing pause between rounds of a loop that follow each other closely. A partition's *end*
 //! is the offset at which reading stops, if the `Plan` has one.
+//!
+//! `unless_transient` turns an error that may pass into `None`, and the loop then tries again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +26,10 @@ use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// A leader that does not answer holds up the positions of other leaders' partitions for this long.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Committed offsets are read only after the open transactions that commit offsets have ended.
+const REQUIRE_STABLE: bool = true;
+/// The answer of ListOffsets if no record is as new as the timestamp.
+const NO_OFFSET: i64 = -1;
 
 #[derive(Debug)]
 pub(crate) struct Consumer {
@@ -31,7 +37,7 @@ pub(crate) struct Consumer {
     pub(super) settings: ConsumerSettings,
     subscription: Subscription,
     pub(super) progress: Watched<Progress>,
-    /// Commits take turns, so that an older one cannot overwrite a newer one.
+    /// One commit runs at a time, so that an older one cannot overwrite a newer one.
     pub(super) commit_turn: Semaphore,
 }
 
@@ -69,35 +75,48 @@ impl Consumer {
     }
 
     async fn keep_positions_known(&self) -> ClusterResult<()> {
-        let (mut pace, mut patience) = (Pace::new(), LOOK_UP_TIMEOUT);
-        let open_count = |it: &Progress| it.partitions.values().filter(|it| it.needs_look_up()).count();
+        let (mut pace, mut timeout) = (Pace::new(), LOOK_UP_TIMEOUT);
         loop {
             self.progress.until(|progress| progress.needs_positions).await;
             pace.next_round().await;
             self.progress.update(|progress| progress.needs_positions = false);
-            // Each of the three flags is false after a transient error, which calls for another round.
-            let has_committed = unless_transient(self.look_up_committed_offsets().await)?.is_some();
-            let (began, open_before) = (Instant::now(), self.progress.get(open_count));
-            let hasty = self.cluster.with_timeouts(patience, patience);
-            let has_reset = unless_transient(self.reset_offsets(&hasty).await)?.is_some();
-            let has_ends = unless_transient(self.shorten_ends(&hasty).await)?.is_some();
+            let must_retry_commits = unless_transient(self.look_up_committed_offsets().await)?.is_none();
+
+            let (began, open_before) = (Instant::now(), self.open_look_up_count());
+            let cluster = self.cluster.with_timeouts(timeout, timeout);
+            let must_retry_resets = unless_transient(self.reset_offsets(&cluster).await)?.is_none();
+            let must_retry_ends = unless_transient(self.shorten_ends(&cluster).await)?.is_none();
             // If the time ran out and no look-up was completed, the next round gets twice as long. A leader
             // that is only slow must get its time in the end.
-            patience = match began.elapsed() >= patience && self.progress.get(open_count) >= open_before {
-                true => (patience * 2).min(self.cluster.settings().request_timeout),
+            let was_too_short = began.elapsed() >= timeout && self.open_look_up_count() >= open_before;
+            timeout = match was_too_short {
+                true => (timeout * 2).min(self.cluster.settings().request_timeout),
                 false => LOOK_UP_TIMEOUT,
             };
+
+            let had_transient_error = must_retry_commits || must_retry_resets || must_retry_ends;
             self.progress
-                .update(|progress| progress.needs_positions |= !(has_committed && has_reset && has_ends));
+                .update(|progress| progress.needs_positions |= had_transient_error);
         }
+    }
+
+    /// How many partitions wait for their position or their end to be looked up.
+    fn open_look_up_count(&self) -> usize {
+        self.progress.get(|progress| {
+            let partitions = progress.partitions.values();
+            partitions.filter(|followed| followed.needs_look_up()).count()
+        })
     }
 
     /// Lowers the end of each partition whose log may have become shorter. An end never rises, so what was
     /// written since the start stays unread.
     async fn shorten_ends(&self, cluster: &Cluster) -> ClusterResult<()> {
         let partitions: Vec<TopicPartition> = self.progress.get(|progress| {
-            let doubted = progress.partitions.iter().filter(|(_, it)| it.is_end_in_doubt);
-            doubted.map(|(it, _)| it.clone()).collect()
+            let doubted = progress
+                .partitions
+                .iter()
+                .filter(|(_, followed)| followed.is_end_in_doubt);
+            doubted.map(|(partition, _)| partition.clone()).collect()
         });
         let ends = cluster
             .list_offsets(partitions, LATEST, self.settings.isolation_level)
@@ -105,18 +124,21 @@ impl Consumer {
         self.progress.update(|progress| {
             for (partition, end) in ends {
                 let end = unless_transient(end).map_err(|error| about_topic(error, &partition.topic))?;
-                match end.zip(progress.partitions.get_mut(&partition)) {
-                    Some((end, followed)) => {
-                        (followed.end, followed.is_end_in_doubt) = (followed.end.min(end), false)
-                    }
-                    None => progress.needs_metadata = true,
+                if let Some(end) = end
+                    && let Some(followed) = progress.partitions.get_mut(&partition)
+                {
+                    followed.end = followed.end.min(end);
+                    followed.is_end_in_doubt = false;
+                } else {
+                    progress.needs_metadata = true;
                 }
             }
             Ok(())
         })
     }
 
-    /// Lets a member without partitions end once the others have consumed everything.
+    /// While this member has no partitions, polls the group's commits. When the commits have reached all
+    /// ends, this sets `is_group_at_end`, which lets the consumer stop.
     async fn watch_ends_of_others(&self) -> ClusterResult<()> {
         let Some(group) = &self.settings.group else {
             return Ok(());
@@ -129,14 +151,13 @@ impl Consumer {
                 .await;
             pace.next_round().await;
             let partitions: Vec<TopicPartition> = ends.keys().cloned().collect();
-            // `true` waits for open transactions that commit offsets.
             let committed = self
                 .cluster
-                .committed_offsets(&group.id, Some(&partitions), true)
+                .committed_offsets(&group.id, Some(&partitions), REQUIRE_STABLE)
                 .await;
             let committed = unless_transient(committed).map_err(|error| about_group(error, &group.id))?;
             let committed = committed.unwrap_or_default();
-            let offset_of = |partition| committed.get(partition).map_or(0, |it| it.offset.max(0));
+            let offset_of = |partition| committed.get(partition).map_or(0, |commit| commit.offset.max(0));
             if ends.iter().all(|(partition, end)| offset_of(partition) >= *end) {
                 self.progress.update(|progress| progress.is_group_at_end = true);
             }
@@ -145,22 +166,23 @@ impl Consumer {
 
     async fn look_up_committed_offsets(&self) -> ClusterResult<()> {
         let (removal_count, partitions) = self.progress.get(|progress| {
-            let open = progress
-                .partitions
-                .iter()
-                .filter(|(_, it)| it.next == Next::Committed);
-            (
-                progress.removal_count,
-                open.map(|(it, _)| it.clone()).collect::<Vec<_>>(),
-            )
+            let mut partitions = Vec::new();
+            for (partition, followed) in &progress.partitions {
+                if followed.next == Next::Committed {
+                    partitions.push(partition.clone());
+                }
+            }
+            (progress.removal_count, partitions)
         });
-        let Some(group) = self.settings.group.as_ref().filter(|_| !partitions.is_empty()) else {
+        let Some(group) = &self.settings.group else {
             return Ok(());
         };
-        // `true` waits for open transactions that commit offsets.
+        if partitions.is_empty() {
+            return Ok(());
+        }
         let committed = self
             .cluster
-            .committed_offsets(&group.id, Some(&partitions), true)
+            .committed_offsets(&group.id, Some(&partitions), REQUIRE_STABLE)
             .await;
         let committed = committed.map_err(|error| about_group(error, &group.id))?;
         self.progress.update(|progress| {
@@ -170,7 +192,7 @@ impl Consumer {
                 return Ok(());
             }
             for partition in &partitions {
-                if let Some(found) = committed.get(partition).filter(|it| it.offset >= 0) {
+                if let Some(found) = committed.get(partition).filter(|commit| commit.offset >= 0) {
                     let (offset, leader_epoch) = (found.offset, found.leader_epoch);
                     progress.seek(partition, Position { offset, leader_epoch })?;
                 } else if let Some(followed) = progress.partitions.get_mut(partition) {
@@ -181,25 +203,18 @@ impl Consumer {
         })
     }
 
-    /// A partition without a leader is left for the round that follows the next metadata.
+    /// Looks up the positions of the partitions that begin by a reset policy. One without a leader is left
+    /// for the round that follows the next metadata.
     async fn reset_offsets(&self, cluster: &Cluster) -> ClusterResult<()> {
-        let mut by_reset = BTreeMap::<OffsetReset, BTreeSet<TopicPartition>>::new();
-        let removal_count = self.progress.get(|progress| {
-            for (partition, followed) in &progress.partitions {
-                if let (Next::Reset(reset), Some(_)) = (followed.next, followed.leader) {
-                    by_reset.entry(reset).or_default().insert(partition.clone());
-                }
-            }
-            progress.removal_count
-        });
+        let (removal_count, by_reset) = self
+            .progress
+            .get(|progress| (progress.removal_count, partitions_by_reset(progress)));
         let mut found = Vec::new();
         for (reset, partitions) in by_reset {
             let offsets = self.offsets_for(cluster, reset, partitions).await?;
-            found.extend(
-                offsets
-                    .into_iter()
-                    .map(|(partition, offset)| (partition, reset, offset)),
-            );
+            for (partition, offset) in offsets {
+                found.push((partition, reset, offset));
+            }
         }
         // One update sets them all. Otherwise records could be read and committed while another partition
         // still has no position to commit.
@@ -209,9 +224,14 @@ impl Consumer {
                 return Ok(());
             }
             for (partition, reset, offset) in found {
-                let next = progress.partitions.get(&partition).map(|it| it.next);
-                match unless_transient(offset).map_err(|error| about_topic(error, &partition.topic))? {
-                    _ if next != Some(Next::Reset(reset)) => {}
+                let offset =
+                    unless_transient(offset).map_err(|error| about_topic(error, &partition.topic))?;
+                // The partition may have got a position or another policy during the look-up.
+                let next = progress.partitions.get(&partition).map(|followed| followed.next);
+                if next != Some(Next::Reset(reset)) {
+                    continue;
+                }
+                match offset {
                     Some(offset) => progress.seek(&partition, Position::at(offset))?,
                     None => progress.needs_metadata = true,
                 }
@@ -234,13 +254,14 @@ impl Consumer {
             OffsetReset::Earliest => list(EARLIEST).await,
             OffsetReset::Latest => list(LATEST).await,
             OffsetReset::ByDuration { milliseconds } => {
-                // If no record is new enough, the next one will be. The ends come first, so none is skipped.
+                // A partition without a record that is new enough begins at the end of its log. The ends are
+                // asked for first, so that a record that is written between the two requests is not skipped.
                 let mut offsets = list(LATEST).await?;
                 let since = jiff::Timestamp::now()
                     .as_millisecond()
                     .saturating_sub(milliseconds);
                 let found = list(since.max(0)).await?.into_iter();
-                offsets.extend(found.filter(|(_, offset)| *offset != Ok(-1)));
+                offsets.extend(found.filter(|(_, offset)| *offset != Ok(NO_OFFSET)));
                 Ok(offsets)
             }
             OffsetReset::None => {
@@ -254,7 +275,8 @@ impl Consumer {
         }
     }
 
-    /// The other parts go on after a failure, because the last commit needs them.
+    /// Runs `part`, and stores its failure for `ready` to return. This never ends, so the other parts go on
+    /// after a failure: the last commit needs them.
     async fn report_failure(&self, part: impl Future<Output = ClusterResult<()>>) {
         if let Err(error) = part.await {
             self.progress.update(|progress| {
@@ -263,6 +285,19 @@ impl Consumer {
         }
         std::future::pending().await
     }
+}
+
+/// The partitions that wait for a reset and have a leader to ask.
+fn partitions_by_reset(progress: &Progress) -> BTreeMap<OffsetReset, BTreeSet<TopicPartition>> {
+    let mut by_reset = BTreeMap::<OffsetReset, BTreeSet<TopicPartition>>::new();
+    for (partition, followed) in &progress.partitions {
+        if let Next::Reset(reset) = followed.next
+            && followed.leader.is_some()
+        {
+            by_reset.entry(reset).or_default().insert(partition.clone());
+        }
+    }
+    by_reset
 }
 
 /// Asks for the subscription's metadata once it is `needed` or too old. `None` stands for a transient error.
@@ -275,15 +310,17 @@ pub(super) async fn next_metadata(
 ) -> ClusterResult<Option<Metadata>> {
     let _ = tokio::time::timeout(settings.metadata_max_age, needed).await;
     pace.next_round().await;
-    let metadata = unless_transient(match subscription.names() {
+    let answer = match subscription.names() {
         Some(names) if settings.creates_topics => cluster.metadata_creating(&names).await,
         names => cluster.metadata(names.as_deref()).await,
-    })?;
-    if let Some(cause) = metadata
-        .as_ref()
-        .and_then(|metadata| subscription.obstacle(metadata))
+    };
+    let metadata = unless_transient(answer)?;
+    // The user is told of a missing topic or leader if that lasts.
+    if let Some(metadata) = &metadata
+        && let Some(cause) = subscription.obstacle(metadata)
     {
-        cluster.note_delay(Duration::ZERO, &cause);
+        let waited = Duration::ZERO;
+        cluster.note_delay(waited, &cause);
     }
     Ok(metadata)
 }
@@ -300,6 +337,7 @@ impl RecordSource for Consumer {
             )
             .map(drop)
         };
+        // Only the last branch ever ends.
         let committed = tokio::select! {
             () = self.report_failure(reading) => Ok(()),
             () = self.report_failure(self.stay_in_group()) => Ok(()),
@@ -312,16 +350,24 @@ impl RecordSource for Consumer {
     fn stop(&self) {
         self.progress.update(|progress| {
             progress.is_stopping = true;
+            // Nothing more will be confirmed, so a member that is giving up partitions must not wait for it.
             progress.unconfirmed.clear();
         });
     }
 
     /// Waits for records. Returns false if there will be none, because all ends are reached.
     async fn ready(&self) -> ClusterResult<bool> {
-        let outcome = |progress: &Progress| match &progress.failure {
-            _ if !progress.queue.is_empty() => Some(Ok(true)),
-            Some(failure) => Some(Err(failure.clone())),
-            None => progress.is_at_end().then_some(Ok(false)),
+        let outcome = |progress: &Progress| {
+            // The records that were fetched before a failure are read first.
+            if !progress.queue.is_empty() {
+                Some(Ok(true))
+            } else if let Some(failure) = &progress.failure {
+                Some(Err(failure.clone()))
+            } else if progress.is_at_end() {
+                Some(Ok(false))
+            } else {
+                None
+            }
         };
         self.progress.found(outcome).await
     }

@@ -2,6 +2,10 @@
 //!
 //! Control batches, aborted records and records outside the wanted offsets are left out. Records borrow the
 //! bytes of the response, and only one batch at a time is inflated.
+//!
+//! There are two readers. A consumer calls `read`. A *slice*, which is one fetch without a consumer, calls
+//! `read_next_batch`. It may also show aborted records and those of open transactions, each marked with its
+//! `TransactionDoubt`.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -24,6 +28,8 @@ use crate::record::{
 /// A batch is inflated as a whole, and a few kilobytes can inflate to gigabytes. Producers begin a new batch
 /// after about a megabyte.
 const INFLATED_SIZE_MAX: usize = 256 << 20;
+/// Older formats have messages in place of batches.
+const FIRST_MAGIC_WITH_BATCHES: i8 = 2;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConsumerRecord<'a> {
@@ -34,7 +40,7 @@ pub(crate) struct ConsumerRecord<'a> {
     pub(crate) leader_epoch: i32,
     /// Only a share group counts deliveries.
     pub(crate) delivery_count: Option<i16>,
-    /// Only the records of a `Slice` have it.
+    /// This is set only for a slice that shows uncommitted records.
     pub(crate) doubt: Option<TransactionDoubt>,
     pub(crate) fields: RawRecord<'a>,
 }
@@ -106,16 +112,18 @@ pub(super) struct Fetched {
     checks_crcs: bool,
     /// The most that one batch may inflate to.
     pub(super) inflated_size_max: usize,
-    /// What the batches that were opened have inflated to. One that failed counts with the limit.
+    /// The sum of what the opened batches have inflated to. One that failed counts as `inflated_size_max`.
     pub(super) inflated_bytes: usize,
     batches: Bytes,
     /// The batch in which `visit` has left a record. `batches` holds those after it.
     open: Option<OpenBatch>,
-    /// The first offset and the producer id of each aborted transaction ahead, the next one last.
+    /// The first offset and the producer id of each aborted transaction that the reading has not reached yet.
+    /// They are in descending order, so the next one can be popped.
     aborted: Vec<(i64, i64)>,
     /// The producers whose aborted transaction has begun, and whose marker is still to come.
     aborting_producers: HashSet<i64>,
-    /// With a last stable offset here, the records that are not committed are shown, each with its doubt.
+    /// A slice that shows uncommitted records puts the last stable offset here. Aborted records, and the
+    /// transactional ones from that offset on, are then shown with a doubt. `None` hides aborted records.
     pub(super) marks_with: Option<i64>,
 }
 
@@ -125,8 +133,10 @@ struct OpenBatch {
     timestamp_type: TimestampType,
     /// The unread records, uncompressed.
     payload: Bytes,
+    /// The number of records in `payload` that are still to be read.
     remaining: i32,
     doubt: Option<TransactionDoubt>,
+    /// The position after this batch.
     next: Position,
 }
 
@@ -147,7 +157,8 @@ impl Fetched {
                 }
                 Ok(_) => {}
                 Err(error @ RecordError::Torn { .. }) => defect = Some(error),
-                // The batches before the damage are read first.
+                // Whole batches before the damage are read first. The next fetch then begins at the damage,
+                // and fails.
                 Err(error) if next_fetch.offset > wanted.start => defect = Some(error),
                 Err(error) => return Err(damaged(&partition, wanted.start, &error)),
             }
@@ -186,8 +197,8 @@ impl Fetched {
             .sort_unstable_by_key(|transaction| Reverse(*transaction));
     }
 
-    /// The way in which a consumer reads. Returns true if everything has been read, and false if `visit` has
-    /// left a record.
+    /// Shows the unread records to `visit`. Returns true if everything has been read, and false if `visit`
+    /// has left a record.
     pub(super) fn read(
         &mut self,
         visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
@@ -196,14 +207,16 @@ impl Fetched {
         result.map_err(|error| damaged(&self.partition, self.position.offset, &error))
     }
 
-    /// The way in which the console reads. Shows all wanted records of the next batch to `visit`, and returns
-    /// the offsets that the batch spans. The reading can go on behind a batch that has failed.
+    /// Shows all wanted records of the next batch to `visit`. Returns the offsets that the batch spans and
+    /// whether it could be read, or `None` if no wanted batch is left. The reading can go on after a failure.
     pub(super) fn read_next_batch(
         &mut self,
         visit: &mut impl FnMut(&ConsumerRecord<'_>),
     ) -> Option<(Range<i64>, Result<(), RecordError>)> {
         let (header, start) = (BatchHeader::parse(&self.batches).ok()?, self.position.offset);
-        if start >= self.end || (header.magic >= 2 && header.base_offset >= self.end) {
+        // The header of an old compressed message has the offset of its last record, not its first.
+        let begins_after_end = header.magic >= FIRST_MAGIC_WITH_BATCHES && header.base_offset >= self.end;
+        if start >= self.end || begins_after_end {
             return None;
         }
         let mut take = |record: &ConsumerRecord<'_>| {
@@ -231,7 +244,9 @@ impl Fetched {
                 self.open = Some(batch);
                 return Ok(false);
             }
-            // Compaction may have removed the last records of the batch, or all of them.
+            // The position moves behind the batch, but not beyond `end` and never back. The last record may
+            // not have brought it there, because compaction can remove the last records of a batch, or all of
+            // them.
             if batch.next.offset > self.end {
                 self.position = Position::at(self.end);
             } else if batch.next.offset >= self.position.offset {
@@ -263,7 +278,8 @@ impl Fetched {
                     fields,
                 };
                 if visit(&record) == Verdict::Leave {
-                    batch.payload.advance(batch.payload.len() - rest.len());
+                    let read_bytes = batch.payload.len() - rest.len();
+                    batch.payload.advance(read_bytes);
                     return Ok(false);
                 }
                 self.position = Position {
@@ -283,22 +299,23 @@ impl Fetched {
         if self.checks_crcs {
             check_crc(&bytes)?;
         }
+        // These two come from the original header, because `upgraded` does not carry them over.
         let (next, timestamp_type) = (Position::after(&header), header.timestamp_type());
-        if header.magic < 2 {
+        if header.magic < FIRST_MAGIC_WITH_BATCHES {
             bytes = self.inflate(|limit| upgraded(&bytes, limit))?;
             header = BatchHeader::parse(&bytes)?;
         }
-        let doubt = match (self.is_aborted(&header, &bytes)?, self.marks_with) {
-            (true, _) => Some(TransactionDoubt::Aborted),
-            (false, Some(stable)) if header.is_transactional() && header.last_offset() >= stable => {
-                Some(TransactionDoubt::Pending)
-            }
-            (false, _) => None,
+        let is_aborted = self.track_aborted_transactions(&header, &bytes)?;
+        let doubt = if is_aborted {
+            Some(TransactionDoubt::Aborted)
+        } else if self.is_pending(&header) {
+            Some(TransactionDoubt::Pending)
+        } else {
+            None
         };
-        let remaining = match header.is_control() || (doubt.is_some() && self.marks_with.is_none()) {
-            true => 0,
-            false => header.records_count,
-        };
+        let hides_aborted = self.marks_with.is_none();
+        let is_hidden = header.is_control() || (is_aborted && hides_aborted);
+        let remaining = if is_hidden { 0 } else { header.records_count };
         let mut payload = bytes.slice(RECORD_BATCH_OVERHEAD..);
         if remaining > 0 && header.is_compressed() {
             payload = self.inflate(|limit| Ok(decompress(header.compression()?, &payload, limit)?.into()))?;
@@ -313,6 +330,14 @@ impl Fetched {
         })
     }
 
+    fn is_pending(&self, header: &BatchHeader) -> bool {
+        let Some(last_stable_offset) = self.marks_with else {
+            return false;
+        };
+        header.is_transactional() && header.last_offset() >= last_stable_offset
+    }
+
+    /// Runs `work` with the limit for one batch, and adds the size of its result to `inflated_bytes`.
     fn inflate(
         &mut self,
         work: impl FnOnce(usize) -> Result<Bytes, RecordError>,
@@ -323,8 +348,13 @@ impl Fetched {
         result
     }
 
-    /// It also keeps track of the aborted transactions, so it must see each batch once and in order.
-    fn is_aborted(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
+    /// Notes the aborted transactions that begin or end with this batch, and returns true if the batch
+    /// belongs to one. It must see each batch once and in order.
+    fn track_aborted_transactions(
+        &mut self,
+        header: &BatchHeader,
+        batch: &Bytes,
+    ) -> Result<bool, RecordError> {
         while let Some((_, producer_id)) = self.aborted.pop_if(|(first, _)| *first <= header.last_offset()) {
             self.aborting_producers.insert(producer_id);
         }

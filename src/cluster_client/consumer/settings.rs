@@ -59,7 +59,10 @@ pub(super) struct GroupSettings {
 
 impl ConsumerSettings {
     pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
-        if let Some(classes) = properties.text("interceptor.classes").filter(|it| !it.is_empty()) {
+        if let Some(classes) = properties
+            .text("interceptor.classes")
+            .filter(|classes| !classes.is_empty())
+        {
             let reason = "kavka cannot load Java classes";
             return Err(ConfigError::invalid("interceptor.classes", classes, reason));
         }
@@ -79,11 +82,11 @@ impl ConsumerSettings {
             excludes_internal_topics: is_on("exclude.internal.topics")?,
             metadata_max_age: properties.milliseconds("metadata.max.age.ms", 300_000)?,
             rack: owned_text(properties, "client.rack"),
-            fetch_min_bytes: at_least(properties, "fetch.min.bytes", 0, 1)?,
-            fetch_max_bytes: at_least(properties, "fetch.max.bytes", 0, 50 << 20)?,
-            fetch_max_wait_ms: at_least(properties, "fetch.max.wait.ms", 0, 500)?,
-            partition_max_bytes: at_least(properties, "max.partition.fetch.bytes", 0, 1 << 20)?,
-            max_poll_records: at_least(properties, "max.poll.records", 1, 500)?,
+            fetch_min_bytes: non_negative(properties, "fetch.min.bytes", 1)?,
+            fetch_max_bytes: non_negative(properties, "fetch.max.bytes", 50 << 20)?,
+            fetch_max_wait_ms: non_negative(properties, "fetch.max.wait.ms", 500)?,
+            partition_max_bytes: non_negative(properties, "max.partition.fetch.bytes", 1 << 20)?,
+            max_poll_records: positive(properties, "max.poll.records", 500)?,
             limits_acquired_records: choice(properties, "share.acquire.mode", modes)?,
         })
     }
@@ -136,9 +139,9 @@ impl GroupSettings {
         }
         let commit_interval = properties.milliseconds("auto.commit.interval.ms", 5000)?;
         let commits = properties.boolean("enable.auto.commit")?.unwrap_or(true);
-        let session_timeout_ms = at_least(properties, "session.timeout.ms", 1, 45_000)?;
-        let heartbeat_ms = at_least(properties, "heartbeat.interval.ms", 1, 3000)?;
-        let rebalance_timeout_ms = at_least(properties, "max.poll.interval.ms", 1, 300_000)?;
+        let session_timeout_ms = positive(properties, "session.timeout.ms", 45_000)?;
+        let heartbeat_ms = positive(properties, "heartbeat.interval.ms", 3000)?;
+        let rebalance_timeout_ms = positive(properties, "max.poll.interval.ms", 300_000)?;
         if heartbeat_ms >= session_timeout_ms {
             return Err(ConfigError::rule(
                 "heartbeat.interval.ms must be lower than session.timeout.ms",
@@ -169,13 +172,16 @@ impl GroupSettings {
 
 impl OffsetReset {
     fn new(text: &str) -> Result<Self, ConfigError> {
-        match (text, text.strip_prefix("by_duration:").and_then(duration_seconds)) {
-            ("earliest", _) => Ok(Self::Earliest),
-            ("latest", _) => Ok(Self::Latest),
-            ("none", _) => Ok(Self::None),
-            (_, Some(seconds)) if seconds >= 0.0 => Ok(Self::ByDuration {
-                milliseconds: (seconds * 1000.0) as i64,
-            }),
+        if let Some(seconds) = text.strip_prefix("by_duration:").and_then(duration_seconds)
+            && seconds >= 0.0
+        {
+            let milliseconds = (seconds * 1000.0) as i64;
+            return Ok(Self::ByDuration { milliseconds });
+        }
+        match text {
+            "earliest" => Ok(Self::Earliest),
+            "latest" => Ok(Self::Latest),
+            "none" => Ok(Self::None),
             _ => {
                 let expected = "expected earliest, latest, none or by_duration:PnDTnHnMnS";
                 Err(ConfigError::invalid("auto.offset.reset", text, expected))
@@ -196,6 +202,14 @@ fn owned_text(properties: &Properties, key: &str) -> Option<String> {
         .map(str::to_owned)
 }
 
+fn non_negative(properties: &Properties, key: &str, default: i32) -> Result<i32, ConfigError> {
+    at_least(properties, key, 0, default)
+}
+
+fn positive(properties: &Properties, key: &str, default: i32) -> Result<i32, ConfigError> {
+    at_least(properties, key, 1, default)
+}
+
 fn at_least(properties: &Properties, key: &str, min: i32, default: i32) -> Result<i32, ConfigError> {
     match properties.number(key)?.unwrap_or(default) {
         value if value < min => Err(ConfigError::invalid(
@@ -212,17 +226,21 @@ fn choice<T: Copy>(
     key: &str,
     choices: [(&str, T); 2],
 ) -> Result<Option<T>, ConfigError> {
-    let choose = |text| match choices.iter().find(|(name, _)| *name == text) {
-        Some((_, value)) => Ok(*value),
-        None => Err(ConfigError::invalid(
-            key,
-            text,
-            format!("expected {} or {}", choices[0].0, choices[1].0),
-        )),
+    let Some(text) = properties.text(key) else {
+        return Ok(None);
     };
-    properties.text(key).map(choose).transpose()
+    if let Some((_, value)) = choices.iter().find(|(name, _)| *name == text) {
+        return Ok(Some(*value));
+    }
+    let [(first, _), (second, _)] = choices;
+    Err(ConfigError::invalid(
+        key,
+        text,
+        format!("expected {first} or {second}"),
+    ))
 }
 
+/// Fails if one of `keys` has a value. `when` ends the message.
 fn refuse(properties: &Properties, keys: &[&str], when: &str) -> Result<(), ConfigError> {
     match keys.iter().find(|key| owned_text(properties, key).is_some()) {
         Some(key) => Err(ConfigError::rule(format!("{key} cannot be set {when}"))),

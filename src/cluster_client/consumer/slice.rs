@@ -13,7 +13,7 @@ use crate::cluster_client::{Cluster, ClusterResult, Route, check};
 use crate::common::TopicPartition;
 use crate::protocol::messages::FetchRequest;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::record::{BatchHeader, RecordError};
+use crate::record::{BatchHeader, NO_PARTITION_LEADER_EPOCH, RecordError};
 
 #[derive(Debug, Clone)]
 pub(crate) struct SliceRequest {
@@ -26,14 +26,15 @@ pub(crate) struct SliceRequest {
     pub(crate) isolation_level: IsolationLevel,
 }
 
-/// Whole batches of one partition. None of them has been inflated.
+/// Whole batches of one partition. None of them has been inflated, that is, decompressed.
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
     pub(crate) bytes: Bytes,
     /// The first offset and the producer id of each aborted transaction.
     pub(crate) aborted: Vec<(i64, i64)>,
     pub(crate) last_stable_offset: i64,
-    /// True if the records that are not committed are marked. Otherwise they are hidden.
+    /// True if `read` shows the records of aborted and of open transactions, each marked with that *doubt*.
+    /// Otherwise it hides them.
     pub(crate) marks_doubts: bool,
 }
 
@@ -52,20 +53,23 @@ pub(crate) struct SliceReading {
 impl Cluster {
     /// Makes one attempt. A broker that throttles the client answers with an empty slice.
     ///
-    /// A broker names the aborted transactions only to a reader of committed records, but sends it their
-    /// records too. So this reads as one, up to the last stable offset.
+    /// A broker names the aborted transactions only in a `read_committed` fetch, and sends their records too.
+    /// So this fetches with `read_committed` even for a `read_uncommitted` reader, which can then mark them.
+    /// Only from the last stable offset on, where such a fetch brings nothing, it uses the reader's level.
     pub(crate) async fn fetch_slice(&self, wanted: &SliceRequest) -> ClusterResult<Slice> {
         let committed = SliceRequest {
             isolation_level: IsolationLevel::ReadCommitted,
             ..wanted.clone()
         };
-        let mut slice = self.await_slice(&committed, -1, Duration::ZERO).await?;
+        let (any_epoch, no_wait) = (NO_PARTITION_LEADER_EPOCH, Duration::ZERO);
+        let mut slice = self.await_slice(&committed, any_epoch, no_wait).await?;
         let marks_doubts = wanted.isolation_level == IsolationLevel::ReadUncommitted;
-        if marks_doubts && slice.bytes.is_empty() && wanted.offset >= slice.last_stable_offset {
-            slice = self.await_slice(wanted, -1, Duration::ZERO).await?;
-            // The open transaction has ended in between, and may have been aborted.
+        let is_beyond_stable = slice.bytes.is_empty() && wanted.offset >= slice.last_stable_offset;
+        if marks_doubts && is_beyond_stable {
+            slice = self.await_slice(wanted, any_epoch, no_wait).await?;
+            // If the open transaction has ended between the two fetches, it may have been aborted.
             if wanted.offset < slice.last_stable_offset {
-                slice = self.await_slice(&committed, -1, Duration::ZERO).await?;
+                slice = self.await_slice(&committed, any_epoch, no_wait).await?;
             }
         }
         Ok(Slice {
@@ -75,7 +79,7 @@ impl Cluster {
     }
 
     /// One fetch as it is asked for. The broker waits for records, and must lead in `leader_epoch` unless
-    /// that is -1.
+    /// that is `NO_PARTITION_LEADER_EPOCH`.
     pub(crate) async fn await_slice(
         &self,
         wanted: &SliceRequest,
@@ -105,14 +109,13 @@ impl Cluster {
             return Ok(Slice::default());
         };
         check(answer.error_code, None)?;
-        let hides_aborted = wanted.isolation_level == IsolationLevel::ReadCommitted;
-        let aborted = answer
-            .aborted_transactions
-            .iter()
-            .flatten()
-            .filter(|_| hides_aborted);
+        let mut aborted = Vec::new();
+        if wanted.isolation_level == IsolationLevel::ReadCommitted {
+            let transactions = answer.aborted_transactions.iter().flatten();
+            aborted.extend(transactions.map(|each| (each.first_offset, each.producer_id.0)));
+        }
         Ok(Slice {
-            aborted: aborted.map(|it| (it.first_offset, it.producer_id.0)).collect(),
+            aborted,
             last_stable_offset: answer.last_stable_offset,
             marks_doubts: false,
             bytes: answer.records.unwrap_or_default(),
@@ -121,7 +124,8 @@ impl Cluster {
 }
 
 impl Slice {
-    /// Where the first batch begins, which may be before the offset that was asked for.
+    /// Where the first batch begins, which may be before the offset that was asked for. Only a batch with
+    /// magic 2 or more says so in its header.
     pub(crate) fn base_offset(&self) -> Option<i64> {
         BatchHeader::parse(&self.bytes)
             .ok()
@@ -138,10 +142,13 @@ impl Slice {
         inflated_max: usize,
         mut visit: impl FnMut(&ConsumerRecord<'_>),
     ) -> ClusterResult<SliceReading> {
-        // The last argument has the checksums verified.
-        let mut fetched = Fetched::new(partition, wanted.clone(), self.bytes, true)?;
+        let checks_crcs = true;
+        let mut fetched = Fetched::new(partition, wanted.clone(), self.bytes, checks_crcs)?;
         fetched.inflated_size_max = inflated_max;
-        fetched.marks_with = self.marks_doubts.then_some(self.last_stable_offset);
+        if self.marks_doubts {
+            // With this offset, `fetched` marks the aborted records that it would otherwise hide.
+            fetched.marks_with = Some(self.last_stable_offset);
+        }
         fetched.hide_aborted(self.aborted.into_iter());
         let mut reading = SliceReading {
             reached: wanted.start,
@@ -155,7 +162,9 @@ impl Slice {
                 break;
             };
             reading.reached = offsets.end;
-            reading.unread.extend(result.err().map(|error| (offsets, error)));
+            if let Err(error) = result {
+                reading.unread.push((offsets, error));
+            }
         }
         reading.inflated_bytes = fetched.inflated_bytes;
         Ok(reading)

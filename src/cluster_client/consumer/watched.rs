@@ -10,6 +10,7 @@ use crate::client::Backoff;
 
 /// The pause grows from 5 to 1000 ms.
 const BACKOFF: Backoff = Backoff::new(5, 1000);
+/// After this time without a round, the pause begins short again.
 const CALM: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -39,6 +40,7 @@ impl<S> Watched<S> {
     /// Waits until `find` finds something.
     pub(super) async fn found<T>(&self, mut find: impl FnMut(&S) -> Option<T>) -> T {
         loop {
+            // Made before the look at the state, so that a change right after that look is not missed.
             let changed = self.changed.notified();
             if let Some(found) = self.get(&mut find) {
                 return found;

@@ -31,6 +31,7 @@ impl Headers {
     pub(crate) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.count = self.count.saturating_add(1);
         for field in [Some(key), value] {
+            // The length -1 stands for null.
             put_varlong(&mut self.encoded, field.map_or(-1, |bytes| bytes.len() as i64));
             self.encoded.extend_from_slice(field.unwrap_or_default());
         }
@@ -55,11 +56,14 @@ pub(super) struct SizedRecord<'a> {
 impl<'a> NewRecord<'a> {
     pub(super) fn sized(self) -> SizedRecord<'a> {
         // A null field takes one byte, for the length -1.
-        let sized = |field: Option<&[u8]>| field.map_or(1, |it| size_of_varlong(it.len() as i64) + it.len());
+        let field_size = |field: Option<&[u8]>| match field {
+            Some(bytes) => size_of_varlong(bytes.len() as i64) + bytes.len(),
+            None => 1,
+        };
         let headers = size_of_varlong(self.headers.count.into()) + self.headers.encoded.len();
         SizedRecord {
             record: self,
-            size: RECORD_OVERHEAD_MAX + sized(self.key) + sized(self.value) + headers,
+            size: RECORD_OVERHEAD_MAX + field_size(self.key) + field_size(self.value) + headers,
         }
     }
 
@@ -85,7 +89,7 @@ pub(super) struct Identity {
 
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// It takes records until the batch is sent for the first time. From then on, `bytes` holds them.
+    /// Takes records until `encode` *closes* the batch. From then on this is `None`, and `bytes` holds them.
     builder: Option<BatchBuilder>,
     bytes: Bytes,
     pub(super) count: i32,
@@ -103,7 +107,7 @@ impl Batch {
             ..BatchOptions::default()
         };
         if is_transactional {
-            // The builder insists on a producer. The real one is known only when the batch is sent.
+            // The builder refuses a transactional batch without a producer. `encode` replaces these zeros.
             (options.producer_id, options.producer_epoch, options.base_sequence) = (0, 0, 0);
         }
         Self {
@@ -125,7 +129,10 @@ impl Batch {
     pub(super) fn try_append(&mut self, record: &SizedRecord<'_>, size_max: usize) -> bool {
         let SizedRecord { record, size } = record;
         let fits = self.count == 0 || self.size + size <= size_max;
-        let Some(builder) = self.builder.as_mut().filter(|_| fits) else {
+        if !fits {
+            return false;
+        }
+        let Some(builder) = &mut self.builder else {
             return false;
         };
         builder.append_raw(self.count.into(), record.timestamp_ms, &record.raw());
@@ -147,7 +154,8 @@ impl Batch {
         };
         if let Some(mut builder) = self.builder.take() {
             self.bytes = match builder.options().compression {
-                // With the numbers in place from the start, one checksum is enough.
+                // `finish` writes the header and computes the checksum. With the numbers in place from the
+                // start, it need not run again below.
                 Compression::None => finish(numbered(builder.header()?), take(builder.bytes()))?,
                 _ => builder.build()?,
             };
@@ -177,12 +185,15 @@ impl Batch {
                 headers: &headers,
             }
             .sized();
-            // A new piece takes any record, so this adds at most one.
-            while !pieces
-                .last_mut()
-                .is_some_and(|it| it.try_append(&record, size_max))
-            {
-                pieces.push(Self::new(settings));
+            let is_appended = match pieces.last_mut() {
+                Some(piece) => piece.try_append(&record, size_max),
+                None => false,
+            };
+            if !is_appended {
+                let mut piece = Self::new(settings);
+                // A first record always fits.
+                piece.try_append(&record, size_max);
+                pieces.push(piece);
             }
         }
         for piece in &mut pieces {

@@ -8,51 +8,62 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use super::ProducerSettings;
 use super::link::{Link, Shipment};
+use super::queue::Queue;
 use super::sender::{Broker, Producer};
 use crate::client::Backoff;
-use crate::cluster_client::{ClusterError, check, text, topic_name};
+use crate::cluster_client::{ClusterError, ClusterResult, check, text, topic_name};
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::produce_response::PartitionProduceResponse;
 use crate::protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
 use crate::stable_sort::CollectByInsert;
 
 /// From the next version on, a Produce request adds its partitions to the transaction (KIP-890).
 const LAST_VERSION_OF_TRANSACTIONS_V1: i16 = 11;
-/// A user who was just created may be unknown to a broker for a moment.
+/// The least pause after a broker has refused a connection. One more attempt follows, because a user who was
+/// just created may be unknown to a broker for a moment.
 const SECOND_ATTEMPT_DELAY_MS: i64 = 200;
+/// `dispatch` and its steps return the time at which to call `dispatch` again. They return this if only an
+/// event, such as a response, can bring more work.
+const NEVER: i64 = i64::MAX;
 
 impl Producer {
-    /// Sends what is due, and returns the time at which it has more to do. Without `lingers`, no batch waits
-    /// for `linger.ms`.
+    /// Sends what is due, and returns when to dispatch again. If `lingers` is false, no batch waits for
+    /// `linger.ms`.
     pub(super) fn dispatch(&mut self, now_ms: i64, lingers: bool) -> i64 {
         let mut by_leader = BTreeMap::<i32, Vec<usize>>::new();
-        let (mut due_ms, mut lacks_leader) = (i64::MAX, false);
+        let (mut due_ms, mut lacks_leader) = (NEVER, false);
         for (partition, queue) in self.queues.iter().enumerate().filter(|(_, it)| it.len() > 0) {
-            match queue
-                .leader()
-                .filter(|leader| self.addresses.contains_key(leader))
-            {
-                None => lacks_leader = true,
-                // The batches wait until the coordinator has added their partition to the transaction.
-                Some(_) if self.transaction.as_ref().is_some_and(|it| it.must_add(partition)) => {}
-                Some(leader) => by_leader.entry(leader).or_default().push(partition),
+            match queue.leader() {
+                Some(leader) if self.addresses.contains_key(&leader) => {
+                    // The batches wait until the coordinator has added their partition to the transaction.
+                    let transaction = self.transaction.as_ref();
+                    let must_wait = transaction.is_some_and(|transaction| transaction.must_add(partition));
+                    if !must_wait {
+                        by_leader.entry(leader).or_default().push(partition);
+                    }
+                }
+                _ => lacks_leader = true,
             }
-            due_ms = due_ms.min(queue.expiry_ms(&self.settings).unwrap_or(i64::MAX));
+            due_ms = due_ms.min(queue.expiry_ms(&self.settings).unwrap_or(NEVER));
         }
         if lacks_leader {
             // This asks for fresh metadata.
             self.distrust_metadata();
         }
         for (leader, partitions) in by_leader {
-            due_ms = due_ms.min(self.connect(leader, now_ms));
-            due_ms = due_ms.min(self.ship(leader, &partitions, now_ms, lingers));
+            let reconnect_ms = self.connect(leader, now_ms);
+            let next_batch_ms = self.ship(leader, &partitions, now_ms, lingers);
+            due_ms = due_ms.min(reconnect_ms).min(next_batch_ms);
         }
         due_ms
     }
 
-    /// Opens a link unless there is one. Returns the time at which it has more to do.
+    /// Opens a link to the broker unless there is one. During a backoff, it returns the backoff's end.
     fn connect(&mut self, id: i32, now_ms: i64) -> i64 {
         let settings = &self.settings;
         let broker = self.brokers.entry(id).or_insert_with(|| Broker {
@@ -65,8 +76,12 @@ impl Producer {
             backoff: Backoff::new(settings.reconnect_backoff_ms, settings.reconnect_backoff_max_ms),
             first_partition: 0,
         });
-        let (None, Some(address)) = (&broker.shipments, self.addresses.get(&id)) else {
-            return i64::MAX;
+        let has_link = broker.shipments.is_some();
+        if has_link {
+            return NEVER;
+        }
+        let Some(address) = self.addresses.get(&id) else {
+            return NEVER;
         };
         if now_ms < broker.reconnect_ms {
             return broker.reconnect_ms;
@@ -91,48 +106,33 @@ impl Producer {
         let (sender, shipments) = mpsc::channel(settings.max_in_flight);
         broker.shipments = Some(sender);
         self.jobs.push(Box::pin(link.run(shipments)));
-        i64::MAX
+        NEVER
     }
 
-    /// Batches wait for a connection, so that a broker that is down does not use up their retries. Returns
-    /// the time at which it has more to do.
+    /// Hands requests to the broker's link while batches are due. Returns the time at which the next batch is
+    /// due, or `NEVER` while the broker can take no request.
     fn ship(&mut self, id: i32, partitions: &[usize], now_ms: i64, lingers: bool) -> i64 {
-        let Some(broker) = self.brokers.get_mut(&id).filter(|it| it.is_connected) else {
-            return i64::MAX;
+        // Batches wait for a connection, so that a broker that is down does not use up their retries.
+        let Some(broker) = self.brokers.get_mut(&id).filter(|broker| broker.is_connected) else {
+            return NEVER;
         };
         let (queues, settings) = (&mut self.queues, &self.settings);
         while broker.in_flight.len() < settings.max_in_flight {
-            let next = partitions
+            let next_batches = partitions
                 .iter()
-                .filter_map(|it| queues[*it].next(settings, now_ms, lingers));
-            let due_ms = next.map(|(due_ms, _)| due_ms).min().unwrap_or(i64::MAX);
+                .filter_map(|partition| queues[*partition].next(settings, now_ms, lingers));
+            let due_ms = next_batches.map(|(due_ms, _size)| due_ms).min().unwrap_or(NEVER);
             if due_ms > now_ms {
                 return due_ms;
             }
-            // The request begins with the partition that last did not fit into one, so that none starves.
-            let (earlier, later) =
-                partitions.split_at(partitions.partition_point(|it| *it < broker.first_partition));
-            let (mut batches, mut request_size) = (Vec::new(), 0);
-            for &partition in later.iter().chain(earlier) {
-                // A request leaves anyway, so `false` lets a batch travel along that would still wait for
-                // `linger.ms`.
-                let next = queues[partition].next(settings, now_ms, false);
-                let Some((_, size)) = next.filter(|(due_ms, _)| *due_ms <= now_ms) else {
-                    continue;
-                };
-                request_size += size;
-                if request_size > settings.max_request_size && !batches.is_empty() {
-                    broker.first_partition = partition;
-                    break;
-                }
-                match queues[partition].take() {
-                    Ok(batch) => batches.push((partition, batch)),
+            let batches =
+                match take_batches(queues, partitions, &mut broker.first_partition, settings, now_ms) {
+                    Ok(batches) => batches,
                     Err(error) => {
                         self.fail(error);
                         return now_ms;
                     }
-                }
-            }
+                };
             broker
                 .in_flight
                 .push_back(batches.iter().map(|(partition, _)| *partition).collect());
@@ -144,21 +144,24 @@ impl Producer {
                 });
             }
         }
-        i64::MAX
+        NEVER
     }
 
     pub(super) fn on_connected(&mut self, id: i32) {
-        self.brokers
-            .entry(id)
-            .and_modify(|broker| (broker.is_connected, broker.has_refused) = (true, false));
+        if let Some(broker) = self.brokers.get_mut(&id) {
+            broker.is_connected = true;
+            broker.has_refused = false;
+        }
     }
 
     pub(super) fn on_confirmed(&mut self, id: i32) {
-        self.brokers
-            .entry(id)
-            .and_modify(|broker| broker.has_unconfirmed = false);
+        if let Some(broker) = self.brokers.get_mut(&id) {
+            broker.has_unconfirmed = false;
+        }
     }
 
+    /// Answers the batches of the broker's oldest request in flight. `response` is `None` with `acks=0`, and
+    /// then says only that the request was written.
     pub(super) fn on_response(&mut self, id: i32, response: Option<ProduceResponse>, now_ms: i64) {
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
@@ -171,19 +174,10 @@ impl Producer {
         for partition in broker.in_flight.pop_front().unwrap_or_default() {
             let answer = answers.get(&(partition as i32));
             let result = match answer {
-                Some(answer) => {
-                    let of_record = answer
-                        .record_errors
-                        .first()
-                        .map(|it| &it.batch_index_error_message);
-                    let message = of_record
-                        .and_then(Option::as_ref)
-                        .or(answer.error_message.as_ref());
-                    check(answer.error_code, message)
-                }
+                Some(answer) => result_of(answer),
                 // With `acks=0` there is no response, and a batch that was written counts as stored.
                 None if response.is_none() => Ok(()),
-                // The topic's id may have changed on the way.
+                // The response leaves the partition out. The topic's id may have changed on the way.
                 None => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
             if result.as_ref().is_err_and(|error| error.code().is_retriable()) {
@@ -192,10 +186,10 @@ impl Producer {
             let queue = &mut self.queues[partition];
             queue.answer(result, &self.settings, now_ms);
             // A former leader names its successor (KIP-951).
-            if let Some(leader) = answer
-                .map(|it| &it.current_leader)
-                .filter(|it| it.leader_id.0 >= 0)
+            if let Some(answer) = answer
+                && answer.current_leader.leader_id.0 >= 0
             {
+                let leader = &answer.current_leader;
                 queue.set_leader(Some(leader.leader_id.0), leader.leader_epoch);
             }
         }
@@ -207,13 +201,15 @@ impl Producer {
             return;
         };
         (broker.shipments, broker.is_connected) = (None, false);
-        if std::mem::take(&mut broker.has_unconfirmed) {
+        if broker.has_unconfirmed {
+            broker.has_unconfirmed = false;
             self.possible_loss = Some(error.clone());
         }
         // Waiting does not mend a refused login, certificate or version, so the second refusal in a row fails
         // the broker's batches.
         let is_refusal = !error.code().is_retriable();
-        let is_final = std::mem::replace(&mut broker.has_refused, is_refusal) && is_refusal;
+        let is_final = is_refusal && broker.has_refused;
+        broker.has_refused = is_refusal;
         let delay_ms_min = if is_refusal { SECOND_ATTEMPT_DELAY_MS } else { 0 };
         broker.reconnect_ms = now_ms + broker.backoff.next_delay_ms().max(delay_ms_min);
         for partition in broker.in_flight.drain(..).flatten() {
@@ -229,10 +225,51 @@ impl Producer {
     }
 }
 
+/// Takes the batches for one request, at most one from each of `partitions`, which are in ascending order.
+///
+/// It begins at `first_partition` and wraps around. The partition whose batch no longer fits becomes the new
+/// `first_partition`, so that none starves.
+fn take_batches(
+    queues: &mut [Queue],
+    partitions: &[usize],
+    first_partition: &mut usize,
+    settings: &ProducerSettings,
+    now_ms: i64,
+) -> ClusterResult<Vec<(usize, Bytes)>> {
+    let start = partitions.partition_point(|partition| *partition < *first_partition);
+    let (earlier, later) = partitions.split_at(start);
+    // A request leaves anyway, so a batch that would still wait for `linger.ms` travels along.
+    let lingers = false;
+    let (mut batches, mut request_size) = (Vec::new(), 0);
+    for &partition in later.iter().chain(earlier) {
+        let size = match queues[partition].next(settings, now_ms, lingers) {
+            Some((due_ms, size)) if due_ms <= now_ms => size,
+            _ => continue,
+        };
+        request_size += size;
+        if request_size > settings.max_request_size && !batches.is_empty() {
+            *first_partition = partition;
+            break;
+        }
+        let batch = queues[partition].take()?;
+        batches.push((partition, batch));
+    }
+    Ok(batches)
+}
+
+/// An error has the message about the first refused record, or else that about the partition.
+fn result_of(answer: &PartitionProduceResponse) -> ClusterResult<()> {
+    let record_error = answer.record_errors.first();
+    let record_message = record_error.and_then(|error| error.batch_index_error_message.as_ref());
+    check(
+        answer.error_code,
+        record_message.or(answer.error_message.as_ref()),
+    )
+}
+
 #[cfg(test)]
 mod dispatch_test {
-    use super::super::queue::Queue;
-    use super::super::{Headers, NewRecord, ProducerSettings};
+    use super::super::{Headers, NewRecord};
     use super::*;
     use crate::client::Address;
     use crate::cluster_client::{ClientSettings, Cluster, Properties};

@@ -23,8 +23,8 @@ const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// A throttle time extends a request's timeout by at most this. It needs a bound, because nothing else makes
 /// a batch in flight expire.
 const THROTTLE_MAX: Duration = Duration::from_secs(120);
-/// With `acks=0`, the link asks after a pause this long whether the broker has taken all that was written. If
-/// it waited longer, the broker might close the connection as idle, which would look like a refusal.
+/// With `acks=0`, the link confirms its requests once it has written none for this long. If it waited longer,
+/// the broker might close the connection as idle, which would look as if it had refused a batch.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 /// The contents of one request.
@@ -51,8 +51,9 @@ pub(super) struct Link {
 struct Session {
     pipeline: Pipeline,
     in_flight: VecDeque<InFlight<ProduceRequest>>,
-    /// Since when the broker can work on the oldest request. A quota moves this into the future.
-    turn_began: Instant,
+    /// The timeout of the oldest request counts from here, which is when the broker can begin to work on it.
+    /// A throttle time moves this into the future.
+    timeout_start: Instant,
     /// When the latest request with `acks=0` was written, unless the broker is known to have taken it.
     unconfirmed_at: Option<Instant>,
 }
@@ -75,8 +76,14 @@ impl Link {
         let mut session = self.connect().await?;
         self.report(Event::Connected(self.broker)).await;
         loop {
-            let (is_waiting, deadline) = (!session.in_flight.is_empty(), session.turn_began + self.timeout);
-            let confirmation = session.unconfirmed_at.map(|at| at + CONFIRMATION_DELAY);
+            let is_waiting = !session.in_flight.is_empty();
+            let deadline = session.timeout_start + self.timeout;
+            let must_confirm = session.unconfirmed_at.is_some();
+            let confirm_at = match session.unconfirmed_at {
+                Some(written_at) => written_at + CONFIRMATION_DELAY,
+                // Any time will do, because the branch that sleeps until then is disabled.
+                None => deadline,
+            };
             let shipment = tokio::select! {
                 biased;
                 response = self.read(&mut session), if is_waiting => {
@@ -85,7 +92,7 @@ impl Link {
                 }
                 shipment = shipments.recv() => shipment,
                 () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut.into()),
-                () = sleep_until(confirmation.unwrap_or(deadline)), if confirmation.is_some() => {
+                () = sleep_until(confirm_at), if must_confirm => {
                     self.drain(&mut session).await?;
                     continue;
                 }
@@ -93,9 +100,10 @@ impl Link {
             let Some(shipment) = shipment else {
                 return Ok(self.drain(&mut session).await?);
             };
-            // The broker may have closed an idle connection. One is also replaced when its SASL session ends
-            // or the broker's name has moved.
-            if (!is_waiting && !session.pipeline.is_usable()) || session.pipeline.needs_renewal() {
+            let was_closed_while_idle = !is_waiting && !session.pipeline.is_usable();
+            // A connection needs renewal when its SASL session ends or the broker's host name has a new
+            // address.
+            if was_closed_while_idle || session.pipeline.needs_renewal() {
                 self.drain(&mut session).await?;
                 session = self.connect().await?;
             }
@@ -108,34 +116,38 @@ impl Link {
         Ok(Session {
             pipeline: peer.into_pipeline(self.timeout).await?,
             in_flight: VecDeque::new(),
-            turn_began: Instant::now(),
+            timeout_start: Instant::now(),
             unconfirmed_at: None,
         })
     }
 
-    async fn write(&self, session: &mut Session, shipment: Shipment) -> Result<(), ClientError> {
+    fn request_of(&self, shipment: Shipment, version: i16) -> ProduceRequest {
         let partition = |(index, batch): (usize, Bytes)| {
             let data = PartitionProduceData::default().with_index(index as i32);
             data.with_records(Some(batch))
         };
-        let build = |version| {
-            let mut topic = TopicProduceData::default();
-            topic.partition_data = shipment.batches.into_iter().map(partition).collect();
-            match version >= FIRST_VERSION_WITH_TOPIC_IDS {
-                true => topic.topic_id = shipment.topic_id,
-                false => topic.name = self.topic.clone(),
-            }
-            self.template.clone().with_topic_data(vec![topic])
-        };
-        let deadline = session.turn_began.max(Instant::now()) + self.timeout;
+        let mut topic = TopicProduceData::default();
+        topic.partition_data = shipment.batches.into_iter().map(partition).collect();
+        if version >= FIRST_VERSION_WITH_TOPIC_IDS {
+            topic.topic_id = shipment.topic_id;
+        } else {
+            topic.name = self.topic.clone();
+        }
+        self.template.clone().with_topic_data(vec![topic])
+    }
+
+    async fn write(&self, session: &mut Session, shipment: Shipment) -> Result<(), ClientError> {
+        let build = |version| self.request_of(shipment, version);
+        let deadline = session.timeout_start.max(Instant::now()) + self.timeout;
         let written = timeout_at(deadline, session.pipeline.write(self.max_version, build)).await;
         let request = written.unwrap_or(Err(ClientError::TimedOut))?;
         if session.in_flight.is_empty() {
-            session.turn_began = session.turn_began.max(Instant::now());
+            session.timeout_start = session.timeout_start.max(Instant::now());
         }
         match self.template.acks {
             0 => {
                 session.unconfirmed_at = Some(Instant::now());
+                // No response will come, so the event only says that the request is written.
                 self.report(Event::Response(self.broker, None)).await;
             }
             _ => session.in_flight.push_back(request),
@@ -151,33 +163,39 @@ impl Link {
         let response = session.pipeline.read(oldest).await?;
         session.in_flight.pop_front();
         let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
-        session.turn_began = Instant::now() + Duration::from_millis(throttle_ms).min(THROTTLE_MAX);
+        session.timeout_start = Instant::now() + Duration::from_millis(throttle_ms).min(THROTTLE_MAX);
         Ok(Event::Response(self.broker, Some(response)))
     }
 
     /// Waits until the broker has handled all that was written.
     async fn drain(&self, session: &mut Session) -> Result<(), ClientError> {
         while !session.in_flight.is_empty() {
-            let response = timeout_at(session.turn_began + self.timeout, self.read(session)).await;
+            let response = timeout_at(session.timeout_start + self.timeout, self.read(session)).await;
             self.report(response.unwrap_or(Err(ClientError::TimedOut))?).await;
         }
-        if session.unconfirmed_at.take().is_some() {
-            // A broker handles the requests of a connection in order, and closes it when it refuses a batch
-            // with `acks=0`. So any response, here to version 0 of ApiVersions, shows that it has taken the
-            // earlier requests.
-            let round_trip = async {
-                let request = session
-                    .pipeline
-                    .write(0, |_| ApiVersionsRequest::default())
-                    .await?;
-                session.pipeline.read(&request).await
-            };
-            // A quota may hold the earlier requests back, and without responses the broker cannot say so.
-            timeout(self.timeout + THROTTLE_MAX, round_trip)
-                .await
-                .unwrap_or(Err(ClientError::TimedOut))?;
-            self.report(Event::Confirmed(self.broker)).await;
+        if session.unconfirmed_at.is_some() {
+            session.unconfirmed_at = None;
+            self.confirm(session).await?;
         }
+        Ok(())
+    }
+
+    /// A broker handles the requests of a connection in order, and closes it when it refuses a batch with
+    /// `acks=0`. So any response, here to ApiVersions, shows that it has taken the earlier requests.
+    async fn confirm(&self, session: &mut Session) -> Result<(), ClientError> {
+        let round_trip = async {
+            let max_version = 0;
+            let request = session
+                .pipeline
+                .write(max_version, |_| ApiVersionsRequest::default())
+                .await?;
+            session.pipeline.read(&request).await
+        };
+        // A quota may hold the earlier requests back, and without responses the broker cannot say so.
+        timeout(self.timeout + THROTTLE_MAX, round_trip)
+            .await
+            .unwrap_or(Err(ClientError::TimedOut))?;
+        self.report(Event::Confirmed(self.broker)).await;
         Ok(())
     }
 

@@ -52,6 +52,6 @@ async fn a_throttle_does_not_suspend_the_timeout_for_days() {
     let mut session = link.connect().await.unwrap();
     link.write(&mut session, shipment()).await.unwrap();
     link.read(&mut session).await.unwrap();
-    let pause = session.turn_began - Instant::now();
+    let pause = session.timeout_start - Instant::now();
     assert!((60..=120).contains(&pause.as_secs()), "{pause:?}");
 }

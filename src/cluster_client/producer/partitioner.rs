@@ -13,43 +13,47 @@ pub(super) struct Partitioner {
     sticky: Option<usize>,
     /// The size that a batch of all records sent to `sticky` since it was drawn would have.
     sticky_bytes: usize,
-    /// Counts the records of a round robin.
-    turns: usize,
+    /// How many records the round robin has placed.
+    round_robin_count: usize,
 }
 
 impl Partitioner {
     /// Returns a position in `queues`, which must not be empty. `random` returns a number below its argument.
     pub(super) fn choose(
         &mut self,
-        &SizedRecord { record, size }: &SizedRecord<'_>,
+        sized: &SizedRecord<'_>,
         queues: &[Queue],
         settings: &ProducerSettings,
         random: impl FnOnce(usize) -> usize,
     ) -> usize {
         if settings.is_round_robin {
-            let turn = self.turns;
-            self.turns = turn.wrapping_add(1);
-            let mut order = (0..queues.len()).map(|step| turn.wrapping_add(step) % queues.len());
-            let led = order.find(|index| queues[*index].leader().is_some());
-            return led.unwrap_or(turn % queues.len());
+            return self.advance_round_robin(queues);
         }
-        if let Some(key) = record.key.filter(|_| !settings.ignores_keys) {
+        if !settings.ignores_keys
+            && let Some(key) = sized.record.key
+        {
             return partition_of_key(key, queues.len());
         }
-        self.sticky_bytes += size;
-        match self.sticky {
-            Some(index)
-                if queues
-                    .get(index)
-                    .is_some_and(|it| self.sticky_bytes <= it.batch_size()) =>
-            {
-                index
-            }
-            _ => {
-                self.sticky_bytes = RECORD_BATCH_OVERHEAD + size;
-                *self.sticky.insert(draw(queues, settings.is_adaptive, random))
-            }
+        self.sticky_bytes += sized.size;
+        if let Some(sticky) = self.sticky
+            && let Some(queue) = queues.get(sticky)
+            && self.sticky_bytes <= queue.batch_size()
+        {
+            return sticky;
         }
+        self.sticky_bytes = RECORD_BATCH_OVERHEAD + sized.size;
+        let drawn = draw(queues, settings.is_adaptive, random);
+        self.sticky = Some(drawn);
+        drawn
+    }
+
+    /// Partitions without a leader are skipped, unless none has one.
+    fn advance_round_robin(&mut self, queues: &[Queue]) -> usize {
+        let start = self.round_robin_count;
+        self.round_robin_count = start.wrapping_add(1);
+        let mut order = (0..queues.len()).map(|step| start.wrapping_add(step) % queues.len());
+        let with_leader = order.find(|index| queues[*index].leader().is_some());
+        with_leader.unwrap_or(start % queues.len())
     }
 }
 
@@ -58,6 +62,7 @@ fn draw(queues: &[Queue], is_adaptive: bool, random: impl FnOnce(usize) -> usize
     let longest = queues.iter().map(Queue::len).max().unwrap_or(0);
     let weight = |queue: &Queue| match queue.leader() {
         None => 0,
+        // The `+ 1` leaves the longest queue a chance.
         Some(_) if is_adaptive => longest + 1 - queue.len(),
         Some(_) => 1,
     };
@@ -66,11 +71,13 @@ fn draw(queues: &[Queue], is_adaptive: bool, random: impl FnOnce(usize) -> usize
         return random(queues.len());
     }
     let (drawn, mut sum) = (random(total), 0);
-    let reaches = |queue| {
+    for (index, queue) in queues.iter().enumerate() {
         sum += weight(queue);
-        sum > drawn
-    };
-    queues.iter().position(reaches).unwrap_or(0)
+        if sum > drawn {
+            return index;
+        }
+    }
+    0
 }
 
 #[cfg(test)]

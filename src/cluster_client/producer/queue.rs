@@ -3,13 +3,15 @@
 //! A response is judged only when its batch is the oldest, so outcomes come in the order of the records.
 //! After a failure, batches are repeated one at a time with the sequences that they had.
 //!
-//! A batch that is given up leaves a gap in the sequences. A new epoch, which begins at sequence 0, closes
-//! it. A broker cannot recognize a batch of the old epoch in the new one, so the epoch changes only when the
-//! oldest batch is known not to be stored. No later batch can be stored then either.
+//! A batch that is given up leaves a gap in the sequences. A new producer epoch, which begins at sequence 0,
+//! closes it. But a batch that is stored in the old epoch and repeated in the new one would be stored twice.
+//! So the epoch changes only when the oldest batch is known not to be stored. No later batch can be stored
+//! then either, because a broker stores sequences only in order.
 //!
 //! A broker may still read a connection that the client has abandoned. Suppose that batches A and B got no
-//! response on one, A was given up, and the retry of B gets a sequence error. That does not prove that B will
-//! not be stored, because both may yet arrive. So B is given up too, and not sent in a new epoch.
+//! response on an abandoned connection, A was given up, and the retry of B gets a sequence error. That does
+//! not prove that B will not be stored, because the broker may yet read A and B from the old connection. So B
+//! is given up too, and not sent in a new epoch.
 
 use std::collections::VecDeque;
 
@@ -19,7 +21,7 @@ use super::ProducerSettings;
 use super::batch::{Batch, Identity, SizedRecord};
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::protocol::ErrorCode;
-use crate::record::{RecordError, increment_sequence};
+use crate::record::{NO_PARTITION_LEADER_EPOCH, RecordError, increment_sequence};
 
 /// A broker that does not know a producer accepts any sequence, so a batch could overtake a refused one.
 /// Several batches are therefore in flight only for this long after an acknowledgement.
@@ -80,6 +82,7 @@ impl Entry {
 #[derive(Debug)]
 pub(super) struct Queue {
     partition: usize,
+    /// The oldest batch comes first.
     entries: VecDeque<Entry>,
     bytes: usize,
     batch_size: usize,
@@ -87,15 +90,18 @@ pub(super) struct Queue {
     latest_size: usize,
     leader: Option<i32>,
     leader_epoch: i32,
+    /// How many entries are `Stage::InFlight`.
     in_flight: usize,
     /// The broker that has the batches in flight.
     sent_to: Option<i32>,
+    /// The producer id and its epoch. Without them, batches get no sequences.
     identity: Option<Identity>,
     next_sequence: i32,
     /// True if the broker may expect another sequence than that of the oldest batch.
     has_gap: bool,
     /// True if the batch before the oldest was given up, but may still arrive.
     gap_may_close: bool,
+    /// When the latest batch was acknowledged. An error from the broker clears it.
     acknowledged_ms: Option<i64>,
     /// The latest reason why the partition makes no progress.
     pub(super) obstacle: Option<ClusterError>,
@@ -110,7 +116,7 @@ impl Queue {
             batch_size: settings.first_batch_size,
             latest_size: 0,
             leader: None,
-            leader_epoch: -1,
+            leader_epoch: NO_PARTITION_LEADER_EPOCH,
             in_flight: 0,
             sent_to: None,
             identity: None,
@@ -145,6 +151,7 @@ impl Queue {
             return;
         }
         if leader != self.leader {
+            // A retry with the new leader need not wait for its backoff.
             self.entries.iter_mut().for_each(|entry| entry.not_before_ms = 0);
         }
         (self.leader, self.leader_epoch) = (leader, leader_epoch);
@@ -152,7 +159,9 @@ impl Queue {
 
     /// For a topic that was deleted and created again.
     pub(super) fn forget_leader(&mut self) {
-        (self.leader, self.leader_epoch, self.acknowledged_ms) = (None, -1, None);
+        self.leader = None;
+        self.leader_epoch = NO_PARTITION_LEADER_EPOCH;
+        self.acknowledged_ms = None;
     }
 
     pub(super) fn has_identity(&self) -> bool {
@@ -175,25 +184,44 @@ impl Queue {
         settings: &ProducerSettings,
         now_ms: impl FnOnce() -> i64,
     ) -> usize {
-        let size_max = self.batch_size;
-        let added = self.entries.back_mut().and_then(|Entry { batch, .. }| {
-            let before = batch.size;
-            batch.try_append(record, size_max).then(|| batch.size - before)
-        });
-        let added = added.unwrap_or_else(|| {
-            let mut batch = Batch::new(settings);
-            // Growing by doubling would copy the records, and take up to twice their size.
-            if self.latest_size > size_max / 2 {
-                batch.reserve(size_max);
-            }
-            batch.try_append(record, size_max);
-            let size = batch.size;
-            self.entries.push_back(Entry::new(batch, now_ms()));
-            size
-        });
-        self.latest_size = self.entries.back().map_or(0, |it| it.batch.size);
+        let added = match self.append_to_newest_batch(record) {
+            Some(added) => added,
+            None => self.append_to_new_batch(record, settings, now_ms),
+        };
+        self.latest_size = self.entries.back().map_or(0, |entry| entry.batch.size);
         self.bytes += added;
         added
+    }
+
+    /// Returns the number of bytes added, or `None` if there is no batch that takes the record.
+    fn append_to_newest_batch(&mut self, record: &SizedRecord<'_>) -> Option<usize> {
+        let batch = &mut self.entries.back_mut()?.batch;
+        let size_before = batch.size;
+        let is_appended = batch.try_append(record, self.batch_size);
+        if !is_appended {
+            return None;
+        }
+        Some(batch.size - size_before)
+    }
+
+    /// Returns the size of the new batch.
+    fn append_to_new_batch(
+        &mut self,
+        record: &SizedRecord<'_>,
+        settings: &ProducerSettings,
+        now_ms: impl FnOnce() -> i64,
+    ) -> usize {
+        let mut batch = Batch::new(settings);
+        // After a batch that was more than half full, this one gets all its memory at once. Growing by
+        // doubling would copy the records, and take up to twice their size.
+        if self.latest_size > self.batch_size / 2 {
+            batch.reserve(self.batch_size);
+        }
+        // A first record always fits.
+        batch.try_append(record, self.batch_size);
+        let size = batch.size;
+        self.entries.push_back(Entry::new(batch, now_ms()));
+        size
     }
 
     /// When the next batch may be sent, and its size. `None` if there is none, or if it must wait for a
@@ -204,27 +232,39 @@ impl Queue {
         now_ms: i64,
         lingers: bool,
     ) -> Option<(i64, usize)> {
+        // The next batch is the one behind those in flight. It is not sent while an older one waits for a
+        // retry.
         let entry = self.entries.get(self.in_flight)?;
         let mut earlier = self.entries.iter().take(self.in_flight);
-        let is_next = entry.stage == Stage::Waiting && earlier.all(|it| it.stage == Stage::InFlight);
-        // The broker knows this producer and expects these sequences, so a batch may follow others in flight.
-        let is_known = !self.has_gap
-            && self
-                .acknowledged_ms
-                .is_some_and(|at| now_ms - at < KNOWN_TO_BROKER_MS);
-        let may_follow = self.sent_to == self.leader
-            && self.in_flight < settings.max_in_flight
-            && (is_known || !settings.is_idempotent);
-        let is_numbered = self.identity.is_some() || !settings.is_idempotent;
-        if !is_next || !is_numbered || (self.in_flight > 0 && !may_follow) {
+        let is_next = entry.stage == Stage::Waiting && earlier.all(|each| each.stage == Stage::InFlight);
+        let lacks_producer_id = settings.is_idempotent && self.identity.is_none();
+        if !is_next || lacks_producer_id {
             return None;
         }
-        let can_grow = self.in_flight + 1 == self.entries.len() && entry.batch.size < self.batch_size;
+        if self.in_flight > 0 && !self.may_add_to_flight(settings, now_ms) {
+            return None;
+        }
+        let is_newest = self.in_flight + 1 == self.entries.len();
+        let can_grow = is_newest && entry.batch.size < self.batch_size;
         let lingered_ms = match lingers && can_grow {
             true => entry.created_ms + settings.linger_ms,
             false => 0,
         };
         Some((entry.not_before_ms.max(lingered_ms), entry.batch.size))
+    }
+
+    /// True if a batch may follow those that are in flight.
+    fn may_add_to_flight(&self, settings: &ProducerSettings, now_ms: i64) -> bool {
+        if self.sent_to != self.leader || self.in_flight >= settings.max_in_flight {
+            return false;
+        }
+        if !settings.is_idempotent {
+            return true;
+        }
+        let is_known_to_broker = self
+            .acknowledged_ms
+            .is_some_and(|at| now_ms - at < KNOWN_TO_BROKER_MS);
+        is_known_to_broker && !self.has_gap
     }
 
     /// Hands out the batch that [`Self::next`] has announced. [`Self::answer`] must follow in any case.
@@ -237,10 +277,11 @@ impl Queue {
             entry.sequence = Some(self.next_sequence);
             self.next_sequence = increment_sequence(self.next_sequence, entry.batch.count);
         }
-        entry
-            .batch
-            .encode(self.identity.zip(entry.sequence))
-            .map_err(invalid)
+        let numbers = match (self.identity, entry.sequence) {
+            (Some(identity), Some(sequence)) => Some((identity, sequence)),
+            _ => None,
+        };
+        entry.batch.encode(numbers).map_err(invalid)
     }
 
     /// Notes the response to the oldest batch in flight, or why there is none.
@@ -249,19 +290,22 @@ impl Queue {
             return;
         };
         self.in_flight -= 1;
-        let result = result.or_else(|error| match error.code() {
-            ErrorCode::DuplicateSequenceNumber => Ok(()),
-            _ => Err(error),
-        });
-        // A sequence error behind another batch in flight only follows from that one's failure, and says
-        // nothing about this batch.
-        if let Err(error) = &result
-            && (entry.was_first || !is_sequence_error(error))
-        {
-            entry.may_be_stored |= !is_sequence_error(error);
-            entry.may_arrive_late |= error.code() == ErrorCode::NetworkException;
-            let backoff_ms = settings.retry_backoff_ms << entry.retries.min(BACKOFF_DOUBLINGS_MAX);
-            entry.not_before_ms = now_ms + backoff_ms.min(settings.retry_backoff_max_ms);
+        let result = match result {
+            // An earlier attempt has stored the batch.
+            Err(error) if error.code() == ErrorCode::DuplicateSequenceNumber => Ok(()),
+            result => result,
+        };
+        if let Err(error) = &result {
+            // A sequence error behind another batch in flight only follows from that one's failure, and says
+            // nothing about this batch.
+            let follows_earlier_failure = is_sequence_error(error) && !entry.was_first;
+            if !follows_earlier_failure {
+                // Only a sequence error proves that the broker lacks the batch.
+                entry.may_be_stored |= !is_sequence_error(error);
+                entry.may_arrive_late |= error.code() == ErrorCode::NetworkException;
+                let backoff_ms = settings.retry_backoff_ms << entry.retries.min(BACKOFF_DOUBLINGS_MAX);
+                entry.not_before_ms = now_ms + backoff_ms.min(settings.retry_backoff_max_ms);
+            }
         }
         entry.stage = Stage::Answered(result);
     }
@@ -279,36 +323,55 @@ impl Queue {
         Some(oldest.created_ms + settings.delivery_timeout_ms)
     }
 
-    /// Draws the conclusions from responses and from the time.
+    /// Finishes the oldest batches that were acknowledged, have failed for good or have expired. It stops at
+    /// one that is in flight or waits to be sent.
     pub(super) fn settle(&mut self, settings: &ProducerSettings, now_ms: i64, outcomes: &mut Vec<Outcome>) {
         while let Some(oldest) = self.entries.front_mut().filter(|it| it.stage != Stage::InFlight) {
+            // Taking the answer out leaves the batch waiting, which is what a retry needs.
             let result = match std::mem::replace(&mut oldest.stage, Stage::Waiting) {
                 Stage::Answered(Ok(())) => {
                     (self.acknowledged_ms, self.has_gap, self.obstacle) = (Some(now_ms), false, None);
                     Ok(())
                 }
                 Stage::Answered(Err(error)) => match self.prepare_retry(error, settings) {
+                    // The next round finds the batch waiting, and checks whether it has expired.
                     Ok(()) => continue,
-                    failure => failure,
+                    Err(error) => Err(error),
                 },
-                _ if now_ms >= oldest.created_ms + settings.delivery_timeout_ms => {
+                // The batch was waiting already.
+                _ => {
+                    if now_ms < oldest.created_ms + settings.delivery_timeout_ms {
+                        break;
+                    }
                     Err(self.expired(settings))
                 }
-                _ => break,
             };
-            outcomes.extend(self.finish_oldest(result));
+            if let Some(outcome) = self.finish_oldest(result) {
+                outcomes.push(outcome);
+            }
         }
-        let may_be_stored = self.entries.front().is_some_and(|it| it.may_be_stored);
-        if self.has_gap && self.in_flight == 0 && !may_be_stored && settings.transactional_id.is_none() {
-            // Brokers keep an epoch for each partition. After the last epoch, a new producer id is needed.
-            let bump = |Identity { id, epoch }| epoch.checked_add(1).map(|epoch| Identity { id, epoch });
-            self.set_identity(self.identity.and_then(bump));
+        // In a transaction, only the coordinator changes the epoch.
+        if self.has_gap && settings.transactional_id.is_none() {
+            self.begin_new_epoch_if_safe();
         }
+    }
+
+    fn begin_new_epoch_if_safe(&mut self) {
+        let oldest_may_be_stored = self.entries.front().is_some_and(|oldest| oldest.may_be_stored);
+        if self.in_flight > 0 || oldest_may_be_stored {
+            return;
+        }
+        // Brokers keep an epoch for each partition, so this queue can bump its own. After the last epoch the
+        // queue has no identity, which makes the producer ask for a new producer id.
+        let bump = |Identity { id, epoch }| epoch.checked_add(1).map(|epoch| Identity { id, epoch });
+        self.set_identity(self.identity.and_then(bump));
     }
 
     /// Gives up all batches, also those in flight. The queue must not be used afterwards.
     pub(super) fn abandon(&mut self, error: &ClusterError, outcomes: &mut Vec<Outcome>) {
-        outcomes.extend(std::iter::from_fn(|| self.finish_oldest(Err(error.clone()))));
+        while let Some(outcome) = self.finish_oldest(Err(error.clone())) {
+            outcomes.push(outcome);
+        }
     }
 
     fn finish_oldest(&mut self, result: ClusterResult<()>) -> Option<Outcome> {
@@ -329,28 +392,34 @@ impl Queue {
         })
     }
 
-    /// Fails if the oldest batch must be given up.
+    /// Prepares to send the oldest batch again after `error`. Fails if that batch must be given up.
     fn prepare_retry(&mut self, error: ClusterError, settings: &ProducerSettings) -> ClusterResult<()> {
         self.acknowledged_ms = None;
         let Some(oldest) = self.entries.front_mut() else {
             return Err(error);
         };
-        match error.code() {
-            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if oldest.batch.count > 1 => {
-                return self.split_oldest(settings).map_err(invalid);
-            }
-            // The failure of an earlier batch explains this one.
-            _ if is_sequence_error(&error) && !oldest.was_first => return Ok(()),
-            _ if is_sequence_error(&error) && self.gap_may_close && oldest.may_arrive_late => {
-                let message = "The broker may yet read these records from a connection that was given up.";
-                return Err(ClusterError::api(error.code(), message));
-            }
+        let is_too_large = matches!(
+            error.code(),
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge
+        );
+        if is_too_large && oldest.batch.count > 1 {
+            return self.split_oldest(settings).map_err(invalid);
+        }
+        let is_out_of_sequence = is_sequence_error(&error);
+        if is_out_of_sequence && !oldest.was_first {
+            // The failure of an earlier batch explains this one, so it costs no retry.
+            return Ok(());
+        }
+        if is_out_of_sequence && self.gap_may_close && oldest.may_arrive_late {
+            // This is batch B of the example at the top of the file.
+            let message = "The broker may yet read these records from a connection that was given up.";
+            return Err(ClusterError::api(error.code(), message));
+        }
+        if is_out_of_sequence && settings.transactional_id.is_none() {
             // The broker lacks this batch, so `settle` can begin a new epoch and send it again.
-            _ if is_sequence_error(&error) && settings.transactional_id.is_none() => {
-                (self.has_gap, oldest.may_be_stored) = (true, false);
-            }
-            code if code.is_retriable() => {}
-            _ => return Err(error),
+            (self.has_gap, oldest.may_be_stored) = (true, false);
+        } else if !error.code().is_retriable() {
+            return Err(error);
         }
         if oldest.retries >= settings.retries {
             return Err(error);
@@ -365,11 +434,12 @@ impl Queue {
         let Some(oldest) = self.entries.front() else {
             return Ok(());
         };
-        let (pieces, created_ms, sequence) =
-            (oldest.batch.split(settings)?, oldest.created_ms, oldest.sequence);
+        let pieces = oldest.batch.split(settings)?;
+        let (created_ms, sequence) = (oldest.created_ms, oldest.sequence);
         let mut records_before = oldest.batch.count;
         self.bytes -= oldest.batch.size;
         self.entries.pop_front();
+        // Each piece goes to the front of the queue, so the last one goes first.
         for piece in pieces.into_iter().rev() {
             records_before -= piece.count;
             self.bytes += piece.size;
@@ -383,11 +453,11 @@ impl Queue {
         Ok(())
     }
 
-    /// The reason why a batch that was begun by `time_ms` is still here, if something has failed.
+    /// Why the oldest batch is still here, if it was begun at `time_ms` or earlier and something has failed.
     pub(super) fn obstacle_since(&self, time_ms: i64) -> Option<ClusterError> {
-        self.entries
-            .front()
-            .filter(|oldest| oldest.created_ms <= time_ms)?;
+        if self.entries.front()?.created_ms > time_ms {
+            return None;
+        }
         match self.leader {
             None => Some(ErrorCode::LeaderNotAvailable.into()),
             Some(_) => self.obstacle.clone(),
@@ -395,10 +465,10 @@ impl Queue {
     }
 
     fn expired(&self, settings: &ProducerSettings) -> ClusterError {
-        let cause = match &self.obstacle {
-            _ if self.leader.is_none() => "the partition has no leader".to_owned(),
-            Some(error) => error.to_string(),
-            None => "the leader takes records too slowly".to_owned(),
+        let cause = match (self.leader, &self.obstacle) {
+            (None, _) => "the partition has no leader".to_owned(),
+            (Some(_), Some(error)) => error.to_string(),
+            (Some(_), None) => "the leader takes records too slowly".to_owned(),
         };
         let timeout_ms = settings.delivery_timeout_ms;
         ClusterError::TimedOut(format!("delivery.timeout.ms ({timeout_ms}) has passed: {cause}"))

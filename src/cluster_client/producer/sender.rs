@@ -3,12 +3,10 @@
 //! There is no task in the background. The producer works only while one of its calls is awaited, so a caller
 //! that waits for something else awaits [`Producer::turn`] beside it. Each call may be cancelled.
 //!
-//! What has to wait, such as a connection or a request for metadata, is a future in `jobs`. It sends its
-//! result as an `Event` into `reports`, and `work` takes it out of `events`. Each record ends in an
-//! `Outcome`, which says whether it was stored. The files `dispatch.rs` and `transactions.rs` have further
-//! methods of `Producer`.
-//!
-//! In an `Event`, an `i32` names a broker and a `usize` a partition.
+//! What has to wait, such as a connection or a request for metadata, is a future in `jobs`. A job sends its
+//! result as an `Event` through a channel, whose sender is `reports` and whose receiver is `events`. The
+//! method `work` drives the jobs and handles the events. Each record ends in an `Outcome`, which says whether
+//! the record was stored. The files `dispatch.rs` and `transactions.rs` have further methods of `Producer`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -35,16 +33,26 @@ use crate::record::RECORD_BATCH_OVERHEAD;
 const EVENTS_MAX: usize = 64;
 /// The first pauses are short, because a kavka cluster creates a topic or elects a leader in milliseconds.
 const REFRESH_BACKOFF: Backoff = Backoff::new(2, 250);
-/// A refused topic or login answers all records for this long, so that each does not ask the broker again.
+/// After a request for metadata was refused, as for a forbidden topic or a wrong login, `send` fails with
+/// that error for this long. Otherwise each record would ask the broker again.
 const REFUSAL_MS: i64 = 1000;
+/// If no metadata was wanted for this long after a pause, the pauses begin short again.
+const QUIET_MS: i64 = 1000;
 /// A producer with nothing due sleeps for an hour at a time.
 const PAUSE_MS_MAX: i64 = 3_600_000;
+/// A deadline or a due time that does not come.
+const NEVER: i64 = i64::MAX;
+/// The values of `lingers`, which says whether a batch that can still grow waits for `linger.ms`.
+const WITH_LINGER: bool = true;
+const WITHOUT_LINGER: bool = false;
 
+/// The result of a job. Each `i32` is the id of a broker.
 #[derive(Debug)]
 pub(super) enum Event {
     Metadata(ClusterResult<Metadata>),
     /// The producer id and its epoch.
     Identity(ClusterResult<Identity>),
+    /// The partitions that the coordinator has added.
     AddedToTransaction(ClusterResult<Vec<usize>>),
     Connected(i32),
     /// With `acks=0` there is no response, and the request has merely been written.
@@ -55,7 +63,7 @@ pub(super) enum Event {
     Disconnected(i32, ClusterError),
 }
 
-/// What the producer knows of its link to one broker.
+/// What the producer knows of its connection to one broker.
 #[derive(Debug)]
 pub(super) struct Broker {
     /// Takes the requests for the job that runs the connection. Dropping it lets that job finish.
@@ -99,6 +107,7 @@ pub(crate) struct Producer {
     refresh: Refresh,
     pub(super) transaction: Option<Transaction>,
     pub(super) is_asking_coordinator: bool,
+    /// The error that has ended the producer.
     pub(super) failure: Option<ClusterError>,
     outcomes: Vec<Outcome>,
     pub(super) possible_loss: Option<ClusterError>,
@@ -157,7 +166,9 @@ impl Producer {
     ) -> ClusterResult<usize> {
         let record = &record.sized();
         let size = RECORD_BATCH_OVERHEAD + record.size;
-        if !self.has_room_for(size) || size > self.settings.max_request_size || self.failure.is_some() {
+        let fits = self.has_room_for(size) && size <= self.settings.max_request_size;
+        if !fits || self.failure.is_some() {
+            // The slow path, which waits or returns the error.
             Box::pin(self.make_room_for(size)).await?;
         }
         let queues = &mut self.queues[..self.partition_count];
@@ -176,7 +187,7 @@ impl Producer {
 
     /// Sends what is due, and returns when something has happened.
     pub(crate) async fn turn(&mut self) {
-        self.work(true, i64::MAX).await;
+        self.work(WITH_LINGER, NEVER).await;
     }
 
     /// Does what can be done without waiting. A caller that never runs out of records calls it now and then.
@@ -197,7 +208,7 @@ impl Producer {
     pub(crate) async fn flush_a_step(&mut self) -> bool {
         let has_work = self.buffered_bytes > 0;
         if has_work {
-            self.work(false, i64::MAX).await;
+            self.work(WITHOUT_LINGER, NEVER).await;
         }
         has_work
     }
@@ -205,9 +216,10 @@ impl Producer {
     /// Flushes, and with `acks=0` also waits until the brokers have read what was written.
     pub(crate) async fn close(&mut self) {
         self.flush().await;
-        self.brokers
-            .values_mut()
-            .for_each(|broker| broker.shipments = None);
+        // Without its sender, the job of each connection confirms what it has written, and ends.
+        for broker in self.brokers.values_mut() {
+            broker.shipments = None;
+        }
         while self.brokers.values().any(|broker| broker.has_unconfirmed) {
             tokio::select! {
                 Some(()) = self.jobs.next() => {}
@@ -240,9 +252,13 @@ impl Producer {
         self.knows_topic() && self.buffered_bytes + size <= self.settings.buffer_memory
     }
 
+    /// Like [`Self::wait_for_room`], but an error also ends a transactional producer, whose transaction would
+    /// lack the record.
     async fn make_room_for(&mut self, size: usize) -> ClusterResult<()> {
         let result = self.wait_for_room(size).await;
-        if let (Err(error), Some(_)) = (&result, &self.transaction) {
+        if self.transaction.is_some()
+            && let Err(error) = &result
+        {
             self.fail(error.clone());
         }
         result
@@ -252,6 +268,19 @@ impl Producer {
     async fn wait_for_room(&mut self, size: usize) -> ClusterResult<()> {
         let max_block_ms = self.settings.max_block_ms;
         let deadline_ms = self.clock.monotonic_ms() + max_block_ms;
+        self.wait_for_topic(deadline_ms).await?;
+        self.check_size(size)?;
+        while !self.has_room_for(size) {
+            if self.clock.monotonic_ms() >= deadline_ms {
+                let message = format!("buffer.memory has been full for max.block.ms ({max_block_ms})");
+                return Err(ClusterError::TimedOut(message));
+            }
+            self.work(WITHOUT_LINGER, deadline_ms).await;
+        }
+        self.check()
+    }
+
+    async fn wait_for_topic(&mut self, deadline_ms: i64) -> ClusterResult<()> {
         while !self.knows_topic() {
             let (now_ms, failure) = (self.clock.monotonic_ms(), self.refresh.failure.as_ref());
             if let Some(refusal) = failure.filter(|error| !error.code().is_retriable())
@@ -262,21 +291,20 @@ impl Producer {
             self.refresh.is_wanted = true;
             if now_ms >= deadline_ms {
                 let cause = failure.map_or("No broker has answered.".to_owned(), ToString::to_string);
-                let topic = &self.topic;
+                let (topic, max_block_ms) = (&self.topic, self.settings.max_block_ms);
                 let message =
                     format!("Topic {topic} not present in metadata after {max_block_ms} ms. {cause}");
                 return Err(ClusterError::api(ErrorCode::RequestTimedOut, message));
             }
-            self.work(true, deadline_ms).await;
+            self.work(WITH_LINGER, deadline_ms).await;
         }
-        let ProducerSettings {
-            max_request_size,
-            buffer_memory,
-            ..
-        } = self.settings;
+        Ok(())
+    }
+
+    fn check_size(&self, size: usize) -> ClusterResult<()> {
         for (key, limit) in [
-            ("max.request.size", max_request_size),
-            ("buffer.memory", buffer_memory),
+            ("max.request.size", self.settings.max_request_size),
+            ("buffer.memory", self.settings.buffer_memory),
         ] {
             if size > limit {
                 let message = format!(
@@ -286,50 +314,53 @@ impl Producer {
                 return Err(ClusterError::api(ErrorCode::MessageTooLarge, message));
             }
         }
-        while !self.has_room_for(size) {
-            if self.clock.monotonic_ms() >= deadline_ms {
-                let message = format!("buffer.memory has been full for max.block.ms ({max_block_ms})");
-                return Err(ClusterError::TimedOut(message));
-            }
-            self.work(false, deadline_ms).await;
-        }
-        self.check()
+        Ok(())
     }
 
-    /// One round: sends what is due, waits for an event or until `deadline_ms`, and collects the outcomes. If
-    /// `lingers` is false, batches are due without waiting for `linger.ms`.
+    /// One round: sends what is due, waits for an event or until `deadline_ms`, and collects the outcomes.
     async fn work(&mut self, lingers: bool, deadline_ms: i64) {
         let now_ms = self.clock.monotonic_ms();
         self.ask_coordinator();
-        let due_ms = self.dispatch(now_ms, lingers).min(self.refresh_metadata(now_ms));
-        let pause_ms = (due_ms.min(deadline_ms) - now_ms).clamp(0, PAUSE_MS_MAX);
-        let mut event = tokio::select! {
+        let next_dispatch_ms = self.dispatch(now_ms, lingers);
+        let next_refresh_ms = self.refresh_metadata(now_ms);
+        let wake_ms = next_dispatch_ms.min(next_refresh_ms).min(deadline_ms);
+        let pause_ms = (wake_ms - now_ms).clamp(0, PAUSE_MS_MAX);
+        let first_event = tokio::select! {
             biased;
             Some(()) = self.jobs.next() => None,
             event = self.events.recv() => event,
             () = tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())) => None,
         };
         let now_ms = self.clock.monotonic_ms();
-        while let Some(event) = event.take().or_else(|| self.events.try_recv().ok()) {
+        if let Some(event) = first_event {
             self.handle(event, now_ms);
         }
-        // Each queue finishes or retries its answered and expired batches. A failure ends a transactional
-        // producer.
-        let known = self.outcomes.len();
+        while let Ok(event) = self.events.try_recv() {
+            self.handle(event, now_ms);
+        }
+        self.collect_outcomes(now_ms);
+        self.note_delay(now_ms);
+    }
+
+    /// Each queue finishes or retries its answered and expired batches. A failure ends a transactional
+    /// producer.
+    fn collect_outcomes(&mut self, now_ms: i64) {
+        let first_new = self.outcomes.len();
         for queue in &mut self.queues {
             queue.settle(&self.settings, now_ms, &mut self.outcomes);
         }
         self.buffered_bytes = self.queues.iter().map(Queue::bytes).sum();
-        let failure = self.outcomes[known..]
+        let failure = self.outcomes[first_new..]
             .iter()
-            .find_map(|it| it.result.clone().err());
-        if let (Some(error), Some(_)) = (failure, &self.transaction) {
+            .find_map(|outcome| outcome.result.clone().err());
+        if self.transaction.is_some()
+            && let Some(error) = failure
+        {
             self.fail(error);
         }
-        self.note_delay(now_ms);
     }
 
-    /// Names the first partition whose records have been failing for a while.
+    /// Tells the user about the first partition whose records have been failing for a while.
     fn note_delay(&self, now_ms: i64) {
         let slow_since_ms = now_ms - SLOW.as_millis() as i64;
         let mut queues = self.queues.iter().enumerate();
@@ -342,25 +373,7 @@ impl Producer {
 
     fn handle(&mut self, event: Event, now_ms: i64) {
         match event {
-            Event::Metadata(result) => {
-                let failure = result.and_then(|metadata| self.learn(&metadata)).err();
-                if let Some(error) = failure.as_ref().filter(|error| error.code().is_retriable()) {
-                    let cause = format!("{}: {}", self.topic, error.lasting_cause());
-                    self.cluster.note_delay(Duration::ZERO, &cause);
-                }
-                let pause_ms = match &failure {
-                    Some(error) if !error.code().is_retriable() => REFUSAL_MS,
-                    _ => self.refresh.backoff.next_delay_ms(),
-                };
-                self.refresh = Refresh {
-                    is_running: false,
-                    is_wanted: false,
-                    ended_ms: now_ms,
-                    not_before_ms: now_ms + pause_ms,
-                    failure,
-                    ..self.refresh
-                };
-            }
+            Event::Metadata(result) => self.on_metadata(result, now_ms),
             Event::Identity(result) => self.on_identity(result),
             Event::AddedToTransaction(result) => self.on_added(result),
             Event::Connected(broker) => self.on_connected(broker),
@@ -368,6 +381,31 @@ impl Producer {
             Event::Confirmed(broker) => self.on_confirmed(broker),
             Event::Disconnected(broker, error) => self.on_disconnected(broker, &error, now_ms),
         }
+    }
+
+    fn on_metadata(&mut self, result: ClusterResult<Metadata>, now_ms: i64) {
+        let failure = match result {
+            Ok(metadata) => self.apply_metadata(&metadata).err(),
+            Err(error) => Some(error),
+        };
+        if let Some(error) = &failure
+            && error.code().is_retriable()
+        {
+            let cause = format!("{}: {}", self.topic, error.lasting_cause());
+            self.cluster.note_delay(Duration::ZERO, &cause);
+        }
+        let pause_ms = match &failure {
+            Some(error) if !error.code().is_retriable() => REFUSAL_MS,
+            _ => self.refresh.backoff.next_delay_ms(),
+        };
+        self.refresh = Refresh {
+            is_running: false,
+            is_wanted: false,
+            ended_ms: now_ms,
+            not_before_ms: now_ms + pause_ms,
+            failure,
+            ..self.refresh
+        };
     }
 
     /// Ends the producer, and gives up what it holds.
@@ -390,41 +428,47 @@ impl Producer {
         self.refresh.is_wanted = true;
     }
 
-    /// Returns the time at which it has more to do.
+    /// Starts a request for metadata if one is due. Returns the time at which it has more to do.
     fn refresh_metadata(&mut self, now_ms: i64) -> i64 {
         let refresh = &mut self.refresh;
-        let due_ms = match refresh.is_wanted {
-            _ if refresh.is_running => return i64::MAX,
-            true => refresh.not_before_ms,
-            false if self.partition_count == 0 => return i64::MAX,
-            false => refresh
-                .not_before_ms
-                .max(refresh.ended_ms + self.settings.metadata_max_age_ms),
+        if refresh.is_running {
+            return NEVER;
+        }
+        let due_ms = if refresh.is_wanted {
+            refresh.not_before_ms
+        } else if self.partition_count > 0 {
+            let outdated_ms = refresh.ended_ms + self.settings.metadata_max_age_ms;
+            refresh.not_before_ms.max(outdated_ms)
+        } else {
+            // The topic is unknown, and no record waits for it.
+            return NEVER;
         };
         if now_ms < due_ms {
             return due_ms;
         }
-        // After a quiet time, the pauses begin short again.
-        if now_ms > refresh.not_before_ms + REFUSAL_MS {
+        if now_ms > refresh.not_before_ms + QUIET_MS {
             refresh.backoff.reset();
         }
         refresh.is_running = true;
         let (cluster, topic) = (self.cluster.clone(), self.topic.clone());
         self.start(async move { Event::Metadata(cluster.metadata_creating(&[&topic]).await) });
-        i64::MAX
+        NEVER
     }
 
-    fn learn(&mut self, metadata: &Metadata) -> ClusterResult<()> {
+    fn apply_metadata(&mut self, metadata: &Metadata) -> ClusterResult<()> {
         let brokers = metadata.brokers.iter();
         self.addresses = brokers.map(|node| (node.id, node.address.clone())).collect();
         let topic = metadata.topic(&self.topic)?;
         if topic.partitions.is_empty() {
             return Err(ErrorCode::LeaderNotAvailable.into());
         }
-        if std::mem::replace(&mut self.topic_id, topic.id) != topic.id {
+        if self.topic_id != topic.id {
+            // The topic is seen for the first time, or was deleted and created again.
+            self.topic_id = topic.id;
             self.queues.iter_mut().for_each(Queue::forget_leader);
             self.partition_count = 0;
         }
+        // A topic never loses partitions, so a smaller count comes from a broker that lags.
         self.partition_count = self.partition_count.max(topic.partitions.len());
         for partition in self.queues.len()..self.partition_count {
             let mut queue = Queue::new(partition, &self.settings);

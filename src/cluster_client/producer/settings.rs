@@ -11,6 +11,9 @@ const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 const LARGE_BATCH_BYTES: usize = 256 << 10;
 const ROUND_ROBIN_CLASS: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
 const INT_MAX: i64 = i32::MAX as i64;
+/// Larger values are cut to this, which keeps sums of times and of sizes from overflowing.
+const LONG_CAP: i64 = 1 << 40;
+const ACKS_ALL: i16 = -1;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ProducerSettings {
@@ -21,7 +24,8 @@ pub(crate) struct ProducerSettings {
     pub(super) compression: Compression,
     pub(super) compression_level: Option<i32>,
     pub(super) batch_size: usize,
-    /// The size up to which batches grow until a broker finds one too large. It is `batch_size` or more.
+    /// The limit of batches at first, which is `batch_size` or more. Once a broker has found a batch too
+    /// large, the limit falls back to `batch_size`.
     pub(super) first_batch_size: usize,
     pub(super) buffer_memory: usize,
     pub(crate) max_request_size: usize,
@@ -44,15 +48,16 @@ pub(crate) struct ProducerSettings {
 impl ProducerSettings {
     pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
         let int = |key, default| within(properties, key, 0..=INT_MAX).map(|it| it.unwrap_or(default));
-        // The bound keeps sums of times and of sizes from overflowing.
-        let long =
-            |key, default| within(properties, key, 0..=i64::MAX).map(|it| it.unwrap_or(default).min(1 << 40));
+        let long = |key, default| {
+            within(properties, key, 0..=i64::MAX).map(|value| value.unwrap_or(default).min(LONG_CAP))
+        };
         let (compression, compression_level) = compression(properties)?;
         let (linger_ms, request_timeout_ms) = (long("linger.ms", 5)?, int("request.timeout.ms", 30_000)?);
         let batch_size = int("batch.size", 16_384)? as usize;
         let max_in_flight = within(properties, "max.in.flight.requests.per.connection", 1..=INT_MAX)?;
         let mut settings = Self {
             acks: acks(properties)?,
+            // Decided below, because it depends on other settings.
             is_idempotent: false,
             transactional_id: properties.text("transactional.id").map(str::to_owned),
             transaction_timeout_ms: int("transaction.timeout.ms", 60_000)? as i32,
@@ -78,8 +83,11 @@ impl ProducerSettings {
             metadata_max_age_ms: long("metadata.max.age.ms", 300_000)?,
             is_round_robin: is_round_robin(properties)?,
             ignores_keys: properties.boolean("partitioner.ignore.keys")?.unwrap_or(false),
-            is_adaptive: properties.boolean("partitioner.adaptive.partitioning.enable")? != Some(false),
+            is_adaptive: properties
+                .boolean("partitioner.adaptive.partitioning.enable")?
+                .unwrap_or(true),
         };
+        // The sum is capped, because `delivery.timeout.ms` cannot be set higher than `INT_MAX`.
         if settings.delivery_timeout_ms < (linger_ms + request_timeout_ms).min(INT_MAX) {
             return Err(ConfigError::rule(
                 "delivery.timeout.ms should be equal to or larger than linger.ms + request.timeout.ms",
@@ -89,30 +97,33 @@ impl ProducerSettings {
         Ok(settings)
     }
 
-    /// Lets batches outgrow `batch.size`. No record is lost by that, since a batch that is too large for its
-    /// topic is split. It needs idempotence, because only sequences keep later batches from overtaking the
-    /// pieces.
+    /// Lets the batches of an idempotent producer outgrow `batch.size`. No record is lost by that, since a
+    /// batch that is too large for its topic is split. Without the sequences of idempotence, later batches
+    /// could overtake the pieces.
     pub(crate) fn allow_large_batches(&mut self) {
         if self.is_idempotent {
             self.first_batch_size = LARGE_BATCH_BYTES.min(self.max_request_size).max(self.batch_size);
         }
     }
 
-    fn decide_idempotence(&self, wish: Option<bool>) -> Result<bool, ConfigError> {
-        let is_idempotent = wish != Some(false) && self.retries > 0 && self.acks == -1;
-        let broken_rule = match wish {
-            Some(true) if self.retries == 0 => {
-                "Must set retries to non-zero when using the idempotent producer."
-            }
-            Some(true) if self.acks != -1 => "Must set acks to all in order to use the idempotent producer.",
-            None | Some(true) if self.max_in_flight > IDEMPOTENT_IN_FLIGHT_MAX => {
-                "The idempotent producer needs a max.in.flight.requests.per.connection of at most 5."
-            }
-            _ if self.transactional_id.as_deref() == Some("") => "The transactional.id must be non-empty.",
-            _ if self.transactional_id.is_some() && !is_idempotent => {
-                "Cannot set a transactional.id without also enabling idempotence."
-            }
-            _ => return Ok(is_idempotent),
+    /// `enabled` is `enable.idempotence`. If that is not set, `retries=0` or an `acks` other than `all` turns
+    /// idempotence off without an error.
+    fn decide_idempotence(&self, enabled: Option<bool>) -> Result<bool, ConfigError> {
+        let is_demanded = enabled == Some(true);
+        let is_allowed = enabled.unwrap_or(true);
+        let is_idempotent = is_allowed && self.retries > 0 && self.acks == ACKS_ALL;
+        let broken_rule = if is_demanded && self.retries == 0 {
+            "Must set retries to non-zero when using the idempotent producer."
+        } else if is_demanded && self.acks != ACKS_ALL {
+            "Must set acks to all in order to use the idempotent producer."
+        } else if is_allowed && self.max_in_flight > IDEMPOTENT_IN_FLIGHT_MAX {
+            "The idempotent producer needs a max.in.flight.requests.per.connection of at most 5."
+        } else if self.transactional_id.as_deref() == Some("") {
+            "The transactional.id must be non-empty."
+        } else if self.transactional_id.is_some() && !is_idempotent {
+            "Cannot set a transactional.id without also enabling idempotence."
+        } else {
+            return Ok(is_idempotent);
         };
         Err(ConfigError::rule(broken_rule))
     }
@@ -134,7 +145,7 @@ fn within(
 
 fn acks(properties: &Properties) -> Result<i16, ConfigError> {
     match properties.text("acks").unwrap_or("all") {
-        "all" | "-1" => Ok(-1),
+        "all" | "-1" => Ok(ACKS_ALL),
         "0" => Ok(0),
         "1" => Ok(1),
         other => Err(ConfigError::invalid("acks", other, "expected all, -1, 0 or 1")),
@@ -152,6 +163,7 @@ fn compression(properties: &Properties) -> Result<(Compression, Option<i32>), Co
     };
     let compression = Compression::from_name(name).ok_or_else(unknown)?;
     let level = match compression {
+        // For gzip, -1 asks for the default level.
         Compression::Gzip if properties.text("compression.gzip.level") == Some("-1") => None,
         Compression::Gzip => within(properties, "compression.gzip.level", 1..=9)?,
         Compression::Lz4 => within(properties, "compression.lz4.level", 1..=17)?,

@@ -9,10 +9,12 @@ use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, c
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::protocol::messages::produce_response::PartitionProduceResponse;
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
 use crate::record::{BatchBuilder, BatchOptions};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+const ACKS_ALL: i16 = -1;
 
 impl Cluster {
     /// Returns the record's offset once all in-sync replicas have it. The request has no sequence, so it is
@@ -28,7 +30,8 @@ impl Cluster {
         let batch = builder
             .build()
             .map_err(|error| ClusterError::Invalid(error.to_string()))?;
-        self.produce_batch(partition, topic_id, batch, |_| false).await
+        let never_repeat: fn(ErrorCode) -> bool = |_| false;
+        self.produce_batch(partition, topic_id, batch, never_repeat).await
     }
 
     /// Once the batch was sent, it is sent again only after the errors that `may_repeat` accepts.
@@ -49,22 +52,15 @@ impl Cluster {
                 _ => topic.with_name(topic_name(&partition.topic)),
             };
             ProduceRequest::default()
-                .with_acks(-1)
+                .with_acks(ACKS_ALL)
                 .with_timeout_ms(self.timeout_ms())
                 .with_topic_data(vec![topic])
         };
         let read = |response: ProduceResponse| {
             let answers = response.responses.iter().flat_map(|it| &it.partition_responses);
-            ByPartition::from_iter(answers.map(|it| {
-                let reason = it
-                    .record_errors
-                    .first()
-                    .and_then(|it| it.batch_index_error_message.as_ref());
-                let result = check(it.error_code, reason.or(it.error_message.as_ref()));
-                (
-                    TopicPartition::new(partition.topic.clone(), it.index),
-                    result.map(|()| it.base_offset),
-                )
+            ByPartition::from_iter(answers.map(|answer| {
+                let answered = TopicPartition::new(partition.topic.clone(), answer.index);
+                (answered, base_offset_of(answer))
             }))
         };
         let mut results = self
@@ -74,4 +70,15 @@ impl Cluster {
             .remove(partition)
             .ok_or_else(|| ClusterError::left_out(partition))?
     }
+}
+
+/// An error has the message about the first refused record, or else that about the partition.
+fn base_offset_of(answer: &PartitionProduceResponse) -> ClusterResult<i64> {
+    let record_error = answer.record_errors.first();
+    let record_message = record_error.and_then(|error| error.batch_index_error_message.as_ref());
+    check(
+        answer.error_code,
+        record_message.or(answer.error_message.as_ref()),
+    )?;
+    Ok(answer.base_offset)
 }

@@ -24,6 +24,11 @@ use crate::protocol::{ErrorCode, Request};
 const LAST_ADD_PARTITIONS_VERSION: i16 = 3;
 /// From the next version on, EndTxn bumps the epoch (KIP-890).
 const LAST_END_TXN_VERSION_OF_V1: i16 = 4;
+/// InitProducerId has a field for the timeout even if the producer has no transactions.
+const UNUSED_TRANSACTION_TIMEOUT_MS: i32 = i32::MAX;
+/// A call to the coordinator gets `max.block.ms`, but at least this. A call that timed out is begun anew, so
+/// with no time at all the attempts would follow each other without a pause.
+const CALL_TIMEOUT_MS_MIN: i64 = 100;
 
 #[derive(Debug)]
 pub(super) struct Transaction {
@@ -54,13 +59,13 @@ impl Producer {
             .init_producer_id(self.settings.transaction_timeout_ms)
             .await?;
         let peer = self.cluster.connect(Route::Any).await?;
-        let mut features = peer
-            .api_versions()
-            .into_iter()
-            .flat_map(|it| &it.finalized_features);
+        let is_v2 = peer.api_versions().is_some_and(|versions| {
+            let mut features = versions.finalized_features.iter();
+            features.any(|each| each.name.as_str() == "transaction.version" && each.max_version_level >= 2)
+        });
         self.transaction = Some(Transaction {
             identity,
-            is_v2: features.any(|it| it.name.as_str() == "transaction.version" && it.max_version_level >= 2),
+            is_v2,
             added: BTreeSet::new(),
         });
         Ok(())
@@ -113,29 +118,37 @@ impl Producer {
         if self.is_asking_coordinator || !self.settings.is_idempotent {
             return;
         }
-        let mut waiting = self
+        if let Some(transaction) = &self.transaction {
+            let partitions: Vec<usize> = (0..self.queues.len())
+                .filter(|&partition| self.queues[partition].len() > 0 && transaction.must_add(partition))
+                .collect();
+            if !partitions.is_empty() {
+                let identity = transaction.identity;
+                self.ask_to_add(identity, partitions);
+            }
+        } else if self
             .queues
             .iter()
-            .enumerate()
-            .filter(|(_, queue)| queue.len() > 0);
-        if let Some(transaction) = &self.transaction {
-            let partitions = waiting.map(|(partition, _)| partition);
-            let partitions: Vec<usize> = partitions.filter(|it| transaction.must_add(*it)).collect();
-            if partitions.is_empty() {
-                return;
-            }
-            let (coordinator, identity, topic) =
-                (self.coordinator(), transaction.identity, self.topic.clone());
-            self.start(async move {
-                let added = coordinator.add_partitions(identity, &topic, &partitions).await;
-                Event::AddedToTransaction(added.map(|()| partitions))
-            });
-        } else if waiting.any(|(_, queue)| !queue.has_identity()) {
-            let coordinator = self.coordinator();
-            self.start(async move { Event::Identity(coordinator.init_producer_id(i32::MAX).await) });
-        } else {
-            return;
+            .any(|queue| queue.len() > 0 && !queue.has_identity())
+        {
+            self.ask_for_identity();
         }
+    }
+
+    fn ask_to_add(&mut self, identity: Identity, partitions: Vec<usize>) {
+        let (coordinator, topic) = (self.coordinator(), self.topic.clone());
+        self.start(async move {
+            let added = coordinator.add_partitions(identity, &topic, &partitions).await;
+            Event::AddedToTransaction(added.map(|()| partitions))
+        });
+        self.is_asking_coordinator = true;
+    }
+
+    fn ask_for_identity(&mut self) {
+        let coordinator = self.coordinator();
+        self.start(async move {
+            Event::Identity(coordinator.init_producer_id(UNUSED_TRANSACTION_TIMEOUT_MS).await)
+        });
         self.is_asking_coordinator = true;
     }
 
@@ -154,16 +167,21 @@ impl Producer {
 
     pub(super) fn on_added(&mut self, result: ClusterResult<Vec<usize>>) {
         self.is_asking_coordinator = false;
-        match (result, &mut self.transaction) {
-            (Ok(partitions), Some(transaction)) => transaction.added.extend(partitions),
-            (Ok(_), None) | (Err(ClusterError::TimedOut(_)), _) => {}
-            (Err(error), _) => self.fail(error),
+        match result {
+            Ok(partitions) => {
+                if let Some(transaction) = &mut self.transaction {
+                    transaction.added.extend(partitions);
+                }
+            }
+            // The batches go on waiting, so `ask_coordinator` asks again.
+            Err(ClusterError::TimedOut(_)) => {}
+            Err(error) => self.fail(error),
         }
     }
 
     fn coordinator(&self) -> Coordinator {
-        // Even without time to block, attempts must not follow each other without a pause.
-        let timeout = Duration::from_millis(self.settings.max_block_ms.max(100).unsigned_abs());
+        let timeout =
+            Duration::from_millis(self.settings.max_block_ms.max(CALL_TIMEOUT_MS_MIN).unsigned_abs());
         Coordinator {
             cluster: self
                 .cluster
@@ -208,13 +226,15 @@ impl Coordinator {
             let codes = topics
                 .flat_map(|it| &it.results_by_partition)
                 .map(|it| it.partition_error_code);
-            // The partitions that were not attempted only follow the one that has the cause.
+            // If one partition fails, the others get OPERATION_NOT_ATTEMPTED, which does not say why.
             let mut causes = codes.filter(|code| *code != ErrorCode::OperationNotAttempted.code());
             causes.try_for_each(|code| check(code, None))
         };
         self.call(LAST_ADD_PARTITIONS_VERSION, request, read).await
     }
 
+    /// `Cluster` repeats a request only until it reaches its node. This also repeats it after a retriable
+    /// error in the response, such as CONCURRENT_TRANSACTIONS.
     async fn call<R: Request + Clone, T>(
         &self,
         max_version: i16,
@@ -227,11 +247,11 @@ impl Coordinator {
         });
         let mut retry = self.cluster.retry();
         loop {
-            match self
+            let result = self
                 .cluster
                 .call_up_to(max_version, route, |_| request.clone(), &read)
-                .await
-            {
+                .await;
+            match result {
                 Err(error @ ClusterError::Api(_)) if error.code().is_retriable() => {
                     retry.pause(&error).await?
                 }

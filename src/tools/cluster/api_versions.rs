@@ -67,27 +67,19 @@ fn print_as_broker_tool(call: &Call, mut answers: Vec<Answer>) {
 pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterError) -> String) {
     let mut documents = Vec::new();
     for (node, answer) in answers {
-        let Node { id, address, rack } = &node;
         if let Err(error) = &answer {
             call.out
-                .problem_on_stderr(&format!("Cannot ask node {id}: {error}"));
+                .problem_on_stderr(&format!("Cannot ask node {}: {error}", node.id));
         }
         if call.out.is_json() {
-            let apis = answer
-                .as_ref()
-                .ok()
-                .map(|it| Value::from_iter(it.api_keys.iter().map(api_json)));
-            let error = answer.err().map(|error| error.to_string());
-            documents.push(json!({
-                "id": id, "host": address.host, "port": address.port, "rack": rack, "apis": apis,
-                "error": error,
-            }));
+            documents.push(node_json(&node, &answer));
             continue;
         }
         let versions = match &answer {
             Ok(response) => versions_text(&response.api_keys),
             Err(error) => format!("ERROR: {}", error_text(error)),
         };
+        let Node { id, address, rack } = &node;
         let (host, port, rack) = (&address.host, address.port, rack.as_deref().unwrap_or("null"));
         say!(
             call,
@@ -98,6 +90,20 @@ pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterEr
         documents.stable_sort_by_key(|node| node["id"].as_i64());
         call.out.json(&json!({ "nodes": documents }));
     }
+}
+
+fn node_json(node: &Node, answer: &ClusterResult<ApiVersionsResponse>) -> Value {
+    let (apis, error) = match answer {
+        Ok(response) => (
+            Some(Value::from_iter(response.api_keys.iter().map(api_json))),
+            None,
+        ),
+        Err(error) => (None, Some(error.to_string())),
+    };
+    json!({
+        "id": node.id, "host": node.address.host, "port": node.address.port, "rack": node.rack,
+        "apis": apis, "error": error,
+    })
 }
 
 /// Java's `Node.hashCode`, which decides the order in which Kafka's tool prints the nodes.
@@ -123,6 +129,7 @@ fn api_json(api: &ApiVersion) -> Value {
 }
 
 fn versions_text(offered: &[ApiVersion]) -> String {
+    // Each API of a broker begins as unsupported, and the offered ones then replace their lines.
     let of_clients = ApiKey::all().filter(|key| key.info().on_broker);
     let unsupported = |key: ApiKey| (key.code(), format!("{}({}): UNSUPPORTED", key.name(), key.code()));
     let mut lines: BTreeMap<i16, String> = of_clients.map(unsupported).collect_by_insert();

@@ -100,20 +100,25 @@ async fn describe(call: &Call) -> ToolResult {
     versions
         .supported_features
         .stable_sort_by(|one, other| one.name.cmp(&other.name));
+    // A negative epoch means that there is none.
     let epoch = present(versions.finalized_features_epoch);
-    let features = versions.supported_features.iter().map(|it| {
+    let features = versions.supported_features.iter().map(|supported| {
         let finalized = versions
             .finalized_features
             .iter()
-            .find(|each| each.name == it.name);
+            .find(|finalized| finalized.name == supported.name);
         let level = finalized.map_or(0, |finalized| finalized.max_version_level);
-        (it.name.as_str(), [it.min_version, it.max_version, level])
+        (
+            supported.name.as_str(),
+            [supported.min_version, supported.max_version, level],
+        )
     });
     if call.out.is_json() {
         let features = features.map(|(name, [min, max, level])| {
-            let release = MetadataVersion(level)
-                .release_name()
-                .filter(|_| name == METADATA_VERSION);
+            let release = match name {
+                METADATA_VERSION => MetadataVersion(level).release_name(),
+                _ => None,
+            };
             json!({
                 "name": name, "supported_min_version": min, "supported_max_version": max,
                 "finalized_level": level, "finalized_release": release,
@@ -136,8 +141,10 @@ async fn describe(call: &Call) -> ToolResult {
 }
 
 fn level_text(feature: &str, level: i16) -> String {
+    if feature != METADATA_VERSION {
+        return level.to_string();
+    }
     match MetadataVersion(level).release_name() {
-        _ if feature != METADATA_VERSION => level.to_string(),
         Some(name) => name.to_owned(),
         None => format!("UNKNOWN {level}"),
     }
@@ -161,6 +168,7 @@ pub(crate) fn feature_dependencies(call: &Call) -> ToolResult {
     let mut features = Vec::new();
     for wanted in call.flags.texts("feature") {
         let (name, level) = parse_feature(wanted)?;
+        // JSON does not need the text, but the call also rejects an unknown feature or level.
         let mut text = Vec::new();
         feature_levels::feature_dependencies(&[(name.clone(), level)], &mut text)?;
         if !call.out.is_json() {
@@ -193,7 +201,9 @@ fn wanted_levels(flags: &Flags, operation: &str) -> ToolResult<BTreeMap<String, 
         }
         levels = levels_of(parse_release(release)?);
         // A release may have a feature at level 0, to which nothing can be upgraded.
-        levels.retain(|_, level| *level > 0 || operation != "upgrade");
+        if operation == "upgrade" {
+            levels.retain(|_, level| *level > 0);
+        }
     }
     if let Some(release) = flags.text("metadata")? {
         levels.insert(METADATA_VERSION.to_owned(), parse_release(release)?.0);
@@ -203,13 +213,19 @@ fn wanted_levels(flags: &Flags, operation: &str) -> ToolResult<BTreeMap<String, 
             "disable" => (text.clone(), 0),
             _ => parse_feature(text)?,
         };
-        match level {
-            _ if name.trim().is_empty() => misuse!("Provided feature can not be empty."),
-            ..0 => misuse!("Cannot specify a negative version level."),
-            0 if operation == "upgrade" => misuse!("Cannot upgrade {name} to 0; use downgrade or disable."),
-            _ if levels.contains_key(&name) => misuse!("Feature {name} was specified more than once."),
-            _ => levels.insert(name, level),
-        };
+        if name.trim().is_empty() {
+            misuse!("Provided feature can not be empty.");
+        }
+        if level < 0 {
+            misuse!("Cannot specify a negative version level.");
+        }
+        if level == 0 && operation == "upgrade" {
+            misuse!("Cannot upgrade {name} to 0; use downgrade or disable.");
+        }
+        if levels.contains_key(&name) {
+            misuse!("Feature {name} was specified more than once.");
+        }
+        levels.insert(name, level);
     }
     if levels.is_empty() {
         misuse!("You must specify at least one feature to {operation}");
@@ -217,6 +233,7 @@ fn wanted_levels(flags: &Flags, operation: &str) -> ToolResult<BTreeMap<String, 
     Ok(levels)
 }
 
+/// `operation` is `upgrade`, `downgrade` or `disable`. The output adds a `d` to it for the past tense.
 async fn update(call: &Call, operation: &str) -> ToolResult {
     if call.flags.has("metadata") {
         call.out
@@ -248,6 +265,7 @@ async fn update(call: &Call, operation: &str) -> ToolResult {
     }
     let failures = results.values().filter(|result| result.is_err()).count();
     if !is_dry_run && failures < levels.len() {
+        // This waits until the nodes have applied the changes.
         cluster.settle().await;
     }
     if failures > 0 {

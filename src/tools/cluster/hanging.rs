@@ -3,7 +3,8 @@
 //! A transaction hangs if it is open in a partition, but no coordinator has that partition in a transaction
 //! of its producer. Nothing will end it, so consumers with `read_committed` cannot pass it.
 //!
-//! "Java's order" is that of the hash maps in Kafka's tool, which shows in its output.
+//! Kafka's tool iterates over hash maps, and their order shows in its output. This tool sorts its lists into
+//! the same order, which the comments call "Java's order".
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,12 +25,14 @@ use crate::tools::shell::{Call, ToolResult};
 
 const PARTITIONS_PER_REQUEST: usize = 500;
 const MINUTE_MS: i64 = 60_000;
+const MAX_TRANSACTION_TIMEOUT_DEFAULT_MINUTES: i32 = 15;
 
 type OpenTransaction = (TopicPartition, ProducerState);
 
 pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     let (topic, broker) = (call.flags.text("topic")?, call.flags.number("broker-id")?);
-    let minutes: i32 = call.flags.number("max-transaction-timeout")?.unwrap_or(15);
+    let given_minutes: Option<i32> = call.flags.number("max-transaction-timeout")?;
+    let minutes = given_minutes.unwrap_or(MAX_TRANSACTION_TIMEOUT_DEFAULT_MINUTES);
     let partitions = match (topic, call.flags.number("partition")?) {
         (None, _) if broker.is_none() => {
             misuse!(
@@ -67,8 +70,8 @@ async fn partitions_of(
     let mut found = Vec::new();
     for (name, topic) in topics {
         let partitions = topic?.partitions.into_iter();
-        let hosted = partitions.filter(|it| broker.is_none_or(|id| it.replicas.contains(&id)));
-        found.extend(hosted.map(|it| TopicPartition::new(name.as_str(), it.index)));
+        let hosted = partitions.filter(|partition| broker.is_none_or(|id| partition.replicas.contains(&id)));
+        found.extend(hosted.map(|partition| TopicPartition::new(name.as_str(), partition.index)));
     }
     Ok(found)
 }
@@ -80,15 +83,21 @@ async fn open_transactions(
     written_before_ms: i64,
 ) -> ClusterResult<Vec<OpenTransaction>> {
     let mut open = Vec::new();
-    for some in partitions.chunks_mut(PARTITIONS_PER_REQUEST) {
+    for chunk in partitions.chunks_mut(PARTITIONS_PER_REQUEST) {
         // Java's order decides which partition's failure is reported.
-        sort_by_hash(some, some.len(), partition_hash);
-        let mut described = cluster.describe_producers(some, broker).await?;
-        for partition in &*some {
-            let producers = described.remove(partition).transpose()?.into_iter().flatten();
-            let old = producers
-                .filter(|it| it.current_txn_start_offset >= 0 && it.last_timestamp < written_before_ms);
-            open.extend(old.map(|producer| (partition.clone(), producer)));
+        let map_capacity = chunk.len();
+        sort_by_hash(chunk, map_capacity, partition_hash);
+        let mut described = cluster.describe_producers(chunk, broker).await?;
+        for partition in &*chunk {
+            let Some(producers) = described.remove(partition) else {
+                continue;
+            };
+            for producer in producers? {
+                let has_open_transaction = producer.current_txn_start_offset >= 0;
+                if has_open_transaction && producer.last_timestamp < written_before_ms {
+                    open.push((partition.clone(), producer));
+                }
+            }
         }
     }
     Ok(open)
@@ -109,7 +118,12 @@ async fn tracked_by_coordinators(
     };
     for listed in cluster.list_transactions(&filter).await?.values().flatten() {
         match cluster.describe_transaction(&listed.transactional_id).await {
-            Ok(found) => tracked.extend(found.partitions.into_iter().map(|it| (listed.producer_id, it))),
+            Ok(found) => tracked.extend(
+                found
+                    .partitions
+                    .into_iter()
+                    .map(|partition| (listed.producer_id, partition)),
+            ),
             Err(error) if error.code() == ErrorCode::TransactionalIdNotFound => {}
             Err(error) => return Err(error),
         }
@@ -117,9 +131,10 @@ async fn tracked_by_coordinators(
     Ok(tracked)
 }
 
-/// Puts the transactions into the order of Kafka's tool, which keeps them in a `HashMap` by producer id. It
-/// fills that with `computeIfAbsent`, which puts a new key at the front of its bucket, so `ids` are reversed.
+/// Puts the transactions into the order of Kafka's tool, which keeps them in a `HashMap` by producer id.
+/// `ids` are the keys of that map, in the order of their insertion.
 fn sort_as_java_does(hanging: &mut [OpenTransaction], mut ids: Vec<i64>) {
+    // Kafka's tool inserts with `computeIfAbsent`, which puts a later key at the front of its bucket.
     ids.reverse();
     // The hash is Java's `Long.hashCode`.
     sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| (id ^ (id >> 32)) as u32);
@@ -127,7 +142,7 @@ fn sort_as_java_does(hanging: &mut [OpenTransaction], mut ids: Vec<i64>) {
     hanging.stable_sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
 }
 
-/// `producer_ids` are those of all open transactions, also of those that do not hang.
+/// `producer_ids` decide the order of the rows. They include the producers whose transactions do not hang.
 fn print(call: &Call, mut hanging: Vec<OpenTransaction>, producer_ids: Vec<i64>) {
     sort_as_java_does(&mut hanging, producer_ids);
     let now_ms = now_ms();
@@ -154,16 +169,16 @@ fn print(call: &Call, mut hanging: Vec<OpenTransaction>, producer_ids: Vec<i64>)
         "LastTimestamp",
         "Duration(min)",
     ];
-    let rows = hanging.iter().map(|(partition, it)| {
+    let rows = hanging.iter().map(|(partition, producer)| {
         [
             partition.topic.to_string(),
             partition.partition.to_string(),
-            it.producer_id.0.to_string(),
-            it.producer_epoch.to_string(),
-            it.coordinator_epoch.max(-1).to_string(),
-            it.current_txn_start_offset.to_string(),
-            it.last_timestamp.to_string(),
-            (duration_ms(it) / MINUTE_MS).to_string(),
+            producer.producer_id.0.to_string(),
+            producer.producer_epoch.to_string(),
+            producer.coordinator_epoch.max(-1).to_string(),
+            producer.current_txn_start_offset.to_string(),
+            producer.last_timestamp.to_string(),
+            (duration_ms(producer) / MINUTE_MS).to_string(),
         ]
     });
     call.out.print(&table(headers, rows));

@@ -53,9 +53,11 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let cluster = call.cluster()?;
+    // Only `list-endpoints` can ask for fenced brokers, and it decides that by itself.
+    let wants_fenced = false;
     match call.flags.subcommand().unwrap_or_default() {
         "cluster-id" => {
-            let id = cluster.registrations(false).await?.cluster_id;
+            let id = cluster.registrations(wants_fenced).await?.cluster_id;
             match call.out.is_json() {
                 true => call.out.json(&json!({ "cluster_id": id })),
                 false => say!(call, "Cluster ID: {id}"),
@@ -64,13 +66,17 @@ async fn run(call: &Call) -> ToolResult {
         }
         "list-endpoints" => list_endpoints(call, &cluster).await,
         "api-versions" => {
-            let registrations = cluster.registrations(false).await?.nodes;
-            let mut nodes: Vec<Node> = registrations.into_iter().map(|it| it.node).collect();
+            let registrations = cluster.registrations(wants_fenced).await?.nodes;
+            let mut nodes: Vec<Node> = registrations
+                .into_iter()
+                .map(|registration| registration.node)
+                .collect();
             nodes.stable_sort_by_key(|node| node.id);
             let answers = api_versions::ask_each(&cluster, nodes).await;
             api_versions::print(call, answers, ClusterError::java_text);
             Ok(())
         }
+        // What is left is `unregister`, for a broker, and `unregister-controller`.
         subcommand => unregister(call, &cluster, subcommand == "unregister").await,
     }
 }
@@ -78,14 +84,7 @@ async fn run(call: &Call) -> ToolResult {
 async fn unregister(call: &Call, cluster: &Cluster, is_broker: bool) -> ToolResult {
     let id = required_number(call, "id")?;
     cluster.make_first_contact().await?;
-    // This is only for the warning below. A client of the controllers cannot tell, because they list no
-    // brokers.
-    let is_running = is_broker
-        && !cluster.settings().uses_controllers
-        && cluster
-            .nodes()
-            .await
-            .is_ok_and(|nodes| nodes.iter().any(|node| node.id == id));
+    let is_running = is_broker && is_listed_as_running(cluster, id).await;
     let (role, result) = match is_broker {
         true => ("Broker", cluster.unregister_broker(id).await),
         false => ("Controller", cluster.unregister_controller(id).await),
@@ -113,15 +112,23 @@ async fn unregister(call: &Call, cluster: &Cluster, is_broker: bool) -> ToolResu
     Ok(())
 }
 
+/// A client of the controllers cannot tell whether a broker runs, because they list no brokers.
+async fn is_listed_as_running(cluster: &Cluster, broker_id: i32) -> bool {
+    if cluster.settings().uses_controllers {
+        return false;
+    }
+    let nodes = cluster.nodes().await;
+    nodes.is_ok_and(|nodes| nodes.iter().any(|node| node.id == broker_id))
+}
+
 async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
-    let (wants_fenced, of_controllers) = (
-        call.flags.has("include-fenced-brokers"),
-        cluster.settings().uses_controllers,
-    );
+    let wants_fenced = call.flags.has("include-fenced-brokers");
+    let of_controllers = cluster.settings().uses_controllers;
     if wants_fenced && of_controllers {
         misuse!("The option --include-fenced-brokers is only supported with --bootstrap-server option");
     }
     let registrations = cluster.registrations(wants_fenced).await?;
+    // A broker that is too old to list fenced brokers has answered without them.
     if wants_fenced && !registrations.includes_fenced {
         call.out
             .problem("Attempted to write a non-default includeFencedBrokers at version 1");
@@ -129,7 +136,7 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
             .note("Brokers list the fenced ones only from Apache Kafka 4.0 on.");
         return Ok(());
     }
-    let mut nodes = registrations.nodes;
+    let nodes = registrations.nodes;
     let endpoint_type = if of_controllers { "controller" } else { "broker" };
     if call.out.is_json() {
         let endpoints = nodes.iter().map(|Registration { node, is_fenced }| {
@@ -140,14 +147,22 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
         });
         call.out
             .json(&json!({ "endpoints": Value::from_iter(endpoints) }));
-        return Ok(());
+    } else {
+        print_endpoints(call, nodes, endpoint_type, of_controllers);
     }
-    // The order and the widths are those of Kafka's tool, which prints a hash map by id.
-    sort_by_hash(&mut nodes, DEFAULT_CAPACITY, |it| it.node.id.cast_unsigned());
-    let hosts = nodes.iter().map(|it| it.node.address.host.chars().count());
+    Ok(())
+}
+
+/// The order and the widths are those of Kafka's tool, which prints a hash map by id. Controllers get no
+/// column for the state.
+fn print_endpoints(call: &Call, mut nodes: Vec<Registration>, endpoint_type: &str, of_controllers: bool) {
+    sort_by_hash(&mut nodes, DEFAULT_CAPACITY, |entry| {
+        entry.node.id.cast_unsigned()
+    });
+    let hosts = nodes.iter().map(|entry| entry.node.address.host.chars().count());
     let racks = nodes
         .iter()
-        .filter_map(|it| Some(it.node.rack.as_ref()?.chars().count()));
+        .filter_map(|entry| Some(entry.node.rack.as_ref()?.chars().count()));
     let (host_width, rack_width) = (hosts.max().unwrap_or(100), racks.max().unwrap_or(10));
     let print = |[id, host, port, rack, state, endpoint_type]: [&str; 6]| {
         let state = if of_controllers {
@@ -171,5 +186,4 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
             endpoint_type,
         ]);
     }
-    Ok(())
 }

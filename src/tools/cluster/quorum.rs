@@ -95,6 +95,7 @@ async fn add_controller(call: &Call) -> ToolResult {
     let is_dry_run = call.flags.has("dry-run");
     if !is_dry_run {
         cluster.add_voter(id, directory_id, &listeners).await?;
+        // This waits until the nodes have applied the change.
         cluster.settle().await;
     }
     let verb = if is_dry_run { "DRY RUN of adding" } else { "Added" };
@@ -136,10 +137,11 @@ fn metadata_directory_id(properties: &Properties) -> ToolResult<Uuid> {
             "Unable to read meta.properties from {directory}: {cause}"
         ))
     };
-    let text = read_text(&Path::new(directory).join(META_PROPERTIES_NAME).to_string_lossy());
-    let stored = MetaProperties::parse(&text.map_err(|error| unreadable(error.to_string()))?);
+    let path = Path::new(directory).join(META_PROPERTIES_NAME);
+    let text = read_text(&path.to_string_lossy()).map_err(|error| unreadable(error.to_string()))?;
+    let stored = MetaProperties::parse(&text).map_err(unreadable)?;
     let missing = || ToolError::Failed(format!("No directory id found in {directory}"));
-    stored.map_err(unreadable)?.directory_id.ok_or_else(missing)
+    stored.directory_id.ok_or_else(missing)
 }
 
 fn entries<'a>(properties: &'a Properties, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -151,11 +153,12 @@ fn controller_listeners(properties: &Properties) -> ToolResult<Vec<(String, Addr
     let mut endpoints = Vec::new();
     // Of two endpoints with the same name, the first is taken below, so an advertised one wins.
     for key in ["advertised.listeners", "listeners"] {
-        let entries: Vec<String> = entries(properties, key).map(str::to_owned).collect();
-        // The quorum stores no security protocol, so the file need not have one for each listener.
-        let names = entries.iter().filter_map(|entry| entry.split_once("://"));
+        let texts: Vec<String> = entries(properties, key).map(str::to_owned).collect();
+        // The parser wants a security protocol for each listener, but the quorum stores none. So each gets
+        // PLAINTEXT, and the file need not name one.
+        let names = texts.iter().filter_map(|entry| entry.split_once("://"));
         let protocols = names.map(|(name, _)| (name.to_uppercase(), SecurityProtocol::Plaintext));
-        endpoints.extend(parse_endpoints(key, &entries, &protocols.collect())?);
+        endpoints.extend(parse_endpoints(key, &texts, &protocols.collect())?);
     }
     let mut listeners = Vec::new();
     for name in entries(properties, "controller.listener.names").map(str::to_uppercase) {
@@ -207,15 +210,15 @@ async fn remove_controller(call: &Call) -> ToolResult {
              `kafka-cluster.sh unregister-controller --id {id}`."
         ))
     };
-    cluster
-        .remove_voter(id, directory_id)
-        .await
-        .map_err(|error| match error.code() {
+    if let Err(error) = cluster.remove_voter(id, directory_id).await {
+        return Err(match error.code() {
+            // The voter cannot be removed, but the user can still unregister the controller separately.
             ErrorCode::UnsupportedVersion | ErrorCode::VoterNotFound if unregisters => {
                 with_advice("remove KRaft voter", error)
             }
             _ => error.into(),
-        })?;
+        });
+    }
     say!(call, "Removed {controller}");
     if unregisters {
         let result = cluster.unregister_controller(id).await;

@@ -1,4 +1,6 @@
 //! `kafka-metadata-quorum.sh describe`.
+//!
+//! The protocol has -1 for a number that is missing, and `present` turns that into `None`.
 
 use serde_json::{Value, json};
 
@@ -36,16 +38,28 @@ pub(super) async fn describe(call: &Call) -> ToolResult {
         described => described?,
     };
     let leader = quorum.leader()?;
-    if !is_status && !call.out.is_json() {
+    // The JSON document is the same for `--status` and `--replication`.
+    if is_status || call.out.is_json() {
+        let wants_fenced = false;
+        let cluster_id = cluster.registrations(wants_fenced).await?.cluster_id;
+        print_status(call, cluster_id, &quorum, leader);
+    } else {
         call.out
             .print(&replication_text(&quorum, leader, shows_ages.then(now_ms)));
-        return Ok(());
     }
-    let cluster_id = cluster.registrations(false).await?.cluster_id;
-    let (partition, (lag, lag_time_ms)) = (&quorum.partition, max_follower_lag(&quorum, leader));
+    Ok(())
+}
+
+fn print_status(call: &Call, cluster_id: String, quorum: &Quorum, leader: &ReplicaState) {
+    let partition = &quorum.partition;
+    let (lag, lag_time_ms) = max_follower_lag(quorum, leader);
     if call.out.is_json() {
         let replicas = |replicas: &[ReplicaState]| {
-            Value::from_iter(replicas.iter().map(|it| replica_json(&quorum, leader, it)))
+            Value::from_iter(
+                replicas
+                    .iter()
+                    .map(|replica| replica_json(quorum, leader, replica)),
+            )
         };
         call.out.json(&json!({
             "cluster_id": cluster_id, "leader_id": partition.leader_id.0,
@@ -54,9 +68,10 @@ pub(super) async fn describe(call: &Call) -> ToolResult {
             "max_follower_lag_time_ms": lag_time_ms,
             "voters": replicas(&partition.current_voters), "observers": replicas(&partition.observers),
         }));
-        return Ok(());
+        return;
     }
-    let replicas = |replicas: &[ReplicaState]| list(replicas.iter().map(|it| replica_text(&quorum, it)));
+    let replicas =
+        |replicas: &[ReplicaState]| list(replicas.iter().map(|replica| replica_text(quorum, replica)));
     for (label, value) in [
         ("ClusterId:", cluster_id),
         ("LeaderId:", partition.leader_id.0.to_string()),
@@ -69,7 +84,6 @@ pub(super) async fn describe(call: &Call) -> ToolResult {
     ] {
         say!(call, "{label:24}{value}");
     }
-    Ok(())
 }
 
 fn lag(leader: &ReplicaState, replica: &ReplicaState) -> i64 {
@@ -78,16 +92,15 @@ fn lag(leader: &ReplicaState, replica: &ReplicaState) -> i64 {
 
 /// How many records and how many milliseconds the slowest voter is behind.
 fn max_follower_lag(quorum: &Quorum, leader: &ReplicaState) -> (i64, Option<i64>) {
-    match quorum
-        .partition
-        .current_voters
-        .iter()
-        .min_by_key(|voter| voter.log_end_offset)
-    {
+    let voters = &quorum.partition.current_voters;
+    match voters.iter().min_by_key(|voter| voter.log_end_offset) {
         Some(slowest) if slowest != leader => {
-            let times =
-                present(leader.last_caught_up_timestamp).zip(present(slowest.last_caught_up_timestamp));
-            (lag(leader, slowest), times.map(|(now, then)| now - then))
+            let caught_up_ms = |replica: &ReplicaState| present(replica.last_caught_up_timestamp);
+            let lag_time_ms = match (caught_up_ms(leader), caught_up_ms(slowest)) {
+                (Some(leader_ms), Some(slowest_ms)) => Some(leader_ms - slowest_ms),
+                _ => None,
+            };
+            (lag(leader, slowest), lag_time_ms)
         }
         _ => (0, Some(0)),
     }
@@ -99,9 +112,11 @@ fn endpoints(quorum: &Quorum, replica: &ReplicaState) -> Vec<String> {
         .iter()
         .filter(|node| node.node_id == replica.replica_id);
     let listeners = nodes.flat_map(|node| &node.listeners);
-    listeners
-        .map(|it| format!("{}://{}", it.name, Address::new(it.host.as_str(), it.port)))
-        .collect()
+    let texts = listeners.map(|listener| {
+        let address = Address::new(listener.host.as_str(), listener.port);
+        format!("{}://{address}", listener.name)
+    });
+    texts.collect()
 }
 
 /// A static quorum has no directory ids.
@@ -138,23 +153,21 @@ fn replication_text(quorum: &Quorum, leader: &ReplicaState, now_ms: Option<i64>)
         Some(now_ms) if timestamp >= 0 => format!("{} ms ago", (now_ms - timestamp).max(0)),
         _ => timestamp.to_string(),
     };
-    let followers = quorum
-        .partition
-        .current_voters
-        .iter()
-        .filter(|it| it.replica_id != leader.replica_id);
+    let followers = quorum.partition.current_voters.iter();
+    let followers = followers.filter(|voter| voter.replica_id != leader.replica_id);
+    let observers = quorum.partition.observers.iter();
     let replicas = [(leader, "Leader")]
         .into_iter()
-        .chain(followers.map(|it| (it, "Follower")))
-        .chain(quorum.partition.observers.iter().map(|it| (it, "Observer")));
-    let rows = replicas.map(|(it, status)| {
+        .chain(followers.map(|follower| (follower, "Follower")))
+        .chain(observers.map(|observer| (observer, "Observer")));
+    let rows = replicas.map(|(replica, status)| {
         [
-            it.replica_id.0.to_string(),
-            directory_id_text(it.replica_directory_id),
-            it.log_end_offset.to_string(),
-            lag(leader, it).to_string(),
-            time(it.last_fetch_timestamp),
-            time(it.last_caught_up_timestamp),
+            replica.replica_id.0.to_string(),
+            directory_id_text(replica.replica_directory_id),
+            replica.log_end_offset.to_string(),
+            lag(leader, replica).to_string(),
+            time(replica.last_fetch_timestamp),
+            time(replica.last_caught_up_timestamp),
             status.to_owned(),
         ]
     });

@@ -126,28 +126,29 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     };
     let lists = cluster.list_transactions(&filter).await;
     let mut lists = Vec::from_iter(lists.map_err(failed_to("list transactions"))?);
+    // Kafka's tool prints in the order of Java's hash tables, which `sort_by_hash` imitates.
     sort_by_hash(&mut lists, DEFAULT_CAPACITY, |(broker, _)| broker.cast_unsigned());
     let listed = lists
         .iter()
-        .flat_map(|(broker, list)| list.iter().map(move |it| (broker, it)));
+        .flat_map(|(broker, list)| list.iter().map(move |transaction| (broker, transaction)));
     if call.out.is_json() {
-        let transactions = listed.map(|(broker, it)| {
+        let transactions = listed.map(|(broker, transaction)| {
             json!({
-                "transactional_id": it.transactional_id, "coordinator_id": broker,
-                "producer_id": it.producer_id,
-                "state": it.state,
+                "transactional_id": transaction.transactional_id, "coordinator_id": broker,
+                "producer_id": transaction.producer_id,
+                "state": transaction.state,
             })
         });
         call.out
             .json(&json!({ "transactions": Value::from_iter(transactions) }));
         return Ok(());
     }
-    let rows = listed.map(|(broker, it)| {
+    let rows = listed.map(|(broker, transaction)| {
         [
-            it.transactional_id.clone(),
+            transaction.transactional_id.clone(),
             broker.to_string(),
-            it.producer_id.to_string(),
-            it.state.clone(),
+            transaction.producer_id.to_string(),
+            transaction.state.clone(),
         ]
     });
     call.out.print(&table(
@@ -160,36 +161,40 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
 async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let id = call.flags.required("transactional-id")?;
     let described = cluster.describe_transaction(id).await;
-    let mut it = described.map_err(failed_to(format!(
+    let mut transaction = described.map_err(failed_to(format!(
         "describe transaction state of transactional-id `{id}`"
     )))?;
     let coordinator = cluster.coordinator(CoordinatorKind::Transaction, id).await?.id;
-    let duration_ms = it.start_time_ms.map(|start| now_ms() - start);
+    let duration_ms = transaction.start_time_ms.map(|start| now_ms() - start);
     if call.out.is_json() {
-        it.partitions.stable_sort();
-        let partitions = it
+        transaction.partitions.stable_sort();
+        let partitions = transaction
             .partitions
             .iter()
-            .map(|it| json!({ "topic": &*it.topic, "partition": it.partition }));
+            .map(|name| json!({ "topic": &*name.topic, "partition": name.partition }));
         call.out.json(&json!({
-            "coordinator_id": coordinator, "transactional_id": id, "producer_id": it.producer_id,
-            "producer_epoch": it.producer_epoch, "state": it.state, "timeout_ms": it.timeout_ms,
-            "start_time_ms": it.start_time_ms, "duration_ms": duration_ms,
+            "coordinator_id": coordinator, "transactional_id": id, "producer_id": transaction.producer_id,
+            "producer_epoch": transaction.producer_epoch, "state": transaction.state,
+            "timeout_ms": transaction.timeout_ms,
+            "start_time_ms": transaction.start_time_ms, "duration_ms": duration_ms,
             "partitions": Value::from_iter(partitions),
         }));
         return Ok(());
     }
-    sort_by_hash(&mut it.partitions, DEFAULT_CAPACITY, partition_hash);
+    sort_by_hash(&mut transaction.partitions, DEFAULT_CAPACITY, partition_hash);
     let columns = [
         ("CoordinatorId", coordinator.to_string()),
         ("TransactionalId", id.to_owned()),
-        ("ProducerId", it.producer_id.to_string()),
-        ("ProducerEpoch", it.producer_epoch.to_string()),
-        ("TransactionState", it.state),
-        ("TransactionTimeoutMs", it.timeout_ms.to_string()),
-        ("CurrentTransactionStartTimeMs", or_none(it.start_time_ms)),
+        ("ProducerId", transaction.producer_id.to_string()),
+        ("ProducerEpoch", transaction.producer_epoch.to_string()),
+        ("TransactionState", transaction.state),
+        ("TransactionTimeoutMs", transaction.timeout_ms.to_string()),
+        (
+            "CurrentTransactionStartTimeMs",
+            or_none(transaction.start_time_ms),
+        ),
         ("TransactionDurationMs", or_none(duration_ms)),
-        ("TopicPartitions", joined(&it.partitions, ",")),
+        ("TopicPartitions", joined(&transaction.partitions, ",")),
     ];
     call.out.print(&table(
         columns.each_ref().map(|(header, _)| *header),
@@ -216,11 +221,12 @@ async fn producers_of(
     described.remove(partition).unwrap_or(Ok(Vec::new()))
 }
 
-pub(super) fn producer_json(it: &ProducerState) -> Value {
+pub(super) fn producer_json(producer: &ProducerState) -> Value {
     json!({
-        "producer_id": it.producer_id.0, "producer_epoch": it.producer_epoch,
-        "coordinator_epoch": present(it.coordinator_epoch), "last_sequence": present(it.last_sequence),
-        "last_timestamp": present(it.last_timestamp), "start_offset": present(it.current_txn_start_offset),
+        "producer_id": producer.producer_id.0, "producer_epoch": producer.producer_epoch,
+        "coordinator_epoch": present(producer.coordinator_epoch),
+        "last_sequence": present(producer.last_sequence), "last_timestamp": present(producer.last_timestamp),
+        "start_offset": present(producer.current_txn_start_offset),
     })
 }
 
@@ -244,14 +250,15 @@ async fn describe_producers(call: &Call, cluster: &Cluster) -> ToolResult {
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ];
-    let rows = producers.iter().map(|it| {
+    let rows = producers.iter().map(|producer| {
         [
-            it.producer_id.0.to_string(),
-            it.producer_epoch.to_string(),
-            it.coordinator_epoch.max(-1).to_string(),
-            it.last_sequence.to_string(),
-            it.last_timestamp.to_string(),
-            or_none(present(it.current_txn_start_offset)),
+            producer.producer_id.0.to_string(),
+            producer.producer_epoch.to_string(),
+            // Any negative epoch means that there is none, and is shown as -1.
+            producer.coordinator_epoch.max(-1).to_string(),
+            producer.last_sequence.to_string(),
+            producer.last_timestamp.to_string(),
+            or_none(present(producer.current_txn_start_offset)),
         ]
     });
     call.out.print(&table(headers, rows));
@@ -268,7 +275,7 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
         (None, Some(producer_id)) => AbortMarker {
             producer_id,
             producer_epoch: required_number(call, "producer-epoch")?,
-            coordinator_epoch: required_number::<i32>(call, "coordinator-epoch")?.max(0),
+            coordinator_epoch: epoch_for_marker(required_number::<i32>(call, "coordinator-epoch")?),
         },
         (None, None) => misuse!(
             "The transaction to abort must be identified either with --start-offset or with --producer-id, \
@@ -282,6 +289,12 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
     )))
 }
 
+/// A producer has the coordinator epoch -1 until the partition gets its first marker. The abort uses 0 then.
+fn epoch_for_marker(coordinator_epoch: i32) -> i32 {
+    coordinator_epoch.max(0)
+}
+
+/// The marker that aborts the open transaction which begins at `start_offset`.
 async fn marker_for(
     cluster: &Cluster,
     partition: &TopicPartition,
@@ -293,7 +306,7 @@ async fn marker_for(
     )))?;
     let Some(found) = producers
         .iter()
-        .find(|it| present(it.current_txn_start_offset) == Some(start_offset))
+        .find(|producer| present(producer.current_txn_start_offset) == Some(start_offset))
     else {
         fail!(
             "Could not find any open transactions starting at offset {start_offset} on partition {partition}"
@@ -302,6 +315,6 @@ async fn marker_for(
     Ok(AbortMarker {
         producer_id: found.producer_id.0,
         producer_epoch: found.producer_epoch.try_into().unwrap_or(i16::MAX),
-        coordinator_epoch: found.coordinator_epoch.max(0),
+        coordinator_epoch: epoch_for_marker(found.coordinator_epoch),
     })
 }

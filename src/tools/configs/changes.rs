@@ -65,13 +65,17 @@ pub(super) fn parse_added(text: &str, mut warn: impl FnMut(&str)) -> ToolResult<
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
     // The text is scanned from its end, so `]` begins the inside and `[` ends it.
     let mut is_inside = false;
-    let splits = |letter: char| {
+    let (mut parts, mut part_end) = (Vec::new(), text.len());
+    for (index, letter) in text.char_indices().rev() {
         if BRACKETS.contains(&letter) {
             is_inside = letter == ']';
         }
-        letter == separator && !is_inside
-    };
-    let mut parts: Vec<&str> = text.rsplit(splits).collect();
+        if letter == separator && !is_inside {
+            parts.push(&text[index + separator.len_utf8()..part_end]);
+            part_end = index;
+        }
+    }
+    parts.push(&text[..part_end]);
     parts.reverse();
     parts
 }

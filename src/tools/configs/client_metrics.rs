@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Command;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::changes::entries;
 use crate::cluster_client::Cluster;
-use crate::cluster_client::admin::configs::ConfigChange;
+use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::common::ids::random_uuid;
 use crate::common::{ConfigResource, ConfigResourceType};
 use crate::stable_sort::StableSort;
@@ -88,6 +88,7 @@ fn check_flags(flags: &Flags, action: &str) -> ToolResult {
     if action == "delete" && !flags.has("name") {
         misuse!("A client metrics resource name must be specified with --delete.");
     }
+    // `exclude` fails if its first flag is used together with one of the others.
     flags.exclude("list", &["name"])?;
     flags.exclude(action, &["generate-name", "interval", "match", "metrics"])
 }
@@ -108,7 +109,9 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let wanted = call.flags.text("name")?;
     let mut names = cluster.list_config_resources(KIND).await?;
     names.retain(|name| wanted.is_none_or(|wanted| wanted == name));
-    if let Some(name) = wanted.filter(|_| names.is_empty()) {
+    if let Some(name) = wanted
+        && names.is_empty()
+    {
         let text =
             format!("The client metric resource {name} doesn't exist and doesn't have dynamic config.");
         call.out.problem(&text);
@@ -119,17 +122,7 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     if call.out.is_json() {
         let mut subscriptions = Vec::new();
         for (resource, configs) in described {
-            let configs = configs?;
-            let configs =
-                BTreeMap::from_iter(configs.iter().map(|it| (it.name.as_str(), it.value.as_deref())));
-            let text = |key: &str| configs.get(key).copied().flatten();
-            let list = |key| Vec::from_iter(text(key).unwrap_or_default().split_terminator(','));
-            subscriptions.push(json!({
-                "name": &*resource.name,
-                "metrics": list("metrics"),
-                "interval_ms": text("interval.ms").and_then(|it| it.parse::<i32>().ok()),
-                "match": list("match"),
-            }));
+            subscriptions.push(subscription_json(&resource.name, &configs?));
         }
         call.out.json(&json!({ "subscriptions": subscriptions }));
         return Ok(());
@@ -137,7 +130,7 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     for resource in &resources {
         say!(call, "Client metrics configs for {} are:", resource.name);
         let mut configs = described.remove(resource).transpose()?.unwrap_or_default();
-        sort_as_java_hash_map(&mut configs, |it| it.name.as_str());
+        sort_as_java_hash_map(&mut configs, |config| config.name.as_str());
         for config in configs {
             say!(
                 call,
@@ -150,14 +143,30 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     Ok(())
 }
 
+fn subscription_json(name: &str, configs: &[ConfigEntry]) -> Value {
+    let values = BTreeMap::from_iter(
+        configs
+            .iter()
+            .map(|config| (config.name.as_str(), config.value.as_deref())),
+    );
+    let text = |key: &str| values.get(key).copied().flatten();
+    let list = |key| Vec::from_iter(text(key).unwrap_or_default().split_terminator(','));
+    json!({
+        "name": name,
+        "metrics": list("metrics"),
+        "interval_ms": text("interval.ms").and_then(|ms| ms.parse::<i32>().ok()),
+        "match": list("match"),
+    })
+}
+
 async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
     let name = call.flags.text("name")?.map_or_else(random_uuid, str::to_owned);
-    let keys = [
+    let flags_and_keys = [
         ("interval", "interval.ms"),
         ("metrics", "metrics"),
         ("match", "match"),
     ];
-    let changes = keys
+    let changes = flags_and_keys
         .into_iter()
         .filter(|(flag, _)| call.flags.has(flag))
         .map(|(flag, key)| match joined(entries(call.flags.texts(flag)), ",") {
@@ -175,7 +184,9 @@ async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
 async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
     let resource = ConfigResource::new(KIND, call.flags.required("name")?);
     let configs = cluster.configs_of(&resource).await?;
-    let changes = configs.iter().map(|it| ConfigChange::Delete(it.name.to_string()));
+    let changes = configs
+        .iter()
+        .map(|config| ConfigChange::Delete(config.name.to_string()));
     cluster.alter_configs_of(&resource, changes.collect()).await?;
     cluster.settle().await;
     say!(call, "Deleted client metrics config for {}.", resource.name);

@@ -56,6 +56,11 @@ pub(super) async fn alter(
     if !changes.keys().all(is_scram) {
         fail!("Cannot alter both quota and SCRAM credential configs simultaneously.");
     }
+    alter_credentials(call, cluster, user, changes).await
+}
+
+/// All keys of `changes` are names of SCRAM mechanisms.
+async fn alter_credentials(call: &Call, cluster: &Cluster, user: &str, changes: &Changes) -> ToolResult {
     let added = changes.added.iter();
     let added = added.filter_map(|(key, value)| Some(credential(ScramMechanism::from_name(key)?, value)));
     let added = added.collect::<ToolResult<Vec<_>>>()?;
@@ -83,14 +88,15 @@ fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<NewCredential
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'));
     let text = inner.unwrap_or(text);
-    let first = text
+    // Each of these two is the number of iterations with the rest of the text.
+    let at_start = text
         .strip_prefix("iterations=")
         .and_then(|rest| rest.split_once(','));
-    let last = text
+    let at_end = text
         .rsplit_once(",iterations=")
         .map(|(rest, count)| (count.trim_end(), rest));
     // As in Kafka, -1 stands for the default number of iterations.
-    let (iterations, rest) = first.or(last).unwrap_or(("-1", text));
+    let (iterations, rest) = at_start.or(at_end).unwrap_or(("-1", text));
     let (Ok(iterations), Some(password)) = (iterations.parse(), rest.strip_prefix("password=")) else {
         let name = mechanism.name();
         fail!("Invalid credential property {name}. Write {name}=[iterations=8192,password=...].");
@@ -113,11 +119,14 @@ fn oddity_of(password: &str) -> Option<&'static str> {
         let key = part.split_once('=').map(|(key, _)| key.trim());
         matches!(key, Some("iterations" | "name" | "salt"))
     });
-    match password {
-        _ if password.trim() != password => Some("a blank at its start or end"),
-        _ if password.starts_with(is_quote) && password.ends_with(is_quote) => Some("the quotes around it"),
-        _ if has_setting => Some("all that follows its comma, although that looks like a setting"),
-        _ => None,
+    if password.trim() != password {
+        Some("a blank at its start or end")
+    } else if password.starts_with(is_quote) && password.ends_with(is_quote) {
+        Some("the quotes around it")
+    } else if has_setting {
+        Some("all that follows its comma, although that looks like a setting")
+    } else {
+        None
     }
 }
 
@@ -133,12 +142,13 @@ async fn alter_quotas(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes)
     }
     operations.extend(changes.deleted.iter().map(|key| (key.as_str(), None)));
     let filter = filter_of(entity);
-    // Kafka's tool needs the right to describe even where it only adds, and fails without it.
+    // The quotas are described even if none is to be deleted, because Kafka's tool does so too. It fails
+    // without the right to describe them.
     let present = cluster.describe_quotas(&filter).await?;
     let is_set = |key: &str| {
         present
             .iter()
-            .flat_map(|it| &it.values)
+            .flat_map(|quotas| &quotas.values)
             .any(|(each, _)| each == key)
     };
     let unset = Vec::from_iter(changes.deleted.iter().filter(|key| !is_set(key)));
@@ -155,6 +165,8 @@ async fn alter_quotas(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes)
     Ok(cluster.alter_quotas(&parts.collect(), &operations).await?)
 }
 
+/// Pairs each type of the entity with its name. The empty name stands for the default, and a missing one for
+/// all.
 fn filter_of<'a>(entity: &Entity<'a>) -> Vec<(&'static str, QuotaMatch<'a>)> {
     let parts = entity
         .types
@@ -174,11 +186,12 @@ fn filter_of<'a>(entity: &Entity<'a>) -> Vec<(&'static str, QuotaMatch<'a>)> {
     parts.collect()
 }
 
+/// Text is printed as the answers come. JSON is printed at the end, as one document.
 pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
     let mut quotas = cluster.describe_quotas(&filter_of(entity)).await?;
     if !call.out.is_json() {
         let count = quotas.len();
-        sort_by_hash(&mut quotas, count, |it| entity_hash(&it.entity));
+        sort_by_hash(&mut quotas, count, |found| entity_hash(&found.entity));
         call.out.print(&String::from_iter(quotas.iter().map(quotas_line)));
     }
     let mut users = Vec::new();
@@ -186,7 +199,16 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
     if entity.types == [EntityType::USERS] && !entity.names.contains(&"") {
         users = cluster.describe_scram_users(entity.given_name()).await?;
     }
-    let credentials = Vec::from_iter(users.iter().flat_map(|user| show_credentials(call, user)));
+    let mut credentials = Vec::new();
+    for user in &users {
+        match &user.credentials {
+            Ok(found) if call.out.is_json() => credentials.extend(found.iter().map(|(mechanism, count)| {
+                json!({ "user": user.name, "mechanism": mechanism_name(*mechanism), "iterations": count })
+            })),
+            // An error is printed as text even with `--output json`.
+            _ => print_credentials(call, user),
+        }
+    }
     if call.out.is_json() {
         quotas.stable_sort_by(|one, other| one.entity.cmp(&other.entity));
         let quotas = Vec::from_iter(quotas.iter().map(quotas_json));
@@ -196,8 +218,12 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
     Ok(())
 }
 
-/// Prints the user's line, or with `--output json` returns the entries for the document.
-fn show_credentials(call: &Call, user: &ScramUser) -> Vec<Value> {
+fn mechanism_name(mechanism: Option<ScramMechanism>) -> &'static str {
+    mechanism.map_or("UNKNOWN", ScramMechanism::name)
+}
+
+/// Prints the user's credentials as a line of text, or why they could not be read.
+fn print_credentials(call: &Call, user: &ScramUser) {
     let subject = format!("SCRAM credential configs for user-principal '{}'", user.name);
     let credentials = match &user.credentials {
         Ok(credentials) => credentials.iter(),
@@ -206,17 +232,12 @@ fn show_credentials(call: &Call, user: &ScramUser) -> Vec<Value> {
             call.out.problem(&format!(
                 "Error retrieving {subject}: ExecutionException: {cause}"
             ));
-            return Vec::new();
+            return;
         }
     };
-    let named = credentials.map(|(it, iterations)| (it.map_or("UNKNOWN", ScramMechanism::name), iterations));
-    if call.out.is_json() {
-        let entry = |(name, count)| json!({ "user": user.name, "mechanism": name, "iterations": count });
-        return named.map(entry).collect();
-    }
-    let texts = named.map(|(name, iterations)| format!("{name}=iterations={iterations}"));
+    let texts = credentials
+        .map(|(mechanism, iterations)| format!("{}=iterations={iterations}", mechanism_name(*mechanism)));
     say!(call, "{subject} are {}", joined(texts, ", "));
-    Vec::new()
 }
 
 /// Java's `ClientQuotaEntity.hashCode`, which decides the order in which Kafka's tool prints the entities.

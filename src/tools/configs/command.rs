@@ -10,6 +10,7 @@ use clap::Command;
 use super::changes::{self, Changes};
 use super::entity::{Entity, EntityType, Kind};
 use super::{clients, resources};
+use crate::cluster_client::Cluster;
 use crate::tools::shell::connection::{broker_flags, controller_flag};
 use crate::tools::shell::files::read_properties;
 use crate::tools::shell::flags::{file, switch, value};
@@ -106,27 +107,39 @@ async fn run(call: &Call) -> ToolResult {
     let entity = Entity::of(&call.flags)?;
     let cluster = call.cluster()?;
     if let (EntityType::IPS, Some(host)) = (entity.first_type, entity.given_name())
-        && host.parse::<IpAddr>().is_err()
-        && tokio::net::lookup_host(format!("{host}:0")).await.is_err()
+        && !is_ip_or_resolvable(host).await
     {
         fail!("The entity name for ips must be a valid IP or resolvable host, but it is: {host}");
     }
-    if action == "describe" {
-        entity.check_for_describe(&call.flags)?;
-        if call.flags.has("add-config-file") {
-            call.out.warn("--add-config-file is ignored without --alter.");
-        }
-        return match entity.first_type.kind {
-            Kind::Resource(kind) => resources::describe(call, &cluster, kind, &entity).await,
-            Kind::Quota(_) => clients::describe(call, &cluster, &entity).await,
-        };
+    match action {
+        "describe" => describe(call, &cluster, &entity).await,
+        _ => alter(call, &cluster, &entity).await,
     }
+}
+
+async fn is_ip_or_resolvable(host: &str) -> bool {
+    host.parse::<IpAddr>().is_ok() || tokio::net::lookup_host(format!("{host}:0")).await.is_ok()
+}
+
+async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
+    entity.check_for_describe(&call.flags)?;
+    if call.flags.has("add-config-file") {
+        call.out.warn("--add-config-file is ignored without --alter.");
+    }
+    match entity.first_type.kind {
+        Kind::Resource(kind) => resources::describe(call, cluster, kind, entity).await,
+        Kind::Quota(_) => clients::describe(call, cluster, entity).await,
+    }
+}
+
+async fn alter(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
     entity.check_for_alter()?;
     let changes = read_changes(call)?;
     match entity.first_type.kind {
-        Kind::Resource(kind) => resources::alter(call, &cluster, kind, &entity, changes).await?,
-        Kind::Quota(_) => clients::alter(call, &cluster, &entity, &changes).await?,
+        Kind::Resource(kind) => resources::alter(call, cluster, kind, entity, changes).await?,
+        Kind::Quota(_) => clients::alter(call, cluster, entity, &changes).await?,
     }
+    // This waits until the nodes have applied the change.
     cluster.settle().await;
     let entity_type = entity.first_type;
     match entity.given_name() {

@@ -9,7 +9,7 @@ use crate::tools::shell::{Flags, ToolResult};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Resource(ConfigResourceType),
-    /// With its name in the requests about quotas.
+    /// An entity that has quotas. The text is the name of its type in requests, such as `client-id`.
     Quota(&'static str),
 }
 
@@ -18,7 +18,9 @@ pub(super) struct EntityType {
     /// The value of `--entity-type`.
     pub(super) name: &'static str,
     pub(super) kind: Kind,
+    /// The short form that names one entity, such as `--user`.
     name_flag: &'static str,
+    /// The short form for the default entity, such as `--user-defaults`. `None` if the type has no default.
     default_flag: Option<&'static str>,
 }
 
@@ -77,10 +79,10 @@ impl EntityType {
     }
 
     fn named(name: &str) -> ToolResult<Self> {
-        match Self::ALL.into_iter().find(|it| it.name == name) {
+        match Self::ALL.into_iter().find(|known| known.name == name) {
             Some(found) => Ok(found),
             None => {
-                let names = joined(Self::ALL.map(|it| it.name), ", ");
+                let names = joined(Self::ALL.map(|known| known.name), ", ");
                 misuse!("Invalid entity type {name}, the entity type must be one of {names}")
             }
         }
@@ -186,16 +188,25 @@ impl<'a> Entity<'a> {
 
 /// The types and names that flags such as `--topic NAME` and `--user-defaults` give.
 fn short_forms(flags: &Flags) -> ToolResult<(Vec<EntityType>, Vec<&str>)> {
-    let mut parts = Vec::new();
+    let (mut types, mut names) = (Vec::new(), Vec::new());
     for entity_type in EntityType::ALL {
-        parts.extend(flags.text(entity_type.name_flag)?.map(|name| (entity_type, name)));
+        if let Some(name) = flags.text(entity_type.name_flag)? {
+            types.push(entity_type);
+            names.push(name);
+        }
     }
-    let defaults = EntityType::ALL.into_iter();
-    let defaults = defaults.filter(|it| it.default_flag.is_some_and(|flag| flags.has(flag)));
-    Ok(parts.into_iter().chain(defaults.map(|it| (it, ""))).unzip())
+    for entity_type in EntityType::ALL {
+        if entity_type.default_flag.is_some_and(|flag| flags.has(flag)) {
+            types.push(entity_type);
+            // The empty name stands for the default.
+            names.push("");
+        }
+    }
+    Ok((types, names))
 }
 
-/// The values of `--entity-name`, with an empty one for each `--entity-default`.
+/// The values of `--entity-name`, with an empty one for each `--entity-default`, in the order of the
+/// command line.
 fn long_names(flags: &Flags) -> Vec<&str> {
     let placed = |flag| flags.positions(flag).iter().zip(flags.texts(flag));
     let mut names = Vec::from_iter(placed("entity-name").chain(placed("entity-default")));

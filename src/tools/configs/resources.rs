@@ -43,20 +43,7 @@ pub(super) async fn alter(
         require_running(call, cluster, entity).await?;
     }
     if kind == ConfigResourceType::BrokerLogger {
-        let loggers = cluster.configs_of(&resource).await?;
-        let loggers: BTreeSet<&str> = loggers.iter().map(|it| it.name.as_str()).collect_by_insert();
-        let unknown = Vec::from_iter(changes.keys().filter(|key| !loggers.contains(key)));
-        if !unknown.is_empty() {
-            let known = Vec::from_iter(loggers);
-            let nearest = unknown
-                .iter()
-                .map(|name| crate::telemetry::nearest_logger(name, &known));
-            let nearest = Vec::from_iter(nearest).join(",");
-            fail!(
-                "Invalid broker logger(s): {}\nThe nearest that exist: {nearest}",
-                unknown.join(",")
-            );
-        }
+        require_known_loggers(cluster, &resource, &changes).await?;
     }
     let deleted = changes.deleted.into_iter().map(ConfigChange::Delete);
     let added = changes
@@ -66,6 +53,27 @@ pub(super) async fn alter(
     Ok(cluster
         .alter_configs_of(&resource, deleted.chain(added).collect())
         .await?)
+}
+
+async fn require_known_loggers(cluster: &Cluster, node: &ConfigResource, changes: &Changes) -> ToolResult {
+    let loggers = cluster.configs_of(node).await?;
+    let loggers: BTreeSet<&str> = loggers
+        .iter()
+        .map(|logger| logger.name.as_str())
+        .collect_by_insert();
+    let unknown = Vec::from_iter(changes.keys().filter(|key| !loggers.contains(key)));
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let known = Vec::from_iter(loggers);
+    let nearest = unknown
+        .iter()
+        .map(|name| crate::telemetry::nearest_logger(name, &known));
+    let nearest = Vec::from_iter(nearest).join(",");
+    fail!(
+        "Invalid broker logger(s): {}\nThe nearest that exist: {nearest}",
+        unknown.join(",")
+    )
 }
 
 pub(super) async fn describe(
@@ -81,13 +89,16 @@ pub(super) async fn describe(
     let mut described = cluster.describe_configs(&resources, None, true).await;
     let mut documents = Vec::new();
     for resource in &resources {
-        // Kafka's tool prints the heading even if the rest fails.
+        // Kafka's tool prints the heading even if the request has failed, so the error is returned only
+        // after it.
         if !call.out.is_json() {
             call.out.line(&heading(entity_type, &resource.name, shows_all));
         }
         let described = described.as_mut().map_err(|error| error.clone())?;
         let mut configs = described.remove(resource).transpose()?.unwrap_or_default();
-        configs.retain(|it| shows_all || it.config_source == own_source(resource) as i8);
+        if !shows_all {
+            configs.retain(|config| config.config_source == own_source(resource) as i8);
+        }
         configs.stable_sort_by(|one, other| one.name.cmp(&other.name));
         if call.out.is_json() {
             documents.push(json!({
@@ -108,6 +119,8 @@ pub(super) async fn describe(
     Ok(())
 }
 
+/// The names of the resources to describe: the given one, or else all of the kind. Without `--all`, a name
+/// that does not exist is reported and left out.
 async fn chosen_names(
     call: &Call,
     cluster: &Cluster,
@@ -131,6 +144,7 @@ async fn chosen_names(
         return Ok(vec![name.to_owned()]);
     }
     let listing = list(cluster, kind).await?;
+    // After a refusal the listing may be incomplete, so it cannot prove that the name does not exist.
     if listing.refusal.is_none() && !listing.names.iter().any(|each| each == name) {
         let singular = entity.first_type.singular();
         call.out.problem(&format!(
@@ -145,8 +159,10 @@ async fn chosen_names(
 /// likely mistyped the id. A script that calls `kafka-configs.sh` may rely on the wait for a node that is
 /// starting.
 async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
-    let id = entity.given_name().and_then(|name| name.parse::<i32>().ok());
-    let Some(id) = id.filter(|_| entity.first_type.is_node() && call.manner == Manner::Kavka) else {
+    if !entity.first_type.is_node() || call.manner != Manner::Kavka {
+        return Ok(());
+    }
+    let Some(id) = entity.given_name().and_then(|name| name.parse::<i32>().ok()) else {
         return Ok(());
     };
     let running: BTreeSet<i32> = cluster
@@ -182,8 +198,8 @@ async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<List
         ConfigResourceType::Topic => in_hash_order(cluster.list_topics().await?),
         ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => {
             let mut nodes = cluster.nodes().await?;
-            // The empty name at the end stands for the defaults of all brokers.
             sort_by_hash(&mut nodes, DEFAULT_CAPACITY, |node| node.id.cast_unsigned());
+            // The empty name at the end stands for the defaults of all brokers.
             nodes
                 .iter()
                 .map(|node| node.id.to_string())
@@ -197,6 +213,7 @@ async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<List
                 .into_iter()
                 .map(|group| group.group_id);
             let mut names: IndexSet<String> = in_hash_order(groups.collect()).into_iter().collect();
+            // A group can have configs without existing. Those groups are added, unless the broker refuses.
             let refusals = [
                 ErrorCode::UnsupportedVersion,
                 ErrorCode::ClusterAuthorizationFailed,
@@ -241,9 +258,9 @@ fn source_name(source: i8) -> &'static str {
 }
 
 fn config_line(config: &ConfigEntry) -> String {
-    let synonyms = config.synonyms.iter().map(|it| {
-        let value = it.value.as_deref().unwrap_or("null");
-        format!("{}:{}={value}", source_name(it.source), it.name)
+    let synonyms = config.synonyms.iter().map(|synonym| {
+        let value = synonym.value.as_deref().unwrap_or("null");
+        format!("{}:{}={value}", source_name(synonym.source), synonym.name)
     });
     format!(
         "  {}={} sensitive={} synonyms={{{}}}\n",
@@ -255,8 +272,11 @@ fn config_line(config: &ConfigEntry) -> String {
 }
 
 fn config_json(config: &ConfigEntry) -> Value {
-    let synonyms = config.synonyms.iter().map(|it| {
-        json!({ "name": it.name.as_str(), "value": it.value.as_deref(), "source": source_name(it.source) })
+    let synonyms = config.synonyms.iter().map(|synonym| {
+        json!({
+            "name": synonym.name.as_str(), "value": synonym.value.as_deref(),
+            "source": source_name(synonym.source),
+        })
     });
     json!({
         "name": config.name.as_str(),

@@ -11,7 +11,8 @@ use crate::config::java::java_pattern;
 use crate::tools::shell::flags::value;
 use crate::tools::shell::{Call, Manner, ToolError, ToolResult};
 
-/// Java's consumers wait for their cluster for ever, and the scripts that start them rely on that.
+/// Java's consumers wait for their cluster for ever, and the scripts that start them rely on that. So
+/// under its stock name, such as `kafka-console-consumer.sh`, a tool waits this long.
 const STOCK_FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 /// A shell reports a process that a signal has ended with 128 and the signal's number.
 const INTERRUPTED: u8 = 130;
@@ -37,9 +38,9 @@ pub(super) fn subscription(call: &Call) -> ToolResult<Subscription> {
         return Ok(Subscription::Topic(topic(call)?.to_owned()));
     }
     let pattern = call.flags.required("include")?;
-    match java_pattern::compile_whole(pattern).filter(|_| !pattern.is_empty()) {
-        Some(expression) => Ok(Subscription::Pattern(expression)),
-        None => misuse!("`{pattern}` is not a regular expression that kavka can run."),
+    match java_pattern::compile_whole(pattern) {
+        Some(expression) if !pattern.is_empty() => Ok(Subscription::Pattern(expression)),
+        _ => misuse!("`{pattern}` is not a regular expression that kavka can run."),
     }
 }
 
@@ -50,12 +51,14 @@ pub(super) fn topic(call: &Call) -> ToolResult<&str> {
     }
 }
 
+/// The client that [`Call::cluster_with`] makes, with a consumer's patience and its receive buffer.
 pub(super) fn cluster(call: &Call, properties: &Properties) -> ToolResult<Cluster> {
     let mut settings = call.cluster_with(properties)?.settings().clone();
     if call.manner == Manner::Stock && properties.text("default.api.timeout.ms").is_none() {
         settings.first_contact_timeout = STOCK_FIRST_CONTACT_TIMEOUT;
     }
     let buffer_bytes: Option<i32> = properties.number("receive.buffer.bytes")?;
+    // A negative size leaves the buffer to the system.
     let buffer_bytes = buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok());
     settings.connector = settings.connector.with_receive_buffer(buffer_bytes);
     Ok(Cluster::new(settings))
@@ -84,9 +87,10 @@ impl Signals {
     }
 }
 
-/// Runs `source` while `work` uses it, and returns the result of `work` with that of the last commit. `work`
-/// must end at the first signal. A second one ends the tool even if the cluster does not answer the last
-/// commit.
+/// Runs `source` while `work` uses it. Returns the result of `work`, and the result of the last commit.
+///
+/// `work` must watch [`Signals`] of its own, and end at the first signal. A second signal ends the tool here,
+/// even if the cluster does not answer the last commit.
 pub(super) async fn drive<T>(
     source: &impl RecordSource,
     work: impl Future<Output = T>,

@@ -16,7 +16,6 @@ use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
 use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
-use crate::stable_sort::CollectByInsert;
 use crate::tools::records::flags::{FORMAT_FLAGS, format_of};
 use crate::tools::records::{self, Decoder, Format, Part, Query, Undecided};
 use crate::tools::shell::files::read_properties;
@@ -64,23 +63,23 @@ pub(super) fn flags() -> impl Iterator<Item = Arg> {
         )
         .help_heading("Formats"),
     ];
-    own.into_iter().chain(records::flags::format_flags(|_| true))
+    let offers_every_format = |_: Format| true;
+    own.into_iter()
+        .chain(records::flags::format_flags(offers_every_format))
 }
 
 /// The group that the flag, the properties and the file agree on.
 pub(super) fn group_id(call: &Call, merged: &Properties) -> ToolResult<Option<String>> {
-    let mut ids: BTreeSet<String> = call
-        .flags
-        .text("group")?
-        .map(str::to_owned)
-        .into_iter()
-        .collect_by_insert();
+    let mut ids: BTreeSet<String> = BTreeSet::new();
+    ids.extend(call.flags.text("group")?.map(str::to_owned));
     // In `merged`, a `--command-property` hides the id in the file, so the file is read again.
-    let flagged = call
+    let is_file_overridden = call
         .flags
         .key_values("command-property")
         .any(|(key, _)| key == "group.id");
-    if let Some(path) = call.flags.text("command-config")?.filter(|_| flagged) {
+    if let Some(path) = call.flags.text("command-config")?
+        && is_file_overridden
+    {
         ids.extend(read_properties(path)?.remove("group.id"));
     }
     ids.extend(merged.0.get("group.id").cloned());
@@ -108,7 +107,7 @@ pub(super) struct Console<'a> {
     call: &'a Call,
     formatter: Formatter,
     decoder: Decoder,
-    /// A share consumer has none, because it would accept the records that it leaves out.
+    /// Chooses the records to print. A share consumer has none, because it would accept those left out.
     query: Option<Query>,
     stdout: Stdout,
     pub(super) max_records: Option<u64>,
@@ -116,13 +115,15 @@ pub(super) struct Console<'a> {
     /// True if a record that cannot be formatted is reported and rejected. Otherwise it ends the tool.
     rejects_on_error: bool,
     record_count: u64,
-    /// The records that the query has left out, and those of them that could not be decoded.
+    /// The records that the query has left out.
     left_out_count: u64,
+    /// Those of them that could not be decoded.
     undecided: Undecided,
 }
 
 impl<'a> Console<'a> {
     pub(super) fn new(call: &'a Call, properties: &Properties, rejects_on_error: bool) -> ToolResult<Self> {
+        // A count of -1 and any negative timeout mean that there is no limit.
         let max_records = call
             .flags
             .number::<i64>("max-messages")?
@@ -134,11 +135,12 @@ impl<'a> Console<'a> {
         let class = call.flags.text("formatter")?.unwrap_or(formatter::DEFAULT_CLASS);
         let formatter = Formatter::new(class, &formatter_properties(call)?, call.out.is_json());
         let formatter = formatter.map_err(ToolError::Failed)?;
-        let query = call
-            .flags
-            .declares("key")
-            .then(|| records::flags::query(call))
-            .transpose()?;
+        // Only a tool that has the flags of a query, such as `--key`, can have a query.
+        let query = if call.flags.declares("key") {
+            Some(records::flags::query(call)?)
+        } else {
+            None
+        };
         Ok(Self {
             call,
             decoder: records::flags::decoder(call, properties, default_formats(call, &formatter)?)?,
@@ -172,12 +174,7 @@ impl<'a> Console<'a> {
     /// Prints the records of `source`, and says on stderr how it has ended.
     pub(super) async fn run(mut self, cluster: &Cluster, source: &impl RecordSource) -> ToolResult {
         let call = self.call;
-        match timeout(
-            self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN),
-            cluster.make_first_contact(),
-        )
-        .await
-        {
+        match timeout(self.patience(), cluster.make_first_contact()).await {
             Ok(Ok(())) => {}
             Ok(Err(error @ (ClusterError::Login(..) | ClusterError::Tls(_)))) => {
                 return self.end(Ending::Failed(error));
@@ -197,32 +194,39 @@ impl<'a> Console<'a> {
     /// Kafka's tools exit with 0 after a timeout, and after any error of their consumer.
     fn end(&self, ending: Ending) -> ToolResult {
         let call = self.call;
-        // `--exit-at-end` is kavka's own flag, so with it a failure of the consumer may exit with 1.
-        let (problem, code) = match ending {
-            Ending::NoContact => (Some("No broker has answered within --timeout-ms.".to_owned()), 0),
+        let problem = |text: &str| call.out.problem_on_stderr(text);
+        let exit_code = match ending {
             Ending::ReaderLeft => return Ok(()),
-            Ending::Complete => (None, 0),
-            Ending::Signal(code) => (None, code),
-            Ending::Idle => (
-                Some(format!(
+            Ending::Complete => 0,
+            Ending::Signal(code) => code,
+            Ending::NoContact => {
+                problem("No broker has answered within --timeout-ms.");
+                0
+            }
+            Ending::Idle => {
+                problem(&format!(
                     "No record came for {} ms.",
                     self.idle_timeout.as_millis()
-                )),
-                0,
-            ),
-            Ending::CannotWrite(error) => (Some(format!("Cannot write to stdout: {error}")), 1),
-            Ending::CannotFormat(reason) => (Some(reason), 1),
-            Ending::Failed(error) => (
-                Some(error.to_string()),
-                call.flags.has_if_declared("exit-at-end").into(),
-            ),
+                ));
+                0
+            }
+            Ending::CannotWrite(error) => {
+                problem(&format!("Cannot write to stdout: {error}"));
+                1
+            }
+            Ending::CannotFormat(reason) => {
+                problem(&reason);
+                1
+            }
+            Ending::Failed(error) => {
+                problem(&error.to_string());
+                // `--exit-at-end` is kavka's own flag, so with it a failure of the consumer may exit with 1.
+                u8::from(call.flags.has_if_declared("exit-at-end"))
+            }
         };
-        problem
-            .iter()
-            .for_each(|problem| call.out.problem_on_stderr(problem));
         if self.undecided.count > 0 {
             let count = self.undecided.count;
-            call.out.problem_on_stderr(&format!(
+            problem(&format!(
                 "Of the records that were left out, {count} could not be decoded."
             ));
         }
@@ -231,17 +235,15 @@ impl<'a> Console<'a> {
         if call.flags.has("enable-systest-events") {
             say!(call, "shutdown_complete");
         }
-        match code {
+        match exit_code {
             0 => Ok(()),
             code => Err(ToolError::Exit(code)),
         }
     }
 
     async fn print_all(&mut self, source: &impl RecordSource, mut signals: Signals) -> Ending {
-        let (mut closed, mut idle) = (
-            pin!(stdout::closed()),
-            pin!(sleep_until(Instant::now() + self.idle_timeout)),
-        );
+        let mut closed = pin!(stdout::closed());
+        let mut idle = pin!(sleep_until(Instant::now() + self.idle_timeout));
         let mut renewed = Instant::now();
         while Some(self.record_count) != self.max_records {
             tokio::select! {
@@ -260,21 +262,11 @@ impl<'a> Console<'a> {
                 self.decoder.catalog.renew();
                 renewed = Instant::now();
             }
-            let (count_before, mut failure) = (self.record_count + self.left_out_count, None);
+            let count_before = self.record_count + self.left_out_count;
+            let mut failure = None;
             source.read(|record| self.format(record, &mut failure));
-            let mut write = pin!(self.stdout.write_piece());
-            tokio::select! {
-                written = &mut write => match written {
-                    Ok(()) => source.confirm(),
-                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ending::ReaderLeft,
-                    Err(error) => return Ending::CannotWrite(error),
-                },
-                code = signals.next() => {
-                    if let Ok(Ok(())) = timeout(LAST_WRITE_TIMEOUT, write).await {
-                        source.confirm();
-                    }
-                    return Ending::Signal(code);
-                }
+            if let Err(ending) = self.write_and_confirm(source, &mut signals).await {
+                return ending;
             }
             if let Some(reason) = failure {
                 return Ending::CannotFormat(reason);
@@ -286,13 +278,36 @@ impl<'a> Console<'a> {
         Ending::Complete
     }
 
-    /// Adds a record to the piece. `Leave` keeps it unread and ends the piece. As in Java, the fields before
-    /// one that fails are printed.
+    /// Writes the piece, and confirms its records if stdout has taken it. An error says why the tool ends.
+    async fn write_and_confirm(
+        &mut self,
+        source: &impl RecordSource,
+        signals: &mut Signals,
+    ) -> Result<(), Ending> {
+        let mut write = pin!(self.stdout.write_piece());
+        tokio::select! {
+            written = &mut write => match written {
+                Ok(()) => source.confirm(),
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(Ending::ReaderLeft),
+                Err(error) => return Err(Ending::CannotWrite(error)),
+            },
+            code = signals.next() => {
+                if let Ok(Ok(())) = timeout(LAST_WRITE_TIMEOUT, write).await {
+                    source.confirm();
+                }
+                return Err(Ending::Signal(code));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a record to the piece. `Leave` keeps it unread and ends the piece. If the record ends the tool,
+    /// `failure` gets the reason. As in Java, the fields before one that fails are printed.
     fn format(&mut self, record: &ConsumerRecord<'_>, failure: &mut Option<String>) -> Verdict {
         if self.stdout.is_piece_full() || Some(self.record_count) == self.max_records {
             return Verdict::Leave;
         }
-        if !self.is_wanted(record) {
+        if !self.apply_query(record) {
             self.left_out_count += 1;
             return Verdict::Take;
         }
@@ -315,13 +330,14 @@ impl<'a> Console<'a> {
         Verdict::Leave
     }
 
-    fn is_wanted(&mut self, record: &ConsumerRecord<'_>) -> bool {
+    /// Returns true if the record is wanted. Counts one that cannot be decoded, and warns of the first.
+    fn apply_query(&mut self, record: &ConsumerRecord<'_>) -> bool {
         let Some(query) = &self.query else {
             return true;
         };
         let has_warned = self.undecided.reason.is_some();
         let is_wanted = self.undecided.note(query.judge(record, &mut self.decoder));
-        if let Some(reason) = self.undecided.reason.as_ref().filter(|_| !has_warned) {
+        if !has_warned && let Some(reason) = &self.undecided.reason {
             self.call
                 .out
                 .warn(&format!("Records that cannot be decoded are left out. {reason}"));
@@ -330,12 +346,14 @@ impl<'a> Console<'a> {
     }
 }
 
-/// Without one of kavka's flags, keys and values are printed as Kafka's tool prints them.
+/// The formats of the key and the value where no flag names one. A part is decoded only if one of kavka's own
+/// flags is given, and the formatter would print the part's bytes as they are. Otherwise it is printed as
+/// Kafka's tool prints it. Fails if a flag names a format for a part that the formatter changes.
 fn default_formats(call: &Call, formatter: &Formatter) -> ToolResult<[Format; 2]> {
-    let mut flags = ["decode", "schema-registry", "field", "key", "text"]
+    let mut own_flags = ["decode", "schema-registry", "field", "key", "text"]
         .into_iter()
         .chain(FORMAT_FLAGS);
-    let decodes = flags.any(|flag| call.flags.has_if_declared(flag));
+    let decodes = own_flags.any(|flag| call.flags.has_if_declared(flag));
     for part in Part::BOTH {
         if format_of(call, part)?.is_some() && !formatter.leaves_alone(part) {
             misuse!(

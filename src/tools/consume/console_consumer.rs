@@ -85,12 +85,10 @@ async fn run(call: &Call) -> ToolResult {
     let since_ms = time_of(call, "since")?;
     let properties = properties(call)?;
     let console = Console::new(call, &properties, call.flags.has("skip-message-on-error"))?;
-    let (settings, cluster) = (
-        ConsumerSettings::new(&properties)?,
-        client::cluster(call, &properties)?,
-    );
-    // These flags need the present ends of the logs. `prepare` and `patience` apply `--timeout-ms` to the
-    // search.
+    let settings = ConsumerSettings::new(&properties)?;
+    let cluster = client::cluster(call, &properties)?;
+    // These flags need the present ends of the logs. `--timeout-ms` limits each search for offsets:
+    // `console.prepare` gives up after that time, and `tail_starts` gets the time as `console.patience()`.
     if tail.is_some() || since_ms.is_some() || call.flags.has("exit-at-end") {
         let ends = console
             .prepare(cluster.log_ends(&plan.subscription, &settings))
@@ -170,7 +168,8 @@ fn properties(call: &Call) -> ToolResult<Properties> {
             misuse!("Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'.")
         }
         (_, true) => properties.set("auto.offset.reset", "earliest"),
-        // If retention takes the first records of the tail, the others are still wanted.
+        // Retention may delete the records at the start offset before they are read. The later ones are
+        // still wanted, so the consumer must not jump to the end.
         (None | Some("latest"), false) if flags.has("tail") || flags.has("since") => {
             properties.set("auto.offset.reset", "earliest")
         }

@@ -13,7 +13,7 @@ pub(super) struct DateFormat(Vec<Part>);
 #[derive(Debug)]
 enum Part {
     Literal(char),
-    /// A letter, and how often it is repeated.
+    /// A letter and its width, such as `('y', 4)` for `yyyy`.
     Field(char, usize),
 }
 
@@ -23,13 +23,18 @@ impl DateFormat {
         let mut letters = pattern.chars().peekable();
         while let Some(letter) = letters.next() {
             // A quote begins or ends literal text, and two in a row stand for one quote.
-            if letter == '\'' && letters.next_if_eq(&'\'').is_none() {
-                is_quoted = !is_quoted;
+            if letter == '\'' {
+                match letters.next_if_eq(&'\'') {
+                    Some(quote) => parts.push(Part::Literal(quote)),
+                    None => is_quoted = !is_quoted,
+                }
             } else if is_quoted || !letter.is_ascii_alphabetic() {
                 parts.push(Part::Literal(letter));
             } else if LETTERS.contains(letter) {
                 let repeats = std::iter::from_fn(|| letters.next_if_eq(&letter)).count();
-                parts.push(Part::Field(letter, repeats.min(REPEATS_MAX) + 1));
+                // The width also counts the first letter.
+                let width = repeats.min(REPEATS_MAX) + 1;
+                parts.push(Part::Field(letter, width));
             } else {
                 return Err(format!("Illegal pattern character '{letter}'"));
             }
@@ -66,6 +71,7 @@ fn field(time: &Zoned, letter: char, width: usize) -> String {
         ('E', _) => return named("%A"),
         ('a', _) => return named("%p"),
         ('z', _) => return named("%Z"),
+        // `X` is the offset from UTC: `Z` for none, and else `+01`, `+0100` or `+01:00` by its width.
         ('X', _) if time.offset().is_zero() => return "Z".to_owned(),
         ('X', 1) => return named("%z").chars().take(3).collect(),
         ('X', 2) | ('Z', _) => return named("%z"),
@@ -75,7 +81,7 @@ fn field(time: &Zoned, letter: char, width: usize) -> String {
         ('Y', 2) => saturday.year() % 100,
         ('Y', _) => saturday.year(),
         ('M' | 'L', _) => time.month().into(),
-        // These are the week of the year and the week of the month.
+        // These are the week of the year and the week of the month. The `+ 6` rounds the division up.
         ('w', _) => (saturday.day_of_year() + 6) / 7,
         ('W', _) => (day + days_to_saturday + 6) / 7,
         ('D', _) => time.day_of_year(),

@@ -51,30 +51,28 @@ impl Deserializer {
         let encoding =
             |prefix: &str| properties.text(&format!("{field}.deserializer.{prefix}deserializer.encoding"));
         let charset = || Charset::named(encoding(&format!("{side}.")).or(encoding("")).unwrap_or("UTF-8"));
-        Ok(
-            match class
-                .strip_prefix(PACKAGE)
-                .and_then(|name| name.strip_suffix("Deserializer"))
-            {
-                Some("ByteArray") => Self::ByteArray,
-                Some("ByteBuffer") => Self::ByteBuffer,
-                Some("Bytes") => Self::Bytes,
-                Some("String") => Self::String(charset()?),
-                Some("UUID") => Self::Uuid(charset()?),
-                Some("Boolean") => Self::Boolean,
-                Some("Short") => Self::Short,
-                Some("Integer") => Self::Integer,
-                Some("Long") => Self::Long,
-                Some("Float") => Self::Float,
-                Some("Double") => Self::Double,
-                Some("Void") => Self::Void,
-                _ => {
-                    return Err(format!(
-                        "The deserializer {class} is not built in, and kavka cannot load Java classes."
-                    ));
-                }
-            },
-        )
+        let name = class
+            .strip_prefix(PACKAGE)
+            .and_then(|name| name.strip_suffix("Deserializer"));
+        Ok(match name {
+            Some("ByteArray") => Self::ByteArray,
+            Some("ByteBuffer") => Self::ByteBuffer,
+            Some("Bytes") => Self::Bytes,
+            Some("String") => Self::String(charset()?),
+            Some("UUID") => Self::Uuid(charset()?),
+            Some("Boolean") => Self::Boolean,
+            Some("Short") => Self::Short,
+            Some("Integer") => Self::Integer,
+            Some("Long") => Self::Long,
+            Some("Float") => Self::Float,
+            Some("Double") => Self::Double,
+            Some("Void") => Self::Void,
+            _ => {
+                return Err(format!(
+                    "The deserializer {class} is not built in, and kavka cannot load Java classes."
+                ));
+            }
+        })
     }
 
     pub(super) fn write(self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
@@ -100,7 +98,7 @@ impl Deserializer {
             Self::Integer => write!(out, "{}", i32::from_be_bytes(sized(bytes)?)),
             Self::Long => write!(out, "{}", i64::from_be_bytes(sized(bytes)?)),
             Self::Float => {
-                // A widened float would show digits that it never had.
+                // A cast to `f64` would show digits that the float never had, so it goes through its text.
                 let shortest = f32::from_be_bytes(sized(bytes)?).to_string();
                 write_double(shortest.parse().unwrap_or(f64::NAN), out)
             }
@@ -129,25 +127,37 @@ impl Charset {
     }
 
     fn decode(self, bytes: &[u8]) -> String {
-        let unknown = char::REPLACEMENT_CHARACTER;
-        let (unit, bytes): (fn([u8; 2]) -> u16, _) = match (self, bytes) {
-            (Self::Utf8, _) => return java_text::decode(bytes),
-            (Self::Latin1, _) => return bytes.iter().copied().map(char::from).collect(),
+        match (self, bytes) {
+            (Self::Utf8, _) => java_text::decode(bytes),
+            (Self::Latin1, _) => bytes.iter().copied().map(char::from).collect(),
             (Self::Ascii, _) => {
-                return bytes
-                    .iter()
-                    .map(|it| if it.is_ascii() { char::from(*it) } else { unknown })
-                    .collect();
+                let letter = |byte: &u8| {
+                    if byte.is_ascii() {
+                        char::from(*byte)
+                    } else {
+                        char::REPLACEMENT_CHARACTER
+                    }
+                };
+                bytes.iter().map(letter).collect()
             }
-            (Self::Utf16, [0xff, 0xfe, rest @ ..]) | (Self::Utf16LittleEndian, rest) => {
-                (u16::from_le_bytes, rest)
-            }
-            (Self::Utf16, [0xfe, 0xff, rest @ ..]) | (_, rest) => (u16::from_be_bytes, rest),
-        };
-        let (pairs, odd) = bytes.as_chunks();
-        let letters = char::decode_utf16(pairs.iter().copied().map(unit)).map(|it| it.unwrap_or(unknown));
-        letters.chain(odd.iter().map(|_| unknown)).collect()
+            (Self::Utf16, [0xff, 0xfe, rest @ ..]) => decode_utf16(rest, u16::from_le_bytes),
+            (Self::Utf16, [0xfe, 0xff, rest @ ..]) => decode_utf16(rest, u16::from_be_bytes),
+            (Self::Utf16 | Self::Utf16BigEndian, _) => decode_utf16(bytes, u16::from_be_bytes),
+            (Self::Utf16LittleEndian, _) => decode_utf16(bytes, u16::from_le_bytes),
+        }
     }
+}
+
+fn decode_utf16(bytes: &[u8], unit_of: fn([u8; 2]) -> u16) -> String {
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
+    let letters = char::decode_utf16(pairs.iter().copied().map(unit_of));
+    let mut text: String = letters
+        .map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER))
+        .collect();
+    if !odd_byte.is_empty() {
+        text.push(char::REPLACEMENT_CHARACTER);
+    }
+    text
 }
 
 fn sized<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
@@ -166,7 +176,8 @@ fn java_uuid(text: &str) -> Option<Uuid> {
     let (mut parts, mut number) = (text.split('-'), 0u128);
     for bits in [32, 16, 16, 16, 48] {
         let part = i64::from_str_radix(parts.next()?, 16).ok()?;
-        number = number << bits | u128::from(part.unsigned_abs()) & ((1 << bits) - 1);
+        let low_bits = u128::from(part.unsigned_abs()) & ((1 << bits) - 1);
+        number = (number << bits) | low_bits;
     }
     (parts.next().is_none() && text.len() <= 36).then(|| Uuid::from_u128(number))
 }

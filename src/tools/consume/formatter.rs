@@ -92,7 +92,7 @@ impl Formatter {
         let name = PACKAGES.iter().find_map(|package| class.strip_prefix(package));
         let group = |types| Self::Coordinator("group-coordinator", Some(types));
         let formatter = match name.and_then(|name| name.strip_suffix("MessageFormatter")) {
-            // The second one also logs each record, at a level that Kafka's tools do not show.
+            // `Logging` differs only in that it logs each record, at a level that Kafka's tools do not show.
             Some("Default" | "Logging") => {
                 let deserializers = Deserializers::new(properties)?;
                 return Ok(match is_json {
@@ -121,7 +121,8 @@ impl Formatter {
         }
     }
 
-    /// True if it prints this part as it is, so that a format of kavka's can take over.
+    /// True if the formatter prints this part, the key or the value, as it is. Then one of kavka's own
+    /// formats, such as Avro, can take over.
     pub(super) fn leaves_alone(&self, part: Part) -> bool {
         match self {
             Self::Columns(Columns { deserializers, .. }) | Self::Json(deserializers) => {
@@ -141,13 +142,18 @@ impl Formatter {
             Self::Columns(columns) => columns.write(record, decoder, out),
             Self::Json(deserializers) => {
                 let start = out.len();
-                write_json(deserializers, record, decoder, out).inspect_err(|_| out.truncate(start))
+                let result = write_json(deserializers, record, decoder, out);
+                if result.is_err() {
+                    // Half a line would not be valid JSON.
+                    out.truncate(start);
+                }
+                result
             }
-            Self::Coordinator(module, types) => {
-                let json = coordinator_json(module, *types, record)?;
-                Ok(json
-                    .iter()
-                    .try_for_each(|json| out.write_all(json.text().as_bytes()))?)
+            Self::Coordinator(coordinator, types) => {
+                if let Some(json) = coordinator_json(coordinator, *types, record)? {
+                    out.write_all(json.text().as_bytes())?;
+                }
+                Ok(())
             }
             Self::NoOp => Ok(()),
         }
@@ -164,7 +170,10 @@ impl Deserializers {
     }
 
     fn of(&self, part: Part) -> Deserializer {
-        [self.key, self.value][part as usize]
+        match part {
+            Part::Key => self.key,
+            Part::Value => self.value,
+        }
     }
 }
 
@@ -227,12 +236,12 @@ impl Columns {
         decoder: &mut Decoder,
         out: &mut Vec<u8>,
     ) -> FormatResult {
-        match decoder
-            .decode(record, part)
-            .filter(|decoded| decoded.format != Format::Text)
-        {
-            Some(decoded) => Ok(out.write_all(plain_text(&decoded).as_bytes())?),
-            None => self.write_field(self.deserializers.of(part), part.of(&record.fields), out),
+        // The decoder applies kavka's own formats. Plain text is left to Kafka's deserializer.
+        match decoder.decode(record, part) {
+            Some(decoded) if decoded.format != Format::Text => {
+                Ok(out.write_all(plain_text(&decoded).as_bytes())?)
+            }
+            _ => self.write_field(self.deserializers.of(part), part.of(&record.fields), out),
         }
     }
 
@@ -262,6 +271,8 @@ impl Columns {
     }
 }
 
+/// Writes the record as a line of JSON, after each deserializer has replaced its bytes by their text. The
+/// line says `"deserialized":true` if that has changed any bytes.
 fn write_json(
     deserializers: &Deserializers,
     record: &ConsumerRecord<'_>,
@@ -269,47 +280,60 @@ fn write_json(
     out: &mut Vec<u8>,
 ) -> FormatResult {
     let Deserializers { key, value, headers } = *deserializers;
+    // `ByteArray` changes no bytes, so the record need not be copied.
     if [key, value, headers] == [Deserializer::ByteArray; 3] {
-        return Ok(json_line::write(record, decoder, false, out)?);
+        let is_deserialized = false;
+        return Ok(json_line::write(record, decoder, is_deserialized, out)?);
     }
-    let (original, mut buffer) = (Draft::of(&record.fields), Headers::default());
+    // A `Draft` is an owned copy of the key, the value and the headers.
+    let original = Draft::of(&record.fields);
     let mut texts = original.clone();
-    let of_headers = texts.headers.iter_mut().map(|(_, value)| (headers, value));
-    for (deserializer, field) in [key, value].into_iter().zip(&mut texts.parts).chain(of_headers) {
-        if let Some(bytes) = field {
-            deserializer.write(&std::mem::take(bytes), bytes)?;
-        }
+    let [key_bytes, value_bytes] = &mut texts.parts;
+    replace_by_text(key, key_bytes)?;
+    replace_by_text(value, value_bytes)?;
+    for (_, header_bytes) in &mut texts.headers {
+        replace_by_text(headers, header_bytes)?;
     }
-    let fields = texts.record(record.timestamp, &mut buffer).raw();
+    let is_deserialized = texts != original;
+    let mut header_buffer = Headers::default();
+    let fields = texts.record(record.timestamp, &mut header_buffer).raw();
     Ok(json_line::write(
         &ConsumerRecord { fields, ..*record },
         decoder,
-        texts != original,
+        is_deserialized,
         out,
     )?)
 }
 
+fn replace_by_text(deserializer: Deserializer, field: &mut Option<Vec<u8>>) -> Result<(), String> {
+    let Some(buffer) = field else { return Ok(()) };
+    let bytes = std::mem::take(buffer);
+    deserializer.write(&bytes, buffer)
+}
+
 /// `None` for a record of another or an unknown type.
 fn coordinator_json(
-    module: &str,
+    coordinator: &str,
     types: Option<&[i16]>,
     record: &ConsumerRecord<'_>,
 ) -> Result<Option<Json>, DecodeError> {
     let Some(rest) = record.fields.key else {
         return Ok(None);
     };
-    let mut key = FieldReader { rest };
-    let record_type = key.i16()?;
-    let schema = |kind| record_json::by_key(kind, module, record_type);
-    let schemas = schema("coordinator-key").zip(schema("coordinator-value"));
-    let Some((key_schema, value_schema)) =
-        schemas.filter(|_| types.is_none_or(|it| it.contains(&record_type)))
+    let mut key_reader = FieldReader { rest };
+    let record_type = key_reader.i16()?;
+    if types.is_some_and(|types| !types.contains(&record_type)) {
+        return Ok(None);
+    }
+    let schema = |kind| record_json::by_key(kind, coordinator, record_type);
+    let (Some(key_schema), Some(value_schema)) = (schema("coordinator-key"), schema("coordinator-value"))
     else {
         return Ok(None);
     };
     let object =
-        |fields: [(&str, Json); 2]| Json::Object(fields.map(|(name, it)| (name.to_owned(), it)).into());
-    let key = record_json::decode_prefix(key_schema, 0, &mut key)?;
+        |fields: [(&str, Json); 2]| Json::Object(fields.map(|(name, json)| (name.to_owned(), json)).into());
+    let key_version = 0;
+    let key = record_json::decode_prefix(key_schema, key_version, &mut key_reader)?;
     let key = object([("type", Json::Number(record_type.into())), ("data", key)]);
     let mut value = Json::Null;
     if let Some(rest) = record.fields.value {

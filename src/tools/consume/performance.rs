@@ -111,6 +111,7 @@ struct Measurement<'a> {
 async fn run(call: &Call) -> ToolResult {
     let flags = &call.flags;
     let (subscription, properties) = (client::subscription(call)?, properties(call)?);
+    // `required` fails if the flag is missing, so the 0 below is never used.
     flags.required("num-records")?;
     let wanted_records = flags.number("num-records")?.unwrap_or(0);
     let interval_ms: u64 = flags.number("reporting-interval")?.unwrap_or(5000);
@@ -126,10 +127,8 @@ async fn run(call: &Call) -> ToolResult {
     if interval_ms == 0 {
         misuse!("Reporting interval must be greater than 0.");
     }
-    let (settings, cluster) = (
-        ConsumerSettings::new(&properties)?,
-        client::cluster(call, &properties)?,
-    );
+    let settings = ConsumerSettings::new(&properties)?;
+    let cluster = client::cluster(call, &properties)?;
     let pattern = flags.text("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS");
     let measurement = Measurement {
         call,
@@ -193,23 +192,23 @@ impl Measurement<'_> {
         let (mut now, mut reported) = (start, start);
         while now.records < self.wanted_records {
             let ready = tokio::time::timeout(self.timeout(), self.consumer.ready());
-            tokio::select! {
+            let has_records = tokio::select! {
                 biased;
                 code = signals.next() => return Err(ToolError::Exit(code)),
-                // The loop ends when the timeout has passed, or when there is nothing more to read.
-                ready = ready => if ready.ok().transpose()? != Some(true) { break },
+                ready = ready => match ready {
+                    Ok(has_records) => has_records?,
+                    Err(_timed_out) => false,
+                },
+            };
+            if !has_records {
+                break;
             }
             self.poll(&mut now);
             if self
                 .reporting_interval
                 .is_some_and(|interval| now.at - reported.at >= interval)
             {
-                say!(
-                    self.call,
-                    "{}, 0, {}",
-                    self.date_format.format(&Zoned::now()),
-                    rates(&reported, &now, true)
-                );
+                self.print_interval(&reported, &now);
                 reported = now;
             }
         }
@@ -224,7 +223,8 @@ impl Measurement<'_> {
         }
         if self.reporting_interval.is_none() {
             let [from, to] = [start_time, Zoned::now()].map(|time| self.date_format.format(&time));
-            say!(self.call, "{from}, {to}, {}", rates(&start, &now, false));
+            let is_interval = false;
+            say!(self.call, "{from}, {to}, {}", rates(&start, &now, is_interval));
         }
         if self.call.flags.has("print-metrics") {
             self.print_metrics(&now);
@@ -232,7 +232,8 @@ impl Measurement<'_> {
         Ok(())
     }
 
-    /// Like Java's, it counts all records of a poll, even beyond the wanted number.
+    /// Reads up to `max.poll.records` records into `totals`. Like Java's tool, this counts all of them, even
+    /// beyond the wanted number.
     fn poll(&self, totals: &mut Sample) {
         let limit = totals.records + i64::from(self.max_poll_records);
         self.consumer.read(|record| {
@@ -248,6 +249,12 @@ impl Measurement<'_> {
         // The offsets of the records that were read may now be committed.
         self.consumer.confirm();
         (totals.at, totals.rebalance_time) = (Instant::now(), self.consumer.rebalance_time());
+    }
+
+    fn print_interval(&self, from: &Sample, to: &Sample) {
+        let time = self.date_format.format(&Zoned::now());
+        let (thread_id, is_interval) = (0, true);
+        say!(self.call, "{time}, {thread_id}, {}", rates(from, to, is_interval));
     }
 
     fn print_metrics(&self, totals: &Sample) {
@@ -278,11 +285,10 @@ fn rates(from: &Sample, to: &Sample, is_interval: bool) -> String {
     let elapsed_ms = (to.at - from.at).as_millis();
     let rebalance_ms = to.rebalance_time.saturating_sub(from.rebalance_time).as_millis();
     let fetch_ms = elapsed_ms.saturating_sub(rebalance_ms);
-    let (megabytes, records) = (
-        (to.bytes - from.bytes) as f64 / MEBIBYTE,
-        (to.records - from.records) as f64,
-    );
-    // The summary counts less than a millisecond as one, so that it holds only numbers.
+    let megabytes = (to.bytes - from.bytes) as f64 / MEBIBYTE;
+    let records = (to.records - from.records) as f64;
+    // Over less than a millisecond, an interval has the rate 0. The summary counts that time as one
+    // millisecond. Either way, nothing is divided by zero.
     let rate = |amount: f64, ms: u128| match ms {
         0 if is_interval => 0.0,
         ms => amount * 1000.0 / ms.max(1) as f64,

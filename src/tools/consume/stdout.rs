@@ -23,6 +23,7 @@ pub(super) struct Stdout {
     /// The standard library's stdout would split each write at its last line feed.
     file: Arc<File>,
     pub(super) piece: Vec<u8>,
+    /// The size at which a piece is full. It adapts to the speed of the reader.
     piece_bytes: usize,
 }
 
@@ -45,6 +46,7 @@ impl Stdout {
         }
         let (was_full, began) = (self.is_piece_full(), Instant::now());
         let (file, piece) = (self.file.clone(), std::mem::take(&mut self.piece));
+        // The thread hands the buffer back, so that its memory is used again.
         self.piece = spawn_blocking(move || (&*file).write_all(&piece).map(|()| piece)).await??;
         self.piece.clear();
         if began.elapsed() >= SLOW_WRITE {

@@ -1,6 +1,9 @@
 //! The tool `streams-application-reset`, which lets a Kafka Streams application process its input anew.
 //!
 //! It acts unless `--dry-run` is given, and never while the application has members.
+//!
+//! "Java's order" is that of the hash maps in Kafka's tool, which the sorts by hash imitate. The *internal
+//! topics* are the application's own, whereas `is_internal` in metadata marks the topics of the brokers.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -41,7 +44,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
-/// Without `--bootstrap-server`, Kafka's tool puts this in place of the address in its file.
+/// Without `--bootstrap-server`, Kafka's tool uses this address, even if `--command-config` has another.
 const STOCK_ADDRESS: &str = "localhost:9092";
 /// The other groups are listed only for a warning, so the reset does not wait long for them.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,8 +108,8 @@ fn topics_of<'a>(call: &'a Call, flag: &str) -> ToolResult<Vec<&'a str>> {
     Ok(names.filter(|name| !name.is_empty()).collect())
 }
 
-/// Refuses a call as Kafka's script (`Manner::Stock`) that has its address only in `--command-config`.
-/// Kafka's tool ignores that address, so the same call would now reset another cluster.
+/// When this tool runs under the name of Kafka's script (`Manner::Stock`), it refuses an address that is only
+/// in `--command-config`. Kafka's tool ignores that address, so an old script would reset another cluster.
 fn check_address(call: &Call, properties: &Properties) -> ToolResult {
     let (flags, key) = (&call.flags, "bootstrap.servers");
     let is_named = flags.has("bootstrap-server")
@@ -139,7 +142,7 @@ async fn run(call: &Call) -> ToolResult {
         internals: topics_of(call, "internal-topics")?,
         is_dry_run: call.flags.has("dry-run"),
     };
-    reset.require_no_members().await?;
+    reset.refuse_or_remove_members().await?;
     let metadata = reset.cluster.metadata(None).await?;
     if reset.is_dry_run {
         say!(
@@ -167,29 +170,13 @@ async fn run(call: &Call) -> ToolResult {
 
 impl Reset<'_> {
     /// Fails if the application has members. With `--force` it removes those of a consumer group instead.
-    async fn require_no_members(&self) -> ToolResult {
+    async fn refuse_or_remove_members(&self) -> ToolResult {
         let (cluster, application) = (&self.cluster, self.application);
         let groups = [application.to_owned()];
-        let group = match take_group(&mut cluster.describe_consumer_groups(&groups).await, application) {
+        let mut described = cluster.describe_consumer_groups(&groups).await;
+        let group = match take_group(&mut described, application) {
             Err(error) if error.code() == ErrorCode::GroupIdNotFound => {
-                // An application that uses the streams protocol would lose its internal topics while it runs.
-                match take_group(
-                    &mut cluster.describe_streams_groups(&groups, false).await,
-                    application,
-                ) {
-                    Ok(group) if !group.described.members.is_empty() => {
-                        fail!("Streams group '{application}' is still active. Stop all its instances first.")
-                    }
-                    Err(error)
-                        if !matches!(
-                            error.code(),
-                            ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion
-                        ) =>
-                    {
-                        return Err(error.into());
-                    }
-                    _ => return Ok(()),
-                }
+                return self.require_no_streams_members(&groups).await;
             }
             group => group?,
         };
@@ -214,6 +201,21 @@ impl Reset<'_> {
         Ok(())
     }
 
+    /// An application that uses the streams protocol has no consumer group. Without this check it would lose
+    /// its internal topics while it runs. `groups` holds only the application's id.
+    async fn require_no_streams_members(&self, groups: &[String]) -> ToolResult {
+        let (application, with_topology) = (self.application, false);
+        let mut described = self.cluster.describe_streams_groups(groups, with_topology).await;
+        match take_group(&mut described, application) {
+            Ok(group) if group.described.members.is_empty() => Ok(()),
+            Ok(_) => fail!("Streams group '{application}' is still active. Stop all its instances first."),
+            Err(error) => match error.code() {
+                ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => Ok(()),
+                _ => Err(error.into()),
+            },
+        }
+    }
+
     /// Returns the new offsets, and whether all topics exist.
     async fn move_offsets(&self, metadata: &Metadata) -> ToolResult<(Offsets, bool)> {
         let call = self.call;
@@ -231,11 +233,11 @@ impl Reset<'_> {
         let mut offsets = self.plan_inputs(&inputs).await?;
         offsets.extend(self.plan_intermediates(&intermediates).await?);
         if !self.is_dry_run {
-            for (partition, result) in self
+            let results = self
                 .cluster
                 .alter_committed_offsets(self.application, &offsets)
-                .await?
-            {
+                .await?;
+            for (partition, result) in results {
                 if let Err(error) = result {
                     fail!("Resetting the offset of {partition} failed: {error}");
                 }
@@ -253,8 +255,8 @@ impl Reset<'_> {
         metadata: &Metadata,
         mut topics: Vec<&str>,
     ) -> ToolResult<(Vec<TopicPartition>, Vec<TopicPartition>)> {
-        let capacity = self.inputs.len() + self.intermediates.len();
-        sort_by_hash(&mut topics, capacity, |topic| java_hash(topic));
+        let java_map_capacity = self.inputs.len() + self.intermediates.len();
+        sort_by_hash(&mut topics, java_map_capacity, |topic| java_hash(topic));
         let (mut inputs, mut intermediates) = (Vec::new(), Vec::new());
         for topic in topics {
             let partitions = if self.inputs.contains(&topic) {
@@ -269,7 +271,7 @@ impl Reset<'_> {
         Ok((inputs, intermediates))
     }
 
-    /// Returns the topics that exist, and whether these are all.
+    /// Prints the named topics, and the missing ones. Returns those that exist, and whether these are all.
     fn announce_topics(&self, metadata: &Metadata) -> (Vec<&str>, bool) {
         let call = self.call;
         if self.inputs.is_empty() && self.intermediates.is_empty() {
@@ -384,16 +386,15 @@ impl Reset<'_> {
         match target {
             Target::File(plans) => bases.extend(plans.get(self.application).into_iter().flatten().cloned()),
             Target::Shift(_) => {
-                // With `true` it waits for the transactions that are committing offsets.
+                // This waits for the transactions that are committing offsets.
+                let require_stable = true;
                 let committed = self
                     .cluster
-                    .committed_offsets(self.application, Some(partitions), true)
+                    .committed_offsets(self.application, Some(partitions), require_stable)
                     .await?;
+                let auto_reset = self.properties.text("auto.offset.reset");
                 for partition in partitions {
-                    let base = match (
-                        committed.get(partition),
-                        self.properties.text("auto.offset.reset"),
-                    ) {
+                    let base = match (committed.get(partition), auto_reset) {
                         (Some(commit), _) => commit.offset,
                         (None, None | Some("latest")) => logs.range(partition)?.end,
                         (None, Some("earliest")) => logs.range(partition)?.start,
@@ -428,7 +429,8 @@ impl Reset<'_> {
             .collect()
     }
 
-    /// The topics of an application named `count-2` look like those of `count`. Its group gives it away.
+    /// Internal topics are known only by the application's id at the start of their names, so those of an
+    /// application `count-2` also look like those of `count`. This warns if a group with such an id exists.
     async fn warn_of_other_applications(&self, topics: &[&str]) {
         if topics.is_empty() {
             return;
@@ -436,6 +438,7 @@ impl Reset<'_> {
         let hasty = self.cluster.with_timeouts(GROUPS_TIMEOUT, GROUPS_TIMEOUT);
         let (groups, _) = hasty.list_reachable_groups().await.unwrap_or_default();
         let others = groups.iter().map(|group| &group.group_id);
+        // Only an id that extends the application's own, and so is longer, is a closer match for a topic.
         for other in others.filter(|other| other.len() > self.application.len()) {
             let theirs = topics
                 .iter()
@@ -450,8 +453,8 @@ impl Reset<'_> {
         }
     }
 
-    /// Returns their names.
-    async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult<Vec<String>> {
+    /// The topics whose names show that the application has created them for itself.
+    fn infer_internal_topics<'m>(&self, metadata: &'m Metadata) -> Vec<&'m str> {
         let visible = metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
         let mut inferred: Vec<&str> = visible.map(|(name, _)| name).collect();
         // Java's order decides the order of the request. It is that of a set of all topics.
@@ -461,6 +464,12 @@ impl Reset<'_> {
                 && !self.inputs.contains(topic)
                 && !self.intermediates.contains(topic)
         });
+        inferred
+    }
+
+    /// Returns the names of the topics that it has deleted, or would delete without `--dry-run`.
+    async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult<Vec<String>> {
+        let inferred = self.infer_internal_topics(metadata);
         let specified = self.internals.clone();
         if let Some(other) = specified.iter().find(|topic| !inferred.contains(topic)) {
             fail!(
@@ -494,7 +503,10 @@ impl Reset<'_> {
 fn print_steps(call: &Call, target: &Target, steps: &[(&TopicPartition, Step, LogRange)]) {
     let mut remarked = steps.to_vec();
     if !matches!(target, Target::File(_)) {
-        sort_by_hash(&mut remarked, 0, |(partition, ..)| partition_hash(partition));
+        let initial_capacity = 0;
+        sort_by_hash(&mut remarked, initial_capacity, |(partition, ..)| {
+            partition_hash(partition)
+        });
     }
     for (_, Step { offset, asked, .. }, log) in remarked {
         let (asked, fault) = match asked {

@@ -13,7 +13,7 @@ use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted};
 use super::session::{Kind, Session, run_session};
 use super::table::{
-    CLIENT_ID, CONSUMER_ID, COORDINATOR, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, TRAILING_SPACE,
+    CLIENT_ID, CONSUMER_ID, COORDINATOR, Column, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, TRAILING_SPACE,
     assignment_json, assignment_text, fixed, growing, or_blank,
 };
 use super::{deletion, listing, offset_deletion, reset, syntax};
@@ -81,8 +81,8 @@ async fn run(call: &Call) -> ToolResult {
             "reset-offsets" => reset::reset(session).await?,
             _ => offset_deletion::delete_committed(session).await?,
         }
-        // This is the exit code.
-        Ok(0)
+        let exit_code = 0;
+        Ok(exit_code)
     })
     .await
 }
@@ -112,10 +112,10 @@ pub(super) fn check_protocol(stage: Stage, name: &str, group: &GroupDescription)
     }
 }
 
-async fn describe(session: &Session<'_>) -> Outcome {
+async fn read_groups(session: &Session<'_>) -> Outcome<Groups> {
     let names = session.chosen_groups().await?;
     let mut described = Vec::from_iter(session.cluster.describe_consumer_groups(&names).await);
-    // Java's order decides which of several failures is reported.
+    // Java's order decides which of several failures is reported: the first in the `HashMap` of Kafka's tool.
     sort_as_java_hash_map(&mut described, |(name, _)| name);
     let mut groups = Groups::new();
     for (name, group) in described {
@@ -123,19 +123,25 @@ async fn describe(session: &Session<'_>) -> Outcome {
         check_protocol(Stage::Describe, &name, &group)?;
         groups.insert(name, group);
     }
+    Ok(groups)
+}
+
+async fn describe(session: &Session<'_>) -> Outcome {
+    let groups = read_groups(session).await?;
     // There are three views: the members, the state, and by default the offsets.
-    let mut offsets = match session.has("members") || session.has("state") {
-        true => BTreeMap::new(),
-        false => offset_rows(session, &groups)
+    let shows_offsets = !session.has("members") && !session.has("state");
+    // In the view of the offsets, each group has an entry here. In the other views, none has.
+    let mut offsets = match shows_offsets {
+        true => offset_rows(session, &groups)
             .await
             .map_err(failed_at(Stage::ReadOffsets))?,
+        false => BTreeMap::new(),
     };
     let mut summaries = Vec::new();
     for (name, group) in &groups {
-        let (exists, mut summary) = (
-            remark_on_state(session, name, group),
-            session.summary(name, group),
-        );
+        remark_on_state(session, name, group);
+        let exists = session.kind.state(&group.state) != "Dead";
+        let mut summary = session.summary(name, group);
         if let Some(rows) = offsets.remove(name) {
             if exists && !rows.is_empty() {
                 print_offsets(session, &rows);
@@ -146,34 +152,36 @@ async fn describe(session: &Session<'_>) -> Outcome {
         } else if exists {
             print_state(session, &summary);
         }
-        summaries.extend(exists.then_some(summary));
+        if exists {
+            summaries.push(summary);
+        }
     }
     session.print_json("groups", summaries);
     Ok(())
 }
 
-/// Prints a remark unless the group is stable. Returns false if the group does not exist.
-fn remark_on_state(session: &Session<'_>, name: &str, group: &GroupDescription) -> bool {
+/// Prints a remark unless the group is stable. With JSON output, only a missing group gets one.
+fn remark_on_state(session: &Session<'_>, name: &str, group: &GroupDescription) {
     let (out, state) = (&session.call.out, session.kind.state(&group.state));
+    let is_text = !out.is_json();
     match state {
         "Dead" => session.error(&format!("Consumer group '{name}' does not exist.")),
-        _ if out.is_json() => {}
         "Stable" => {}
-        "Empty" => out.note(&format!("\nConsumer group '{name}' has no active members.")),
-        _ => out.note(&format!("\nWarning: Consumer group '{name}' is rebalancing.")),
+        "Empty" if is_text => out.note(&format!("\nConsumer group '{name}' has no active members.")),
+        _ if is_text => out.note(&format!("\nWarning: Consumer group '{name}' is rebalancing.")),
+        _ => {}
     }
-    state != "Dead"
 }
 
 async fn offset_rows(session: &Session<'_>, groups: &Groups) -> ClusterResult<BTreeMap<String, Vec<Value>>> {
     let names: Vec<String> = groups.keys().cloned().collect();
     let mut found = session.cluster.offsets_of_groups(&names).await;
-    let committed = names.iter().map(|name| {
+    let mut committed: Vec<Committed> = Vec::new();
+    for name in &names {
         let offsets = take_group(&mut found, name)?;
         // `readable` reports the partitions that have an error, and leaves them out.
-        Ok(Committed::from_iter(session.readable(name, offsets)))
-    });
-    let committed = committed.collect::<ClusterResult<Vec<Committed>>>()?;
+        committed.push(Committed::from_iter(session.readable(name, offsets)));
+    }
     let assigned = groups
         .values()
         .flat_map(|group| &group.members)
@@ -222,11 +230,9 @@ fn rows_of(
 
 fn print_offsets(session: &Session<'_>, rows: &[Value]) {
     let mut columns = vec![GROUP, TOPIC, PARTITION];
-    columns.extend(
-        session
-            .has("verbose")
-            .then_some(fixed("LEADER-EPOCH", "leader_epoch", 15)),
-    );
+    if session.has("verbose") {
+        columns.push(fixed("LEADER-EPOCH", "leader_epoch", 15));
+    }
     columns.extend([
         fixed("CURRENT-OFFSET", "current_offset", 15),
         fixed("LOG-END-OFFSET", "log_end_offset", 15),
@@ -256,19 +262,24 @@ fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) ->
         })
     });
     let rows: Vec<Value> = rows.collect();
+    session.print_table(&member_columns(session, group), &rows);
+    rows
+}
+
+fn member_columns(session: &Session<'_>, group: &GroupDescription) -> Vec<Column> {
     let has_instance = group
         .members
         .iter()
         .any(|it| it.instance_id.as_ref().is_some_and(|id| !id.is_empty()));
     let mut columns = vec![GROUP, CONSUMER_ID];
-    columns
-        .extend(has_instance.then_some(growing("GROUP-INSTANCE-ID", "instance_id", 17).shown_as(or_blank)));
+    if has_instance {
+        columns.push(growing("GROUP-INSTANCE-ID", "instance_id", 17).shown_as(or_blank));
+    }
     columns.extend([HOST, CLIENT_ID, fixed("#PARTITIONS", "partition_count", 15)]);
     if session.has("verbose") {
-        let show = |it: &Value| {
-            Some(assignment_text(it))
-                .filter(|it| !it.is_empty())
-                .unwrap_or("-".to_owned())
+        let show = |assignment: &Value| {
+            let text = assignment_text(assignment);
+            if text.is_empty() { "-".to_owned() } else { text }
         };
         columns.extend([
             fixed("CURRENT-EPOCH", "epoch", 15),
@@ -278,12 +289,13 @@ fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) ->
         ]);
         // Only a group that is half way between the two protocols gets this column.
         let has_member = |is_upgraded| group.members.iter().any(|it| it.is_upgraded == Some(is_upgraded));
-        columns.extend((has_member(true) && has_member(false)).then_some(fixed("UPGRADED", "upgraded", 0)));
+        if has_member(true) && has_member(false) {
+            columns.push(fixed("UPGRADED", "upgraded", 0));
+        }
     } else {
         columns.push(TRAILING_SPACE);
     }
-    session.print_table(&columns, &rows);
-    rows
+    columns
 }
 
 fn print_state(session: &Session<'_>, summary: &Value) {

@@ -15,8 +15,8 @@ use crate::tools::shell::java_style::{
     DEFAULT_CAPACITY, distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash,
 };
 
-/// Groups that are kept from DeleteGroups, with their states. The state is missing if no group of the tool's
-/// kind has the name.
+/// The groups that this tool does not even ask the coordinator to delete, each with its state. The state is
+/// `None` if no group of the tool's kind has the name.
 type Unfit = Vec<(String, Option<&'static str>)>;
 
 pub(super) async fn delete(session: &Session<'_>) -> Outcome {
@@ -27,6 +27,7 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
     };
     // Java's order decides in which order the internal topics of the groups are looked up.
     sort_as_java_hash_map(&mut groups, |group| group);
+    // Only the tool for streams groups has this flag.
     let topics = match session.call.flags.has_if_declared("delete-all-internal-topics") {
         true => internal_topics::of_groups(session, &groups).await,
         false => HashMap::new(),
@@ -39,7 +40,7 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
             Err(error) => refused.push((group, error)),
         }
     }
-    // Java's order decides in which order their internal topics are deleted.
+    // Java's order decides in which order the internal topics of the deleted groups are removed.
     sort_as_java_hash_map(&mut deleted, |group| group);
     let topic_failures = internal_topics::delete_with_groups(session, &deleted, &topics).await;
     report(session, &deleted, unfit, refused);
@@ -59,13 +60,12 @@ async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<
         .map(|it| (&*it.group_id, session.kind.state(&it.state)))
         .collect();
     let mut unfit = Vec::new();
-    groups.retain(|group| match states.get(group.as_str()).copied() {
-        Some("Empty") => true,
-        state => {
-            unfit.push((group.clone(), state));
-            false
+    for group in std::mem::take(groups) {
+        match states.get(group.as_str()).copied() {
+            Some("Empty") => groups.push(group),
+            state => unfit.push((group, state)),
         }
-    });
+    }
     Ok(unfit)
 }
 
@@ -78,6 +78,7 @@ fn exceptions(kind: Kind, mut unfit: Unfit, refused: Vec<(String, ClusterError)>
     } else {
         DEFAULT_CAPACITY
     };
+    // Groups in the same bucket of the final map keep the order in which they enter it, so this sort counts.
     sort_as_java_hash_map(&mut unfit, |(group, _)| group);
     let unfit = unfit
         .iter()

@@ -69,8 +69,8 @@ impl Failure {
     }
 
     /// The message of the exception that Kafka's tool prints to stdout, or `None` if the failure belongs on
-    /// stderr. By the tool and the stage, that is the error's bare message, the message behind its Java class
-    /// (`java_text`), or that within an `ExecutionException`.
+    /// stderr. Depending on the tool and the stage, a cluster's error has one of three forms: `MESSAGE`,
+    /// `CLASS: MESSAGE` (which is `java_text`), or `ExecutionException: CLASS: MESSAGE`.
     pub(super) fn exception(&self, kind: Kind) -> Option<String> {
         let wrapped = |inner: String| format!("java.util.concurrent.ExecutionException: {inner}");
         Some(match self {

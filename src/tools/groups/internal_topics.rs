@@ -1,6 +1,8 @@
 //! Finds and deletes the topics that a Kafka Streams application has created for itself.
 //!
 //! Unless the user names it, a topic is deleted only if its name shows that it belongs to the application.
+//!
+//! "Java's order" is that of the `HashMap` in which Kafka's tool keeps the same names.
 
 use std::collections::{HashMap, HashSet};
 
@@ -28,10 +30,10 @@ pub(super) fn is_internal(topic: &str, application: &str) -> bool {
         let stem = numbered.trim_end_matches(|letter: char| letter.is_ascii_digit());
         stem != numbered && JOIN_ENDINGS.iter().any(|ending| stem.ends_with(ending))
     });
-    topic
+    let has_prefix = topic
         .strip_prefix(application)
-        .is_some_and(|rest| rest.starts_with('-'))
-        && (is_of_join || ENDINGS.iter().any(|ending| topic.ends_with(ending)))
+        .is_some_and(|rest| rest.starts_with('-'));
+    has_prefix && (is_of_join || ENDINGS.iter().any(|ending| topic.ends_with(ending)))
 }
 
 /// Returns the topics that were not deleted.
@@ -40,20 +42,19 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
     if names.is_empty() {
         return Vec::new();
     }
-    let mut failures: Vec<(String, ClusterError)> = match cluster.delete_topics(&names).await {
-        Ok(mut results) => {
-            let failures = names.iter().filter_map(|name| {
-                let left_out = || Err(ClusterError::left_out(name));
-                let error = results.remove(*name).unwrap_or_else(left_out).err()?;
-                Some(((*name).to_owned(), error))
-            });
-            failures.collect()
-        }
-        Err(error) => names
-            .iter()
-            .map(|name| ((*name).to_owned(), error.clone()))
-            .collect(),
-    };
+    let mut answer = cluster.delete_topics(&names).await;
+    let mut failures: Vec<(String, ClusterError)> = Vec::new();
+    for &name in &names {
+        let error = match &mut answer {
+            Ok(results) => match results.remove(name) {
+                Some(Ok(())) => continue,
+                Some(Err(error)) => error,
+                None => ClusterError::left_out(name),
+            },
+            Err(error) => error.clone(),
+        };
+        failures.push((name.to_owned(), error));
+    }
     // This waits until the brokers show the deletions.
     cluster.settle().await;
     // Java's order decides which of the errors is reported for a group.
@@ -63,10 +64,8 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
 
 /// The internal topics that the group's topology declares. One with a foreign name is reported and left out.
 fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
-    let (name, inputs) = (
-        group.described.group_id.as_str(),
-        group.input_topics().collect::<HashSet<_>>(),
-    );
+    let name = group.described.group_id.as_str();
+    let inputs: HashSet<&str> = group.input_topics().collect();
     let mut topics = Vec::new();
     for subtopology in group.subtopologies() {
         for declared in [
@@ -92,7 +91,11 @@ fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
 
 /// The internal topics of each group. Groups without any are left out.
 pub(super) async fn of_groups(session: &Session<'_>, groups: &[String]) -> HashMap<String, Vec<String>> {
-    let described = session.cluster.describe_streams_groups(groups, false).await;
+    let with_topology_description = false;
+    let described = session
+        .cluster
+        .describe_streams_groups(groups, with_topology_description)
+        .await;
     if let Some(error) = described.values().find_map(|group| group.as_ref().err()) {
         session.error(&format!(
             "Retrieving internal topics failed due to {}",
@@ -100,11 +103,17 @@ pub(super) async fn of_groups(session: &Session<'_>, groups: &[String]) -> HashM
         ));
         return HashMap::new();
     }
-    let topics = groups.iter().filter_map(|name| {
-        let topics = of_group(session, described.get(name)?.as_ref().ok()?);
-        (!topics.is_empty()).then(|| (name.clone(), topics))
-    });
-    topics.collect()
+    let mut topics_by_group = HashMap::new();
+    for name in groups {
+        let Some(Ok(group)) = described.get(name) else {
+            continue;
+        };
+        let topics = of_group(session, group);
+        if !topics.is_empty() {
+            topics_by_group.insert(name.clone(), topics);
+        }
+    }
+    topics_by_group
 }
 
 /// Deletes the `topics` of the groups that were deleted. Returns the groups of which a topic is left, each
@@ -115,20 +124,15 @@ pub(super) async fn delete_with_groups(
     topics: &HashMap<String, Vec<String>>,
 ) -> Vec<(String, ClusterError)> {
     let mut failed_groups = Vec::new();
-    for (group, topics) in deleted_groups
-        .iter()
-        .filter_map(|group| topics.get_key_value(group))
-    {
+    for group in deleted_groups {
+        let Some(topics) = topics.get(group) else { continue };
         let failures = delete(&session.cluster, topics).await;
         for (topic, _) in &failures {
             say!(session.call, "Failed to delete internal topic: {topic}");
         }
-        failed_groups.extend(
-            failures
-                .into_iter()
-                .next()
-                .map(|(_, error)| (group.clone(), error)),
-        );
+        if let Some((_, error)) = failures.into_iter().next() {
+            failed_groups.push((group.clone(), error));
+        }
     }
     failed_groups
 }
@@ -146,7 +150,8 @@ pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGro
             "The internal topics of the group '{name}' are kept, because not all its partitions were reset."
         ));
     }
-    if let Some((_, error)) = delete(&session.cluster, &topics).await.first() {
+    let failures = delete(&session.cluster, &topics).await;
+    if let Some((_, error)) = failures.first() {
         let cause = match error.code() {
             ErrorCode::UnknownTopicOrPartition => "because the topics do not exist.".to_owned(),
             _ => format!("due to {}", error.java_text()),

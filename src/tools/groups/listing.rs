@@ -51,24 +51,25 @@ fn flags(command: Command) -> Command {
 async fn run(call: &Call) -> ToolResult {
     let flags = &call.flags;
     flags.exactly_one(&["list"])?;
+    // Each of these three switches excludes all other filters.
     for name in ["consumer", "share", "streams"] {
         flags.exclude(name, &["consumer", "share", "streams", "group-type", "protocol"])?;
     }
-    let group_type = flags
-        .text("group-type")?
-        .or(["share", "streams"].into_iter().find(|name| flags.has(name)));
-    let (group_type, protocol) = (
-        group_type.map(|name| spelled_as(&TYPES, name)),
-        flags.text("protocol")?,
-    );
+    let type_switch = ["share", "streams"].into_iter().find(|name| flags.has(name));
+    let group_type = flags.text("group-type")?.or(type_switch);
+    let group_type = group_type.map(|name| spelled_as(&TYPES, name));
+    let protocol = flags.text("protocol")?;
     if group_type == Some(UNKNOWN) {
         misuse!("--group-type must be a valid group type.");
     }
-    let mut groups = call.cluster()?.list_groups().await.map_err(|error| {
-        call.out
-            .problem(&format!("Error while executing groups command : {error}"));
-        ToolError::Exit(1)
-    })?;
+    let mut groups = match call.cluster()?.list_groups().await {
+        Ok(groups) => groups,
+        Err(error) => {
+            call.out
+                .problem(&format!("Error while executing groups command : {error}"));
+            return Err(ToolError::Exit(1));
+        }
+    };
     sort_as_java_hash_map(&mut groups, |group| &group.group_id);
     groups.retain(|group| {
         group_type.is_none_or(|wanted| wanted == type_of(group))
@@ -88,7 +89,7 @@ async fn run(call: &Call) -> ToolResult {
         fixed("PROTOCOL", "protocol", width),
         TRAILING_SPACE,
     ];
-    // Only the titles lack the space at the end.
+    // Kafka's tool ends each row with a space, but not the line of titles, so the first such space is cut.
     call.out.print(&table(&columns, &rows).replacen(" \n", "\n", 1));
     Ok(())
 }
@@ -107,8 +108,10 @@ fn row(group: &ListedGroup) -> Value {
     })
 }
 
-/// `--list` of the tools for consumer, share and streams groups. The session is one run of such a tool, and
-/// its `kind` says which. Not each of them declares `--type` and `--state`, which filter and add columns.
+/// `--list` of the tools for consumer, share and streams groups. `session.kind` says which tool is running.
+///
+/// `--type` and `--state` each filter the groups and add a column. Without them only the names are printed.
+/// A flag that the running tool does not declare counts as not given.
 pub(super) async fn list(session: &Session<'_>) -> Outcome {
     let (call, kind) = (session.call, session.kind);
     let filter = |name, valid| {
@@ -146,13 +149,14 @@ fn print_list(session: &Session<'_>, mut groups: Vec<ListedGroup>, has_columns: 
         call.out
             .print(&names.flat_map(|name| [name, "\n"]).collect::<String>());
     } else if kind == Kind::Consumer {
-        let mut columns = vec![fixed("GROUP", "group", widest(names, 15) + 10)];
-        columns.extend(
-            call.flags
-                .has_if_declared("type")
-                .then_some(fixed("TYPE", "type", 20)),
-        );
-        columns.extend(session.has("state").then_some(fixed("STATE", "state", 20)));
+        let (least_width, padding) = (15, 10);
+        let mut columns = vec![fixed("GROUP", "group", widest(names, least_width) + padding)];
+        if call.flags.has_if_declared("type") {
+            columns.push(fixed("TYPE", "type", 20));
+        }
+        if session.has("state") {
+            columns.push(fixed("STATE", "state", 20));
+        }
         call.out.print(&table(&columns, &rows));
     } else {
         call.out

@@ -18,6 +18,7 @@ pub(crate) struct Logs {
     pub(crate) metadata: Metadata,
     starts: ByPartition<i64>,
     ends: ByPartition<i64>,
+    /// The offset of the first record at or after [`Wanted::time_ms`]. It is negative if there is none.
     at_time: ByPartition<i64>,
 }
 
@@ -55,8 +56,8 @@ impl Logs {
         let ask =
             |time| cluster.list_offsets(partitions.iter().copied().cloned(), time, wanted.isolation_level);
         let starts = OptionFuture::from(wanted.starts.then(|| ask(EARLIEST)));
-        let (starts, ends, at_time) =
-            join3(starts, ask(LATEST), OptionFuture::from(wanted.time_ms.map(ask))).await;
+        let at_time = OptionFuture::from(wanted.time_ms.map(ask));
+        let (starts, ends, at_time) = join3(starts, ask(LATEST), at_time).await;
         Ok(Self {
             starts: starts.transpose()?.unwrap_or_default(),
             ends: ends?,
@@ -65,12 +66,13 @@ impl Logs {
         })
     }
 
-    /// `None` for a partition without a leader.
+    /// `None` for a partition without a leader, and an error for one that does not exist.
     pub(crate) fn end(&self, partition: &TopicPartition) -> ClusterResult<Option<i64>> {
         self.metadata.partition(partition)?;
         self.ends.get(partition).cloned().transpose()
     }
 
+    /// This needs logs that were read with [`Wanted::starts`].
     pub(crate) fn range(&self, partition: &TopicPartition) -> ClusterResult<LogRange> {
         let offset = |offsets: &ByPartition<i64>| offsets.get(partition).cloned().transpose();
         let (Some(start), Some(end)) = (offset(&self.starts)?, offset(&self.ends)?) else {

@@ -1,4 +1,6 @@
 //! `--delete-offsets`. The coordinator refuses it for a topic that a member of the group reads.
+//!
+//! "Java's order" is that of the hash maps in Kafka's tool, which the sorts by hash imitate.
 
 use std::collections::HashSet;
 
@@ -15,37 +17,29 @@ use crate::protocol::ErrorCode;
 use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::{distinct, sort_as_java_hash_map, sort_by_partition_hash};
 
+/// In the results, this partition index stands for a whole topic whose partitions could not be looked up.
+const WHOLE_TOPIC: i32 = -1;
+
+type DeletionResults = Vec<(TopicPartition, ClusterResult<()>)>;
+
 /// For consumer and streams groups.
 pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
     let group = session.only_group()?;
-    let (mut partitions, mut results) = (Vec::new(), Vec::new());
-    if session.call.flags.has_if_declared("all-input-topics") {
-        partitions = input_partitions(session, group)
+    let mut failed_lookups = DeletionResults::new();
+    let partitions = if session.call.flags.has_if_declared("all-input-topics") {
+        input_partitions(session, group)
             .await
-            .map_err(failed_at(Stage::DescribeForChange))?;
+            .map_err(failed_at(Stage::DescribeForChange))?
     } else {
-        // The flag is `--topic`, or `--input-topic` for streams. It names single partitions, or whole topics
-        // whose partitions have to be looked up.
-        let selection = Selection::of(session.call.flags.texts(session.kind.topic_flags().0))?;
-        let metadata = metadata_of(&session.cluster, &selection.topics).await;
-        partitions.extend(selection.partitions);
-        for topic in &selection.topics {
-            match metadata
-                .as_ref()
-                .map_err(Clone::clone)
-                .and_then(|it| partitions_of(it, topic))
-            {
-                Ok(all) => partitions.extend(all),
-                // The index -1 stands for the whole topic.
-                Err(error) => results.push((TopicPartition::new(topic.as_str(), -1), Err(error))),
-            }
-        }
-    }
+        named_partitions(session, &mut failed_lookups).await?
+    };
     let mut partitions = distinct(partitions);
     // Java's order decides the order of the request, and which of several errors is named above the table.
     sort_by_partition_hash(&mut partitions, |partition| partition);
     let answer = session.cluster.delete_committed_offsets(group, &partitions).await;
     let mut first_error = answer.as_ref().err().cloned();
+    // A failed lookup gets a row in the table, but does not count for `first_error`.
+    let mut results = failed_lookups;
     for partition in partitions {
         let result = result_of(&answer, &partition);
         first_error = first_error.or(result.clone().err());
@@ -55,11 +49,36 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
     Ok(())
 }
 
+/// The partitions that `--topic` names, or `--input-topic` for streams. A topic without numbers stands for
+/// all its partitions. A topic that cannot be looked up is added to `failed_lookups` instead.
+async fn named_partitions(
+    session: &Session<'_>,
+    failed_lookups: &mut DeletionResults,
+) -> Outcome<Vec<TopicPartition>> {
+    let (topic_flag, _) = session.kind.topic_flags();
+    let Selection {
+        mut partitions,
+        topics,
+    } = Selection::of(session.call.flags.texts(topic_flag))?;
+    let metadata = metadata_of(&session.cluster, &topics).await;
+    for topic in &topics {
+        let found = match &metadata {
+            Ok(metadata) => partitions_of(metadata, topic),
+            Err(error) => Err(error.clone()),
+        };
+        match found {
+            Ok(all) => partitions.extend(all),
+            Err(error) => failed_lookups.push((TopicPartition::new(topic.as_str(), WHOLE_TOPIC), Err(error))),
+        }
+    }
+    Ok(partitions)
+}
+
 fn print_results(
     session: &Session<'_>,
     group: &str,
     first_error: Option<ClusterError>,
-    mut results: Vec<(TopicPartition, ClusterResult<()>)>,
+    mut results: DeletionResults,
 ) {
     match first_error.map(|error| error.code()) {
         None => say!(
@@ -78,7 +97,7 @@ fn print_results(
         let (index, error) = (Some(it.partition).filter(|index| *index >= 0), result.err());
         json!({"topic": &*it.topic, "partition": index, "error": error.map(|error| error.java_text())})
     });
-    print(session, &[TOPIC, PARTITION, status(15)], rows.collect());
+    print(session, &[TOPIC, PARTITION, status_column(15)], rows.collect());
 }
 
 /// The partitions of a streams group's input topics for which it has offsets.
@@ -113,21 +132,20 @@ pub(super) async fn delete_start_offsets(session: &Session<'_>) -> Outcome {
     let rows = topics
         .iter()
         .map(|topic| json!({"topic": topic, "error": error_of(topic)}));
-    print(session, &[TOPIC, status(0)], rows.collect());
+    print(session, &[TOPIC, status_column(0)], rows.collect());
     Ok(())
 }
 
+/// The result for one partition or topic. If the whole request has failed, that error counts for each.
 fn result_of<K: Ord + std::fmt::Display>(
     answer: &ClusterResult<std::collections::BTreeMap<K, ClusterResult<()>>>,
     key: &K,
 ) -> ClusterResult<()> {
-    let left_out = || ClusterError::left_out(key);
-    answer
-        .as_ref()
-        .map_err(Clone::clone)?
-        .get(key)
-        .cloned()
-        .ok_or_else(left_out)?
+    let results = answer.as_ref().map_err(Clone::clone)?;
+    match results.get(key) {
+        Some(result) => result.clone(),
+        None => Err(ClusterError::left_out(key)),
+    }
 }
 
 fn is_about_group(code: ErrorCode) -> bool {
@@ -147,7 +165,7 @@ fn is_about_topic(code: ErrorCode) -> bool {
     )
 }
 
-fn status(width: usize) -> Column {
+fn status_column(width: usize) -> Column {
     let show = |error: &Value| {
         error
             .as_str()

@@ -27,6 +27,7 @@ pub(crate) struct LogRange {
     pub(crate) at_time: Option<i64>,
 }
 
+/// The new offset of one partition, and how it was chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) offset: i64,
@@ -62,13 +63,10 @@ impl Target {
             Self::Earliest => at(log.start),
             Self::Latest => at(log.end),
             Self::Offset(offset) => near(*offset),
-            Self::Time(_) => log.at_time.map_or(
-                Step {
-                    has_no_record: true,
-                    ..at(log.end)
-                },
-                at,
-            ),
+            Self::Time(_) => Step {
+                has_no_record: log.at_time.is_none(),
+                ..at(log.at_time.unwrap_or(log.end))
+            },
             Self::Shift(distance) => near(base?.saturating_add(*distance)),
             Self::Current => at(base.unwrap_or(log.end)),
             Self::File(_) => near(base?),

@@ -8,7 +8,7 @@ use super::plan::Offsets;
 use crate::common::TopicPartition;
 use crate::tools::shell::table::java_length;
 
-/// Kafka's tools quote each longer text.
+/// Kafka's tools quote each name that is longer than this.
 const UNQUOTED_LENGTH_MAX: usize = 24;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +23,13 @@ pub(super) enum PlanFileError {
     Negative(usize),
     #[error("the last column has the title {0:?}, but it must hold offsets and have a title such as OFFSET")]
     OtherColumn(String),
+}
+
+/// What one line of a file says.
+struct PlanLine<'a> {
+    group: &'a str,
+    partition: TopicPartition,
+    offset: i64,
 }
 
 pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
@@ -63,53 +70,77 @@ pub(super) fn parse(
         .has_headers(false)
         .flexible(true)
         .delimiter(separator(text));
-    let (mut plans, mut positions) = (BTreeMap::<String, Offsets>::new(), HashMap::new());
+    let mut plans = BTreeMap::<String, Offsets>::new();
+    // For each group and partition, the index of its entry in the group's plan.
+    let mut positions = HashMap::<(String, TopicPartition), usize>::new();
     for record in reader.from_reader(text.as_bytes()).records().flatten() {
-        let number = || line_number(text, &record);
-        let mut cells: Vec<&str> = record.iter().collect();
-        while cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
-        let (group, topic, index, offset) = match (&cells[..], only_group) {
-            // Empty lines are skipped, and so are a spreadsheet's `sep=;` and its titles.
-            ([], _) => continue,
-            ([first, ..], _) if first.starts_with("sep=") && cells.len() == 1 => continue,
-            ([.., title, last], _) if title.trim().eq_ignore_ascii_case("partition") => {
-                if !last.to_ascii_lowercase().contains("offset") {
-                    return Err(PlanFileError::OtherColumn(last.trim().to_owned()));
-                }
-                continue;
-            }
-            (&[topic, index, offset], Some(group)) | (&[group, topic, index, offset], _) => {
-                (group, topic, index, offset)
-            }
-            _ => return Err(PlanFileError::Malformed(number())),
+        let Some(PlanLine {
+            group,
+            partition,
+            offset,
+        }) = parse_line(text, &record, only_group)?
+        else {
+            continue;
         };
-        let (Ok(index), Ok(offset)) = (index.trim().parse(), offset.trim().parse::<i64>()) else {
-            return Err(PlanFileError::Malformed(number()));
+        let plan = plans.entry(group.to_owned()).or_default();
+        let key = (group.to_owned(), partition.clone());
+        let Some(&position) = positions.get(&key) else {
+            positions.insert(key, plan.len());
+            plan.push((partition, offset));
+            continue;
         };
-        if offset < 0 {
-            return Err(PlanFileError::Negative(number()));
-        }
-        let (partition, plan) = (
-            TopicPartition::new(topic.trim(), index),
-            plans.entry(group.to_owned()).or_default(),
-        );
-        let position = *positions
-            .entry((group.to_owned(), partition.clone()))
-            .or_insert(plan.len());
-        match plan.get_mut(position) {
-            Some((_, earlier)) if *earlier == offset => {}
-            Some((_, earlier)) => {
-                warn(format!(
-                    "the offset {earlier} of {partition} is not used, because a later line has {offset}."
-                ));
-                *earlier = offset;
-            }
-            None => plan.push((partition, offset)),
+        let (_, earlier) = &mut plan[position];
+        if *earlier != offset {
+            warn(format!(
+                "the offset {earlier} of {partition} is not used, because a later line has {offset}."
+            ));
+            *earlier = offset;
         }
     }
-    Some(plans)
-        .filter(|plans| !plans.is_empty())
-        .ok_or(PlanFileError::Empty)
+    if plans.is_empty() {
+        return Err(PlanFileError::Empty);
+    }
+    Ok(plans)
+}
+
+/// Returns `None` for an empty line, and for a spreadsheet's `sep=;` and its titles. `text` is the whole
+/// file, in which the number of a faulty line is counted.
+fn parse_line<'a>(
+    text: &str,
+    record: &'a csv::StringRecord,
+    only_group: Option<&'a str>,
+) -> Result<Option<PlanLine<'a>>, PlanFileError> {
+    let number = || line_number(text, record);
+    let mut cells: Vec<&'a str> = record.iter().collect();
+    while cells.last().is_some_and(|cell| cell.trim().is_empty()) {
+        cells.pop();
+    }
+    let (group, topic, index, offset) = match (&cells[..], only_group) {
+        ([], _) => return Ok(None),
+        ([only], _) if only.starts_with("sep=") => return Ok(None),
+        ([.., title, last], _) if title.trim().eq_ignore_ascii_case("partition") => {
+            if !last.to_ascii_lowercase().contains("offset") {
+                return Err(PlanFileError::OtherColumn(last.trim().to_owned()));
+            }
+            return Ok(None);
+        }
+        (&[topic, index, offset], Some(group)) | (&[group, topic, index, offset], _) => {
+            (group, topic, index, offset)
+        }
+        _ => return Err(PlanFileError::Malformed(number())),
+    };
+    let (Ok(index), Ok(offset)) = (index.trim().parse(), offset.trim().parse::<i64>()) else {
+        return Err(PlanFileError::Malformed(number()));
+    };
+    if offset < 0 {
+        return Err(PlanFileError::Negative(number()));
+    }
+    let partition = TopicPartition::new(topic.trim(), index);
+    Ok(Some(PlanLine {
+        group,
+        partition,
+        offset,
+    }))
 }
 
 /// Finds out whether commas, semicolons or tabs separate the cells. A group's name may hold any of them, so
@@ -122,7 +153,8 @@ fn separator(text: &str) -> u8 {
     bytes.rfind(|byte| b",;\t".contains(byte)).unwrap_or(b',')
 }
 
-/// `csv` gives the position before the empty lines that precede a record, so those are added.
+/// Counts from 1. The position that `csv` gives for a record lies before any empty lines that precede it, so
+/// the line feeds in that gap are counted too.
 fn line_number(text: &str, record: &csv::StringRecord) -> usize {
     let start = record.position().and_then(|it| usize::try_from(it.byte()).ok());
     let (before, rest) = text.split_at_checked(start.unwrap_or(0)).unwrap_or_default();

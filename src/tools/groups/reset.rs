@@ -3,8 +3,7 @@
 //! All groups are planned before any is changed, and only `--execute` changes one. A group with members gets
 //! no plan. If one joins after the plan is made, the coordinator refuses the change.
 //!
-//! "Java's order" is that of the hash maps in Kafka's tool, which the sorts by hash imitate. The number that
-//! `sort_by_hash` takes is the initial capacity of such a map.
+//! "Java's order" is that of the hash maps in Kafka's tool, which the sorts by hash imitate.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -24,6 +23,9 @@ use crate::stable_sort::{CollectByInsert, StableSort};
 use crate::tools::shell::java_style::{
     distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash, sort_by_partition_hash,
 };
+
+/// With this initial capacity, `sort_by_hash` imitates a map that is just large enough for its entries.
+const SMALLEST_MAP: usize = 0;
 
 /// The partitions that a group knows. A share group may know one and have no offset for it.
 type Positions = Vec<(TopicPartition, Option<i64>)>;
@@ -54,9 +56,10 @@ pub(super) async fn reset(session: &Session<'_>) -> Outcome {
     // Java's order decides which failure ends the tool, and which groups are reset before it. Kafka's tool
     // copies the names from a map of the default size into one that is just large enough.
     sort_as_java_hash_map(&mut names, |name| name);
-    sort_by_hash(&mut names, 0, |name| java_hash(name));
+    sort_by_hash(&mut names, SMALLEST_MAP, |name| java_hash(name));
     let groups = read_groups(session, &names).await;
-    // Without this, a cluster that does not answer would make each further step wait for its timeout too.
+    // `plan` would report this failure too, but only after the steps before it. If the cluster does not
+    // answer, each of those would wait for its timeout.
     if let Some(Err(failure)) = groups.first().map(|group| &group.state) {
         return Err(failure.clone());
     }
@@ -88,28 +91,16 @@ pub(super) async fn reset(session: &Session<'_>) -> Outcome {
 
 async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
     let (cluster, kind) = (&session.cluster, session.kind);
-    let state_of = |found: ClusterResult<&str>| match found {
-        Ok(state) => Ok(kind.state(state)),
-        Err(error) if error.code() == ErrorCode::GroupIdNotFound => Ok("Dead"),
-        Err(error) => Err(Failure::Cluster(Stage::DescribeForChange, error)),
-    };
     let mut groups = Vec::new();
-    let mut add = |name: &String, state, streams| {
-        groups.push(Group {
-            name: name.clone(),
-            state,
-            positions: Ok(Vec::new()),
-            unreadable: BTreeMap::new(),
-            streams,
-        });
-    };
     if kind == Kind::Streams {
-        // The description of the topology is not asked for.
-        let mut described = cluster.describe_streams_groups(names, false).await;
+        let with_topology_description = false;
+        let mut described = cluster
+            .describe_streams_groups(names, with_topology_description)
+            .await;
         for name in names {
             let found = take_group(&mut described, name);
-            let state = found.as_ref().map(|it| it.described.group_state.as_str());
-            add(name, state_of(state.map_err(Clone::clone)), Some(found));
+            let state = state_of(kind, found.as_ref().map(|it| it.described.group_state.as_str()));
+            groups.push(Group::new(name, state, Some(found)));
         }
     } else {
         let mut described = match kind {
@@ -124,14 +115,23 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
                 }
                 _ => Ok(()),
             };
-            let state = state_of(found.as_ref().map(|it| it.state.as_str()).map_err(Clone::clone));
-            add(name, protocol_check.and(state), None);
+            let state = state_of(kind, found.as_ref().map(|it| it.state.as_str()));
+            groups.push(Group::new(name, protocol_check.and(state), None));
         }
     }
     read_positions(session, &mut groups).await;
     groups
 }
 
+fn state_of(kind: Kind, described: Result<&str, &ClusterError>) -> Outcome<&'static str> {
+    match described {
+        Ok(state) => Ok(kind.state(state)),
+        Err(error) if error.code() == ErrorCode::GroupIdNotFound => Ok("Dead"),
+        Err(error) => Err(Failure::Cluster(Stage::DescribeForChange, error.clone())),
+    }
+}
+
+/// Fills in `positions` and `unreadable` for the groups that have no members.
 async fn read_positions(session: &Session<'_>, groups: &mut [Group]) {
     let inactive = groups
         .iter_mut()
@@ -154,21 +154,37 @@ async fn read_positions(session: &Session<'_>, groups: &mut [Group]) {
 }
 
 impl Group {
-    fn set_positions<T>(&mut self, found: Outcome<GroupOffsets<T>>, position: impl Fn(T) -> Option<i64>) {
-        self.positions = found.map(|offsets| {
-            let mut positions = Vec::new();
-            for (partition, offset) in offsets {
-                match offset {
-                    Ok(offset) => positions.push((partition, position(offset))),
-                    Err(error) => drop(self.unreadable.insert(partition, error)),
-                }
-            }
-            positions
-        });
+    fn new(name: &str, state: Outcome<&'static str>, streams: Option<ClusterResult<StreamsGroup>>) -> Self {
+        Self {
+            name: name.to_owned(),
+            state,
+            positions: Ok(Vec::new()),
+            unreadable: BTreeMap::new(),
+            streams,
+        }
     }
 
-    /// For a streams group, only its input topics count, and perhaps its repartition topics.
-    fn positions(&self, with_repartition_topics: bool) -> Outcome<Positions> {
+    fn set_positions<T>(&mut self, found: Outcome<GroupOffsets<T>>, position: impl Fn(T) -> Option<i64>) {
+        let offsets = match found {
+            Ok(offsets) => offsets,
+            Err(failure) => {
+                self.positions = Err(failure);
+                return;
+            }
+        };
+        let mut positions = Vec::new();
+        for (partition, offset) in offsets {
+            match offset {
+                Ok(offset) => positions.push((partition, position(offset))),
+                Err(error) => drop(self.unreadable.insert(partition, error)),
+            }
+        }
+        self.positions = Ok(positions);
+    }
+
+    /// All positions, but for a streams group only those in its input topics, and if the caller asks for
+    /// them, those in its repartition topics.
+    fn input_positions(&self, with_repartition_topics: bool) -> Outcome<Positions> {
         let mut positions = self.positions.clone()?;
         // Java's order decides which of several faulty partitions is reported.
         sort_by_partition_hash(&mut positions, |(partition, _)| partition);
@@ -176,8 +192,10 @@ impl Group {
             let streams = streams
                 .as_ref()
                 .map_err(|error| Failure::Cluster(Stage::DescribeForChange, error.clone()))?;
-            let repartition_topics = streams.repartition_topics().filter(|_| with_repartition_topics);
-            let topics: HashSet<&str> = streams.input_topics().chain(repartition_topics).collect();
+            let mut topics: HashSet<&str> = streams.input_topics().collect();
+            if with_repartition_topics {
+                topics.extend(streams.repartition_topics());
+            }
             positions.retain(|(partition, _)| topics.contains(&*partition.topic));
         }
         Ok(positions)
@@ -188,7 +206,9 @@ impl Request {
     async fn read(session: &Session<'_>) -> Self {
         let flags = &session.call.flags;
         let missing = || Failure::Usage("A reset needs a target, such as --to-earliest.".to_owned());
-        let target = target::target_of(session.call, flags.text("group").ok().flatten());
+        // `text` fails if the flag is repeated. Each line of a file must then name its group.
+        let only_group = flags.text("group").ok().flatten();
+        let target = target::target_of(session.call, only_group);
         Self {
             named_partitions: named_partitions(session).await,
             target: target.and_then(|target| target.ok_or_else(missing)),
@@ -198,16 +218,17 @@ impl Request {
 
 /// The partitions that `--topic` or `--input-topic` names. A topic without numbers stands for all of its own.
 async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>> {
+    let (topic_flag, _) = session.kind.topic_flags();
     let Selection {
         mut partitions,
         mut topics,
-    } = Selection::of(session.call.flags.texts(session.kind.topic_flags().0))?;
+    } = Selection::of(session.call.flags.texts(topic_flag))?;
     if !topics.is_empty() {
         let metadata = metadata_of(&session.cluster, &topics)
             .await
             .map_err(failed_at(Stage::FindPartitions))?;
         // Java's order decides which of several missing topics is reported.
-        sort_by_hash(&mut topics, 0, |topic| java_hash(topic));
+        sort_by_hash(&mut topics, SMALLEST_MAP, |topic| java_hash(topic));
         for topic in &topics {
             partitions.extend(partitions_of(&metadata, topic).map_err(failed_at(Stage::FindPartitions))?);
         }
@@ -223,26 +244,20 @@ async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -
         if session.has(all_topics) {
             partitions.extend(group.positions.iter().flatten().map(|(partition, _)| partition));
         }
-        if let Ok(Target::File(plans)) = &request.target {
-            partitions.extend(
-                plans
-                    .get(&group.name)
-                    .into_iter()
-                    .flatten()
-                    .map(|(partition, _)| partition),
-            );
+        if let Ok(Target::File(plans)) = &request.target
+            && let Some(listed) = plans.get(&group.name)
+        {
+            partitions.extend(listed.iter().map(|(partition, _)| partition));
         }
     }
     let time_ms = request.target.as_ref().ok().and_then(Target::time_ms);
-    let logs = Logs::read(
-        &session.cluster,
-        partitions,
-        Wanted {
-            time_ms,
-            ..Wanted::RANGES
-        },
-    );
-    logs.await.map_err(failed_at(Stage::ReadLogs))
+    let wanted = Wanted {
+        time_ms,
+        ..Wanted::RANGES
+    };
+    Logs::read(&session.cluster, partitions, wanted)
+        .await
+        .map_err(failed_at(Stage::ReadLogs))
 }
 
 /// Returns the new offsets, or `None` if the group is left alone. It adds to `remarks` what the user is to be
@@ -264,42 +279,32 @@ fn plan(
     }
     remarks.extend(missed_partitions(session, request, group));
     let scope = scope(session, request, group, logs)?;
-    if scope.is_none() {
+    let names_other_topics = scope.is_none();
+    if names_other_topics {
         // A file may still list partitions for this group, so the plan goes on.
         remarks.push(Remark::OtherTopics);
     }
     let target = request.target.as_ref().map_err(Clone::clone)?;
+    let in_scope: &[TopicPartition] = scope.as_deref().unwrap_or_default();
     // A partition's base is the offset that the target needs: the one in the file, or the present one.
-    let mut bases: Positions = scope.iter().flatten().map(|it| (it.clone(), None)).collect();
-    match target {
+    let mut bases: Positions = match target {
         Target::File(plans) => {
             let Some(listed) = plans.get(name) else {
                 remarks.push(Remark::NotInFile);
                 return Ok(None);
             };
-            bases = listed
+            listed
                 .iter()
-                .map(|(it, offset)| (it.clone(), Some(*offset)))
-                .collect();
+                .map(|(partition, offset)| (partition.clone(), Some(*offset)))
+                .collect()
         }
-        Target::Shift(_) | Target::Current => {
-            let present: BTreeMap<_, _> = group.positions(true)?.into_iter().collect_by_insert();
-            for (partition, base) in &mut bases {
-                *base = present.get(partition).copied().flatten();
-            }
-            if *target == Target::Current {
-                // `--to-current` takes the end of the log where there is no base. That would be wrong for an
-                // offset that could not be read, or that a share group has yet to choose.
-                bases.retain(|(partition, _)| {
-                    let has_no_start = present.get(partition) == Some(&None);
-                    remarks.extend(has_no_start.then(|| Remark::NoStartOffset(partition.clone())));
-                    !has_no_start && !group.unreadable.contains_key(partition)
-                });
-            }
-        }
-        _ => {}
-    }
-    if scope.is_none() && bases.is_empty() {
+        Target::Shift(_) | Target::Current => present_bases(group, target, in_scope, remarks)?,
+        _ => in_scope
+            .iter()
+            .map(|partition| (partition.clone(), None))
+            .collect(),
+    };
+    if names_other_topics && bases.is_empty() {
         return Ok(None);
     }
     // Java's order decides which failure is reported, and the order of the request. Kafka's tool puts the
@@ -309,8 +314,40 @@ fn plan(
     new_offsets(target, bases, logs, remarks).map(Some)
 }
 
-/// The partitions that the reset misses because their offsets cannot be read.
+/// Pairs each of `partitions` with the group's present offset there.
+fn present_bases(
+    group: &Group,
+    target: &Target,
+    partitions: &[TopicPartition],
+    remarks: &mut Vec<Remark>,
+) -> Outcome<Positions> {
+    // `--all-input-topics` leaves out the repartition topics, but `--input-topic` may name one.
+    let with_repartition_topics = true;
+    let positions = group.input_positions(with_repartition_topics)?;
+    let present: BTreeMap<TopicPartition, Option<i64>> = positions.into_iter().collect_by_insert();
+    let mut bases = Vec::new();
+    for partition in partitions {
+        // `--to-current` takes the end of the log where there is no base. That would be wrong for an offset
+        // that a share group has yet to choose, or that could not be read, so these partitions are left out.
+        if *target == Target::Current {
+            let has_no_start = present.get(partition) == Some(&None);
+            if has_no_start {
+                remarks.push(Remark::NoStartOffset(partition.clone()));
+            }
+            if has_no_start || group.unreadable.contains_key(partition) {
+                continue;
+            }
+        }
+        bases.push((partition.clone(), present.get(partition).copied().flatten()));
+    }
+    Ok(bases)
+}
+
+/// The partitions that the reset misses because their offsets cannot be read. With the flag for all topics
+/// that is each such partition, because the offsets say what to reset. A partition that is named is missed
+/// only if its present offset is needed.
 fn missed_partitions(session: &Session<'_>, request: &Request, group: &Group) -> Vec<Remark> {
+    // A streams group needs the offsets for any target, because `scope` checks the named partitions by them.
     let needs_offsets =
         session.kind == Kind::Streams || matches!(request.target, Ok(Target::Current | Target::Shift(_)));
     let named: HashSet<&TopicPartition> = request.named_partitions.iter().flatten().collect();
@@ -333,21 +370,18 @@ fn scope(
     logs: &Logs,
 ) -> Outcome<Option<Vec<TopicPartition>>> {
     let (topic, all_topics) = session.kind.topic_flags();
-    if ![topic, all_topics, "from-file"]
-        .into_iter()
-        .any(|flag| session.has(flag))
-    {
+    let has_scope = session.has(topic) || session.has(all_topics) || session.has("from-file");
+    if !has_scope {
         return Err(Failure::Usage(format!(
             "A reset needs --{topic}, --{all_topics} or --from-file."
         )));
     }
-    let partitions = match session.has(all_topics) {
-        true => group
-            .positions(false)?
-            .into_iter()
-            .map(|(partition, _)| partition)
-            .collect(),
-        false => request.named_partitions.clone()?,
+    let partitions: Vec<TopicPartition> = if session.has(all_topics) {
+        let with_repartition_topics = false;
+        let positions = group.input_positions(with_repartition_topics)?;
+        positions.into_iter().map(|(partition, _)| partition).collect()
+    } else {
+        request.named_partitions.clone()?
     };
     check_partitions(&partitions, logs)?;
     if session.kind == Kind::Streams {
@@ -393,7 +427,9 @@ fn new_offsets(
     let (mut offsets, mut without_record) = (Vec::new(), Vec::new());
     for (partition, base) in bases {
         let log = logs.range(&partition);
-        remarks.extend(log.is_err().then(|| Remark::NoLog(partition.clone())));
+        if log.is_err() {
+            remarks.push(Remark::NoLog(partition.clone()));
+        }
         let log = log.map_err(failed_at(Stage::ReadLogs))?;
         let Some(step) = target.step(base, log) else {
             return Err(Failure::Usage(format!(
@@ -407,7 +443,9 @@ fn new_offsets(
                 nearest: step.offset,
             });
         }
-        without_record.extend(step.has_no_record.then(|| partition.clone()));
+        if step.has_no_record {
+            without_record.push(partition.clone());
+        }
         offsets.push((partition, step.offset));
     }
     remarks.push(Remark::WithoutRecord(without_record));
@@ -419,11 +457,10 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
     let mut done = Vec::new();
     for (group, plan) in plans {
         let Some(offsets) = plan else { continue };
-        let results = commit(session, &group.name, offsets)
-            .await
-            .map_err(failed_at(Stage::Commit));
-        let outcome =
-            results.and_then(|results| reset_report::report_refusals(session, &group.name, &results));
+        let outcome = match commit(session, &group.name, offsets).await {
+            Ok(results) => reset_report::report_refusals(session, &group.name, &results),
+            Err(error) => Err(Failure::Cluster(Stage::Commit, error)),
+        };
         if outcome.is_err() {
             if !done.is_empty() {
                 session
@@ -444,8 +481,10 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
 }
 
 async fn commit(session: &Session<'_>, group: &str, offsets: &Offsets) -> ClusterResult<ByPartition<()>> {
+    if offsets.is_empty() {
+        return Ok(ByPartition::new());
+    }
     match session.kind {
-        _ if offsets.is_empty() => Ok(ByPartition::new()),
         Kind::Share => session.cluster.alter_share_offsets(group, offsets).await,
         _ => session.cluster.alter_committed_offsets(group, offsets).await,
     }

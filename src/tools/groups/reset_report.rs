@@ -1,4 +1,6 @@
 //! Prints what `--reset-offsets` has planned and done, in the order and the words of Kafka's tools.
+//!
+//! Consumer, share and streams groups each have a tool of their own, so the output depends on `session.kind`.
 
 use serde_json::{Value, json};
 
@@ -20,7 +22,7 @@ pub(super) enum Remark {
     NotInFile,
     Unreadable(TopicPartition, ClusterError),
     NoStartOffset(TopicPartition),
-    /// The reset fails at this partition, which the error of Kafka's tool does not name.
+    /// The log of this partition cannot be read, so the reset fails. Kafka's error names no partition.
     NoLog(TopicPartition),
     OutsideLog {
         partition: TopicPartition,
@@ -62,7 +64,7 @@ pub(super) fn print_remarks(session: &Session<'_>, group: &str, remarks: Vec<Rem
                         "Warn: Partition {partition} from topic {topic} is empty. Falling back to latest \
                          known offset."
                     );
-                    // On stdout it would become a line of the CSV file.
+                    // With `--export`, stdout is the CSV file, so the warning must stay out of stdout.
                     match session.has("export") {
                         true => call.out.note(&warning),
                         false => say!(call, "\n{warning}"),
@@ -95,35 +97,20 @@ pub(super) fn report_refusals(session: &Session<'_>, group: &str, results: &ByPa
 
 pub(super) fn print_plans(session: &Session<'_>, mut plans: Vec<(&String, Offsets)>) {
     let call = session.call;
-    plans.retain(|(_, offsets)| session.kind != Kind::Share || !offsets.is_empty());
-    sort_as_java_hash_map(&mut plans, |(name, _)| name);
-    let new_offsets = plans
-        .iter()
-        .flat_map(|(name, offsets)| offsets.iter().map(move |(it, at)| (*name, it, *at)));
-    if session.has("export") && !call.out.is_json() {
-        // The lines of an export name their group, unless exactly one `--group` was given.
-        let names_groups = call.flags.texts("group").len() != 1;
-        let names = new_offsets.clone().flat_map(|(group, partition, _)| {
-            [names_groups.then_some(group.as_str()), Some(&*partition.topic)]
-        });
-        for name in distinct(
-            names
-                .flatten()
-                .filter(|name| plan_file::is_changed_by_spreadsheets(name))
-                .collect(),
-        ) {
-            call.out.warn(&format!(
-                "A spreadsheet takes the name {name:?} for a formula or a number, and Kafka's format cannot \
-                 mark it as text. Import its column as text."
-            ));
-        }
-        let lines = new_offsets.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
-        return call.out.line(&lines.collect::<String>());
+    if session.kind == Kind::Share {
+        plans.retain(|(_, offsets)| !offsets.is_empty());
     }
-    let rows = new_offsets.map(|(name, it, at)| {
-        json!({"group": name, "topic": &*it.topic, "partition": it.partition, "new_offset": at})
-    });
-    let rows: Vec<Value> = rows.collect();
+    sort_as_java_hash_map(&mut plans, |(name, _)| name);
+    if session.has("export") && !call.out.is_json() {
+        return print_csv(session, &plans);
+    }
+    let mut rows: Vec<Value> = Vec::new();
+    for (group, offsets) in &plans {
+        for (TopicPartition { topic, partition }, offset) in offsets {
+            let topic: &str = topic;
+            rows.push(json!({"group": group, "topic": topic, "partition": partition, "new_offset": offset}));
+        }
+    }
     if call.out.is_json() {
         call.out
             .json(&json!({"executed": session.has("execute"), "offsets": rows}));
@@ -142,4 +129,29 @@ pub(super) fn print_plans(session: &Session<'_>, mut plans: Vec<(&String, Offset
             &rows,
         );
     }
+}
+
+/// Prints the file of `--export`, after a warning for each name that a spreadsheet would change.
+fn print_csv(session: &Session<'_>, plans: &[(&String, Offsets)]) {
+    let call = session.call;
+    // The lines name their group, unless exactly one `--group` was given.
+    let has_group_column = call.flags.texts("group").len() != 1;
+    let mut csv = String::new();
+    let mut names: Vec<&str> = Vec::new();
+    for (group, offsets) in plans {
+        let group_cell = has_group_column.then_some(group.as_str());
+        for (partition, offset) in offsets {
+            csv += &plan_file::line(group_cell, partition, *offset);
+            names.extend(group_cell);
+            names.push(&partition.topic);
+        }
+    }
+    names.retain(|name| plan_file::is_changed_by_spreadsheets(name));
+    for name in distinct(names) {
+        call.out.warn(&format!(
+            "A spreadsheet takes the name {name:?} for a formula or a number, and Kafka's format cannot \
+             mark it as text. Import its column as text."
+        ));
+    }
+    call.out.line(&csv);
 }

@@ -59,6 +59,7 @@ impl Kind {
         }
     }
 
+    /// The entry of [`Self::states`] that `text` spells in upper or lower case, or else `Unknown`.
     pub(super) fn state(self, text: &str) -> &'static str {
         spelled_as(self.states(), text)
     }
@@ -87,24 +88,30 @@ pub(super) async fn run_session(
     for warning in syntax::ignored_flags(&call.flags, kind) {
         call.out.warn(&warning);
     }
-    // Kafka's tools print a missing `--command-config` file to stdout, like a failure of the action.
-    let path = call.flags.texts("command-config").first();
     let outcome = match call.cluster() {
-        Ok(cluster) => async { work(&Session::new(call, &cluster, kind)?).await }.await,
-        Err(error) => match path.filter(|path| !Path::new(path).exists()) {
-            Some(path) if !matches!(error, ToolError::Usage(_)) => Err(Failure::NoConfigFile(path.clone())),
+        Ok(cluster) => match Session::new(call, &cluster, kind) {
+            Ok(session) => work(&session).await,
+            Err(failure) => Err(failure),
+        },
+        Err(error @ ToolError::Usage(_)) => return Err(error),
+        Err(error) => match call.flags.texts("command-config").first() {
+            // Kafka's tools print a missing `--command-config` file to stdout, like a failure of the action.
+            Some(path) if !Path::new(path).exists() => Err(Failure::NoConfigFile(path.clone())),
             _ => return Err(error),
         },
     };
     let code = match outcome {
         Ok(code) => code,
         Err(failure) => {
-            // A failure that is no exception in Kafka's tool returns here, and goes to stderr.
-            let (name, exception) = (kind.name(), failure.exception(kind).ok_or(failure)?);
+            let Some(exception) = failure.exception(kind) else {
+                // Kafka's tool throws no exception for this failure, so it goes to stderr.
+                return Err(failure.into());
+            };
+            let name = kind.name();
             call.out.problem(&format!(
                 "\nError: Executing {name} group command failed due to {exception}"
             ));
-            (kind == Kind::Streams).into()
+            if kind == Kind::Streams { 1 } else { 0 }
         }
     };
     match code {
@@ -131,7 +138,8 @@ impl<'a> Session<'a> {
         self.call.out.problem(&format!("\nError: {message}"));
     }
 
-    /// Kafka's tools pass over such a partition in silence, so stdout does not mention it.
+    /// Kafka's tools silently skip a partition whose offset cannot be read. This report goes to stderr, so
+    /// that stdout stays the same as theirs.
     pub(super) fn report_unreadable(&self, group: &str, partition: &TopicPartition, error: &ClusterError) {
         self.call.out.problem_on_stderr(&format!(
             "The offset of the group '{group}' for {partition} cannot be read: {error}"
@@ -171,6 +179,7 @@ impl<'a> Session<'a> {
         }
         let mut groups = self.all_groups().await?;
         // Java's order decides in which order an action takes the groups, and so where a failure ends it.
+        // That is the order of the `HashMap` in which Kafka's tool keeps them.
         sort_as_java_hash_map(&mut groups, |group| &group.group_id);
         Ok(groups.into_iter().map(|group| group.group_id).collect())
     }

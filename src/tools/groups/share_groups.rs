@@ -54,12 +54,14 @@ async fn run(call: &Call) -> ToolResult {
 async fn describe(session: &Session<'_>) -> Outcome {
     let names = session.chosen_groups().await?;
     let mut described = Vec::from_iter(session.cluster.describe_share_groups(&names).await);
-    // Java's order decides which of several failures is reported.
+    // Java's order decides which of several failures is reported: the first in the `HashMap` of Kafka's tool.
     sort_as_java_hash_map(&mut described, |(name, _)| name);
     let mut groups = BTreeMap::new();
     for (name, group) in described {
         groups.insert(name, group.map_err(failed_at(Stage::Describe))?);
     }
+    // There are three views: the members, the state, and by default the offsets. `offsets` is filled only for
+    // the last, so an entry in it selects that view below.
     let mut offsets = BTreeMap::new();
     if !session.has("members") && !session.has("state") {
         for (name, found) in session.cluster.share_offsets(&names).await {
@@ -70,16 +72,10 @@ async fn describe(session: &Session<'_>) -> Outcome {
     for (name, group) in &groups {
         let mut summary = session.summary(name, group);
         if let Some(offsets) = offsets.remove(name) {
-            summary["offsets"] = print_offsets(session, name, session.readable(name, offsets)).into();
+            let readable = session.readable(name, offsets);
+            summary["offsets"] = print_offsets(session, name, readable).into();
         } else {
-            match session.kind.state(&group.state) {
-                "Dead" => session.error(&format!("Share group '{name}' does not exist.")),
-                "Empty" => session
-                    .call
-                    .out
-                    .note(&format!("\nShare group '{name}' has no active members.")),
-                _ => {}
-            }
+            report_if_dead_or_empty(session, name, group);
             match session.has("members") {
                 true => summary["members"] = print_members(session, name, group).into(),
                 false => print_state(session, &summary),
@@ -91,7 +87,18 @@ async fn describe(session: &Session<'_>) -> Outcome {
     Ok(())
 }
 
-/// Returns the rows.
+fn report_if_dead_or_empty(session: &Session<'_>, name: &str, group: &GroupDescription) {
+    match session.kind.state(&group.state) {
+        "Dead" => session.error(&format!("Share group '{name}' does not exist.")),
+        "Empty" => session
+            .call
+            .out
+            .note(&format!("\nShare group '{name}' has no active members.")),
+        _ => {}
+    }
+}
+
+/// Prints the table of offsets, and returns its rows for the JSON output.
 fn print_offsets(
     session: &Session<'_>,
     name: &str,
@@ -111,11 +118,9 @@ fn print_offsets(
     let rows: Vec<Value> = rows.collect();
     // `fixed` takes a column's title, the key of its value in a row, and its width.
     let mut columns = vec![GROUP, TOPIC, PARTITION];
-    columns.extend(
-        session
-            .has("verbose")
-            .then_some(fixed("LEADER-EPOCH", "leader_epoch", 13)),
-    );
+    if session.has("verbose") {
+        columns.push(fixed("LEADER-EPOCH", "leader_epoch", 13));
+    }
     columns.extend([fixed("START-OFFSET", "start_offset", 13), fixed("LAG", "lag", 0)]);
     match rows.is_empty() {
         true => say!(session.call, "\nShare group '{name}' has no offset information."),
@@ -124,7 +129,7 @@ fn print_offsets(
     rows
 }
 
-/// Returns the rows.
+/// Prints the table of members, and returns its rows for the JSON output.
 fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) -> Vec<Value> {
     let mut members = Vec::from_iter(&group.members);
     members.stable_sort_by_key(|member| &member.member_id);
@@ -147,11 +152,9 @@ fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) ->
         CLIENT_ID,
         fixed("#PARTITIONS", "partition_count", 12),
     ];
-    columns.extend(
-        session
-            .has("verbose")
-            .then_some(fixed("MEMBER-EPOCH", "epoch", 13)),
-    );
+    if session.has("verbose") {
+        columns.push(fixed("MEMBER-EPOCH", "epoch", 13));
+    }
     columns.push(fixed("ASSIGNMENT", "assignment", 0).shown_as(assignment_text));
     if !rows.is_empty() {
         session.print_table(&columns, &rows);

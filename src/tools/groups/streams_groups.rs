@@ -1,4 +1,6 @@
 //! The tool `streams-groups`, and how it describes streams groups.
+//!
+//! Each row of a table is a JSON object, which also serves `--output json`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -61,6 +63,7 @@ async fn run(call: &Call) -> ToolResult {
     syntax::check(flags, Kind::Streams)?;
     syntax::require(flags, "dry-run", &["reset-offsets"])?;
     syntax::require(flags, "execute", &["reset-offsets"])?;
+    // `--delete-internal-topic` is ignored beside the flag for all internal topics, and is then unchecked.
     match flags.has("delete-all-internal-topics") {
         true => syntax::require(flags, "delete-all-internal-topics", &["delete", "execute"])?,
         false => syntax::require(flags, "delete-internal-topic", &["execute"])?,
@@ -73,12 +76,13 @@ async fn run(call: &Call) -> ToolResult {
             "reset-offsets" => reset::reset(session).await?,
             _ => offset_deletion::delete_committed(session).await?,
         }
+        // This is the exit code.
         Ok(0)
     })
     .await
 }
 
-/// Returns the exit code.
+/// Returns the exit code, which is 1 if `--topology` finds no description for a group.
 async fn describe(session: &Session<'_>) -> Outcome<u8> {
     let names = session.chosen_groups().await?;
     let groups = session
@@ -89,14 +93,14 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
         .into_iter()
         .any(|view| session.has(view));
     // The offsets are the view that is shown if no flag names another.
-    let offsets = match has_view || groups.values().all(Result::is_err) {
-        true => None,
-        false => Some(
+    let mut offsets: Option<Offsets> = None;
+    if !has_view && groups.values().any(Result::is_ok) {
+        offsets = Some(
             Offsets::read(session, &groups)
                 .await
                 .map_err(failed_at(Stage::ReadLag))?,
-        ),
-    };
+        );
+    }
     let (mut summaries, mut code) = (Vec::new(), 0);
     for (name, group) in names.iter().filter_map(|name| groups.get_key_value(name)) {
         let group = group
@@ -105,14 +109,16 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
         let mut summary = summary(name, group);
         if let Some(offsets) = &offsets {
             let rows = offsets.rows(name, group)?;
+            // The rows are those of the members' tasks, so a group without members gets no table.
             if !group.described.members.is_empty() {
                 print_offsets(session, &rows);
             }
             summary["offsets"] = rows.into();
         } else if session.has("topology") {
             summary["topology"] = print_topology(session, name, group);
-            // A missing description makes the exit code 1.
-            code |= u8::from(summary["topology"].is_null());
+            if summary["topology"].is_null() {
+                code = 1;
+            }
         } else if session.has("members") {
             summary["members"] = print_members(session, name, group).into();
         } else {
@@ -165,16 +171,14 @@ impl Offsets {
     }
 
     fn rows(&self, name: &str, group: &StreamsGroup) -> Outcome<Vec<Value>> {
-        let committed = self
-            .committed
-            .get(name)
-            .map(Result::as_ref)
-            .transpose()
-            .map_err(|error| Failure::Cluster(Stage::ReadOffsets, error.clone()))?;
-        let committed: BTreeMap<_, _> = committed
-            .into_iter()
-            .flatten()
-            .map(|(it, commit)| (it, commit))
+        let committed: &[(TopicPartition, CommittedOffset)] = match self.committed.get(name) {
+            Some(Ok(offsets)) => offsets,
+            Some(Err(error)) => return Err(Failure::Cluster(Stage::ReadOffsets, error.clone())),
+            None => &[],
+        };
+        let committed: BTreeMap<&TopicPartition, &CommittedOffset> = committed
+            .iter()
+            .map(|(partition, commit)| (partition, commit))
             .collect_by_insert();
         let rows = active_partitions(group).into_iter().map(|partition| {
             let log = self.logs.range(&partition).map_err(failed_at(Stage::ReadLag))?;
@@ -193,28 +197,31 @@ impl Offsets {
     }
 }
 
-/// The partitions that the active tasks read.
-///
-/// Java's order decides which failure among them is reported, and not only how they are printed.
-fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
-    let topics = group.subtopologies().map(|it| {
-        let mut repartitioned: Vec<&str> = it
-            .repartition_source_topics
-            .iter()
-            .map(|it| it.name.as_str())
-            .collect();
+/// The source topics of each subtopology, by its id. Those that Streams has repartitioned come last.
+fn topics_by_subtopology(group: &StreamsGroup) -> HashMap<&str, Vec<&str>> {
+    let mut topics = HashMap::new();
+    for subtopology in group.subtopologies() {
+        let repartitioned = subtopology.repartition_source_topics.iter();
+        let mut repartitioned: Vec<&str> = repartitioned.map(|topic| topic.name.as_str()).collect();
         sort_as_java_hash_map(&mut repartitioned, |name| name);
-        let sources = it.source_topics.iter().map(|name| name.as_str());
-        (it.subtopology_id.as_str(), sources.chain(repartitioned).collect())
-    });
-    let topics: HashMap<&str, Vec<&str>> = topics.collect();
+        let sources = subtopology.source_topics.iter().map(|name| name.as_str());
+        topics.insert(
+            subtopology.subtopology_id.as_str(),
+            sources.chain(repartitioned).collect(),
+        );
+    }
+    topics
+}
+
+/// The partitions that the active tasks read. A task reads the partition with its own index in each source
+/// topic of its subtopology.
+///
+/// Java's order decides which failure among them is reported, so they are sorted as in a `HashMap`.
+fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
+    let topics = topics_by_subtopology(group);
     let mut partitions = Vec::new();
-    for tasks in group
-        .described
-        .members
-        .iter()
-        .flat_map(|it| &it.assignment.active_tasks)
-    {
+    let members = &group.described.members;
+    for tasks in members.iter().flat_map(|member| &member.assignment.active_tasks) {
         for topic in topics.get(tasks.subtopology_id.as_str()).into_iter().flatten() {
             partitions.extend(
                 tasks
@@ -229,8 +236,7 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     partitions
 }
 
-/// A column has a title, the key of its value in a row, and a width. A longer value widens only a `growing`
-/// one.
+/// The arguments of `fixed` and `growing` are a column's title, the key of its value in a row, and its width.
 fn print_offsets(session: &Session<'_>, rows: &[Value]) {
     let mut columns = vec![GROUP, TOPIC, PARTITION];
     match session.has("verbose") {
@@ -248,20 +254,17 @@ fn print_offsets(session: &Session<'_>, rows: &[Value]) {
 /// Returns the description as JSON, or null if there is none.
 fn print_topology(session: &Session<'_>, name: &str, group: &StreamsGroup) -> Value {
     let described = &group.described;
-    let problem = match (
-        &described.topology_description,
-        described.topology_description_status,
-    ) {
-        (Some(description), _) => {
-            if !session.call.out.is_json() {
-                session.call.out.line(&topology::text(description));
-            }
-            return topology::json(description);
+    if let Some(description) = &described.topology_description {
+        if !session.call.out.is_json() {
+            session.call.out.line(&topology::text(description));
         }
-        (None, DESCRIPTION_NOT_STORED) => {
+        return topology::json(description);
+    }
+    let problem = match described.topology_description_status {
+        DESCRIPTION_NOT_STORED => {
             format!("No topology description is stored for streams group '{name}'.")
         }
-        (None, DESCRIPTION_ERROR) => format!(
+        DESCRIPTION_ERROR => format!(
             "The broker failed to fetch the topology description for streams group '{name}'. See the broker \
              logs for details."
         ),
@@ -292,6 +295,7 @@ fn tasks_json(assignment: &Assignment) -> Value {
     Value::from_iter(roles(assignment).map(|(role, tasks)| (role, by_subtopology(tasks))))
 }
 
+/// As in `ACTIVE: 0:[0,1]; 1:[2]; STANDBY: 0:[3]; `, with `prefix` before each role.
 fn tasks_text(prefix: &str, assignment: &Assignment) -> String {
     let roles = roles(assignment)
         .into_iter()
@@ -309,7 +313,7 @@ fn tasks_text(prefix: &str, assignment: &Assignment) -> String {
     joined(texts, "")
 }
 
-/// Returns the rows.
+/// Prints the table of members, and returns its rows for the JSON output.
 fn print_members(session: &Session<'_>, name: &str, group: &StreamsGroup) -> Vec<Value> {
     let (described, is_verbose) = (&group.described, session.has("verbose"));
     let rows = described.members.iter().map(|it| {
@@ -326,8 +330,11 @@ fn print_members(session: &Session<'_>, name: &str, group: &StreamsGroup) -> Vec
             "target_assignment": tasks_json(&it.target_assignment),
         });
         if !session.call.out.is_json() {
-            let target = is_verbose.then(|| tasks_text("TARGET-", &it.target_assignment));
-            row["tasks"] = (tasks_text("", &it.assignment) + &target.unwrap_or_default()).into();
+            let mut tasks = tasks_text("", &it.assignment);
+            if is_verbose {
+                tasks += &tasks_text("TARGET-", &it.target_assignment);
+            }
+            row["tasks"] = tasks.into();
         }
         row
     });
@@ -357,7 +364,7 @@ fn print_members(session: &Session<'_>, name: &str, group: &StreamsGroup) -> Vec
 fn print_state(session: &Session<'_>, name: &str, summary: &Value) {
     match summary["state"].as_str() {
         Some("Dead") => session.error(&format!("Streams group '{name}' does not exist.")),
-        // It is called an error, but the command has not failed.
+        // Kafka's tool calls this an error. The command has not failed, so `session.error` is not used.
         Some("Empty") if !session.call.out.is_json() => {
             say!(
                 session.call,

@@ -70,7 +70,8 @@ pub(super) fn require(flags: &Flags, name: &str, others: &[&str]) -> ToolResult 
     Ok(())
 }
 
-/// The tools share these lists, so each has only some of the names.
+/// Fails if more than one of `names` is used. Names that this tool does not declare are skipped, so that
+/// several tools can share one list.
 pub(super) fn at_most_one(flags: &Flags, names: &[&str]) -> ToolResult {
     let names: Vec<&str> = names
         .iter()
@@ -97,11 +98,13 @@ pub(super) fn check(flags: &Flags, kind: Kind) -> ToolResult {
     }
     flags.exclude("group", &["all-groups", "list"])?;
     flags.exclude(topic, &["list", "describe", "delete"])?;
+    // The tool for consumer groups is more lenient. If a reset has neither `--dry-run` nor `--execute`, that
+    // tool only warns, and changes nothing.
     if kind != Kind::Consumer {
         flags.exclude(all_topics, &["delete"])?;
         require(flags, "reset-offsets", &["dry-run", "execute"])?;
     }
-    // Kafka's tools for consumer and share groups ignore the flag here, and delete.
+    // Kafka's tools for consumer and share groups ignore `--dry-run` here and really delete. This refuses.
     if flags.has("dry-run") && (flags.has("delete") || flags.has("delete-offsets")) {
         misuse!("Only --reset-offsets has a dry run. Nothing was deleted.");
     }
@@ -122,11 +125,8 @@ pub(super) fn ignored_flags(flags: &Flags, kind: Kind) -> Vec<String> {
     let (topic, all_topics) = kind.topic_flags();
     let is_reset = flags.has("reset-offsets");
     let mut warnings = Vec::new();
-    for flag in target::FLAGS
-        .into_iter()
-        .chain(["export"])
-        .filter(|flag| flags.has_if_declared(flag))
-    {
+    let reset_flags = target::FLAGS.into_iter().chain(["export"]);
+    for flag in reset_flags.filter(|flag| flags.has_if_declared(flag)) {
         if !is_reset {
             warnings.push(format!("--{flag} is ignored without --reset-offsets."));
         } else if target::ABSOLUTE_FLAGS.contains(&flag) && flags.texts(flag).len() > 1 {
@@ -135,7 +135,9 @@ pub(super) fn ignored_flags(flags: &Flags, kind: Kind) -> Vec<String> {
     }
     if is_reset && flags.has(topic) {
         let wider = ["from-file", all_topics].into_iter().find(|flag| flags.has(flag));
-        warnings.extend(wider.map(|flag| format!("--{topic} does not narrow the reset of --{flag}.")));
+        if let Some(flag) = wider {
+            warnings.push(format!("--{topic} does not narrow the reset of --{flag}."));
+        }
     }
     warnings
 }

@@ -11,7 +11,9 @@ use crate::tools::shell::table::{java_length, padded};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Column {
     title: &'static str,
+    /// The key of the column's value in a row.
     key: &'static str,
+    /// Shorter values are padded to this width.
     width: usize,
     grows: bool,
     show: fn(&Value) -> String,
@@ -60,11 +62,13 @@ pub(super) fn table(columns: &[Column], rows: &[Value]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(cells_of).collect();
     let mut widths: Vec<usize> = columns.iter().map(|column| column.width).collect();
     for row in &rows {
-        for ((width, cell), _) in widths.iter_mut().zip(row).zip(columns).filter(|(_, it)| it.grows) {
-            *width = java_length(cell).max(*width);
+        for (index, column) in columns.iter().enumerate() {
+            if column.grows {
+                widths[index] = widths[index].max(java_length(&row[index]));
+            }
         }
     }
-    let titles = columns.iter().map(|column| column.title.to_owned()).collect();
+    let titles: Vec<String> = columns.iter().map(|column| column.title.to_owned()).collect();
     let mut text = String::new();
     for row in std::iter::once(&titles).chain(&rows) {
         text += &joined(

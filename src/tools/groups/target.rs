@@ -14,7 +14,8 @@ use crate::tools::shell::flags::{file, switch, value};
 use crate::tools::shell::java_style::joined;
 use crate::tools::shell::{Call, Flags, time};
 
-/// The last two are the relative ones. `syntax.rs` declares `to-current`, and this file all others.
+/// All flags that name a target. The relative ones, `by-duration` and `shift-by`, must come last, because
+/// `ABSOLUTE_FLAGS` cuts them off. `syntax.rs` declares `to-current`, and this file all others.
 pub(super) const FLAGS: [&str; 8] = [
     "to-earliest",
     "to-latest",
@@ -28,8 +29,8 @@ pub(super) const FLAGS: [&str; 8] = [
 
 const NAMED_GROUPS_MAX: usize = 10;
 
-/// The targets of a share group, which cannot be moved by a distance.
-pub(super) const ABSOLUTE_FLAGS: &[&str] = FLAGS.split_at(6).0;
+/// All flags but the two relative ones. Only these are targets for a share group.
+pub(super) const ABSOLUTE_FLAGS: &[&str] = FLAGS.split_at(FLAGS.len() - 2).0;
 
 pub(super) fn absolute_flags() -> [Arg; 5] {
     [
@@ -72,6 +73,7 @@ pub(super) fn check_numbers(flags: &Flags) -> Outcome {
     numbered_target(flags).map(drop)
 }
 
+/// The target of `--to-offset` or `--shift-by`. The tool for share groups does not declare `--shift-by`.
 fn numbered_target(flags: &Flags) -> Outcome<Option<Target>> {
     let invalid = |text| Failure::BadValue(format!("Cannot parse argument '{text}' of option to-offset"));
     let offset = flags.texts("to-offset").first();
@@ -85,7 +87,7 @@ fn numbered_target(flags: &Flags) -> Outcome<Option<Target>> {
     Ok(offset.map(Target::Offset).or(distance.map(Target::Shift)))
 }
 
-/// `only_group` is the group of the lines in a file that name none.
+/// Returns `None` if no flag names a target. Lines of `--from-file` without a group belong to `only_group`.
 pub(super) fn target_of(call: &Call, only_group: Option<&str>) -> Outcome<Option<Target>> {
     let flags = &call.flags;
     let target = if let Some(text) = flags.texts("to-datetime").first() {
@@ -100,12 +102,8 @@ pub(super) fn target_of(call: &Call, only_group: Option<&str>) -> Outcome<Option
             return Err(Failure::Thrown("Text cannot be parsed to a Duration".to_owned()));
         };
         let duration_ms = (seconds * 1000.0) as i64;
-        Target::Time(
-            jiff::Timestamp::now()
-                .as_millisecond()
-                .saturating_sub(duration_ms)
-                .max(0),
-        )
+        let now_ms = jiff::Timestamp::now().as_millisecond();
+        Target::Time(now_ms.saturating_sub(duration_ms).max(0))
     } else if let Some(path) = flags.texts("from-file").first() {
         read_file(call, path, only_group)?
     } else if flags.has("to-earliest") {
@@ -125,11 +123,9 @@ fn read_file(call: &Call, path: &str, only_group: Option<&str>) -> Outcome<Targe
         true => Failure::Thrown(error.to_string()),
         false => Failure::NoPlanFile(path.to_owned()),
     })?;
-    plan_file::parse(&text, only_group, &mut |warning| {
-        call.out.warn(&format!("In {path}, {warning}"))
-    })
-    .map(Target::File)
-    .map_err(|error| {
+    let mut warn = |warning: String| call.out.warn(&format!("In {path}, {warning}"));
+    let plans = plan_file::parse(&text, only_group, &mut warn);
+    plans.map(Target::File).map_err(|error| {
         let message = format!("{path} is no reset plan: {error}.");
         match error {
             PlanFileError::Negative(_) => Failure::Usage(message),
@@ -146,7 +142,7 @@ pub(super) fn warn_of_other_groups(call: &Call, target: &Target, chosen: &[Strin
     if others.is_empty() {
         return;
     }
-    // The quotes show a blank beside a name.
+    // Each name is quoted, so that a stray space at its start or end can be seen.
     let mut names = joined(
         others
             .iter()

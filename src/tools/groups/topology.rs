@@ -9,6 +9,7 @@ use crate::protocol::messages::streams_group_describe_response::{
 };
 use crate::tools::shell::java_style::{joined, list};
 
+// The values of `node_type`. Any other is taken for a sink.
 const SOURCE: i8 = 1;
 const PROCESSOR: i8 = 2;
 
@@ -23,6 +24,7 @@ pub(super) fn text(topology: &TopologyDescription) -> String {
             subtopology.subtopology_id.as_str()
         );
     }
+    // The global stores are numbered on from the subtopologies.
     for (id, store) in (topology.subtopologies.len()..).zip(&topology.global_stores) {
         let nodes = nodes_text(&[&store.source, &store.processor]);
         text += &format!("   Sub-topology: {id} for global store (will not generate tasks)\n{nodes}\n");

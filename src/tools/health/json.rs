@@ -52,6 +52,7 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
     })
 }
 
+/// `has_counts` is false if the partitions could not be read, so that no replicas or leaders were counted.
 fn broker_json(id: i32, broker: &Broker, has_counts: bool) -> Value {
     let log_dirs = broker.log_dirs.as_ref().map(|log_dirs| {
         Value::from_iter(log_dirs.iter().map(|it| {

@@ -14,8 +14,8 @@ use crate::stable_sort::StableSort;
 const TOPICS_OF_A_DISK_MAX: usize = 5;
 const KEYS: [&str; 3] = ["cleanup.policy", "remote.storage.enable", "segment.bytes"];
 
-/// The largest comes first, with its bytes on this disk. The cluster's own topics are left out, because their
-/// records must not be given up.
+/// The largest topics on this disk with their bytes there, the largest first. The cluster's own topics are
+/// left out, because their records must not be given up.
 pub(super) fn on_disk(directory: &LogDir) -> Vec<(&str, u64)> {
     let mut sizes = HashMap::<&str, u64>::new();
     for replica in &directory.replicas {
@@ -29,11 +29,8 @@ pub(super) fn on_disk(directory: &LogDir) -> Vec<(&str, u64)> {
     sizes
 }
 
-/// A topic whose configs cannot be read is left out, so that no advice deletes from it blindly.
-pub(super) async fn retentions(
-    cluster: &Cluster,
-    brokers: &BTreeMap<i32, BrokerAnswers>,
-) -> BTreeMap<String, Retention> {
+/// The largest topics of each disk that is nearly full, and of all disks of a broker that reports a full one.
+fn on_tight_disks(brokers: &BTreeMap<i32, BrokerAnswers>) -> Vec<&str> {
     let mut topics = Vec::new();
     for broker in brokers.values() {
         let mut troubles = broker.report.iter().flatten().flat_map(|report| &report.troubles);
@@ -47,21 +44,32 @@ pub(super) async fn retentions(
     }
     topics.sort_unstable();
     topics.dedup();
+    topics
+}
+
+/// A topic whose configs cannot be read is left out, so that no advice deletes from it blindly.
+pub(super) async fn retentions(
+    cluster: &Cluster,
+    brokers: &BTreeMap<i32, BrokerAnswers>,
+) -> BTreeMap<String, Retention> {
+    let topics = on_tight_disks(brokers);
     let mut retentions = BTreeMap::new();
     if topics.is_empty() {
         return retentions;
     }
     let resources = Vec::from_iter(topics.into_iter().map(ConfigResource::topic));
-    for (topic, configs) in cluster
-        .describe_configs(&resources, Some(&KEYS), false)
+    let with_synonyms = false;
+    let Ok(described) = cluster
+        .describe_configs(&resources, Some(&KEYS), with_synonyms)
         .await
-        .into_iter()
-        .flatten()
-    {
-        let value = |key| {
+    else {
+        return retentions;
+    };
+    for (topic, configs) in described {
+        let Ok(configs) = configs else { continue };
+        let value = |key: &str| {
             configs
                 .iter()
-                .flatten()
                 .find(|entry| entry.name.as_str() == key)?
                 .value
                 .as_deref()

@@ -17,7 +17,9 @@ use crate::common::node_report::{NodeReport, TroubleKind};
 /// While a coordinator moves, neither its old broker nor its new one may list its transactions for a moment.
 const SECOND_LOOK_DELAY: Duration = Duration::from_secs(1);
 
-/// `brokers` has each running broker with its report.
+/// `brokers` has each running broker with its report, which lists the transactions that are open in the
+/// partitions that it leads. Each transaction begins with the owner `Nobody`. The coordinators are asked up
+/// to twice, and `Nobody` stays only if they deny the transaction both times.
 pub(crate) async fn ask(
     cluster: &Cluster,
     brokers: &[(&Node, &ClusterResult<Option<NodeReport>>)],
@@ -59,24 +61,53 @@ fn open_in(report: &NodeReport) -> impl Iterator<Item = OpenTransaction> {
     })
 }
 
-/// Gives each transaction without an owner the one that it has, or removes it if it has ended meanwhile.
+/// Asks once about each transaction without an owner. The transaction gets its coordinator as the owner, or
+/// `Unknown` if the answers may be incomplete. It is removed if its leader no longer reports it as open.
 async fn look_for_owners(
     brokers: &[Cluster],
     is_visible: &dyn Fn(&str) -> bool,
     open: &mut Vec<OpenTransaction>,
 ) {
     let listed = join_all(brokers.iter().map(Cluster::unfinished_transactions)).await;
+    assign_owners(&listed, is_visible, open);
+    if !open.iter().any(OpenTransaction::has_no_owner) {
+        return;
+    }
+    // The leaders are asked again, because a transaction may have ended before the coordinators answered.
+    let answers = join_all(brokers.iter().map(Cluster::node_report)).await;
+    let reports = Vec::from_iter(answers.iter().flatten().flatten());
+    let list_failure = listed.iter().find_map(|list| list.as_ref().err());
+    let report_failure = answers.iter().find_map(|answer| answer.as_ref().err());
+    let doubt = match list_failure.or(report_failure) {
+        Some(error) => Some(format!("a broker has not answered: {error}")),
+        None => gap_in_lists(&reports),
+    };
+    if let Some(reason) = doubt {
+        for transaction in open.iter_mut().filter(|transaction| transaction.has_no_owner()) {
+            transaction.owner = TransactionOwner::Unknown(reason.clone());
+        }
+    }
+    remove_ended(&reports, open);
+}
+
+/// Gives each transaction without an owner the coordinator that has listed it, if there is one.
+fn assign_owners(
+    listed: &[ClusterResult<Vec<DescribedTransaction>>],
+    is_visible: &dyn Fn(&str) -> bool,
+    open: &mut [OpenTransaction],
+) {
     let unfinished = listed.iter().flatten().flatten();
     let by_producer: HashMap<i64, &DescribedTransaction> =
         unfinished.map(|owner| (owner.producer_id, owner)).collect();
     for transaction in open.iter_mut().filter(|transaction| transaction.has_no_owner()) {
         let partition = &transaction.partition;
-        // A coordinator forgets each partition once it has written the marker there, and it leaves out the
-        // topics that the user may not describe.
-        let owner = by_producer.get(&transaction.producer_id).filter(|owner| {
-            owner.partitions.contains(partition) || owner.state != "Ongoing" || !is_visible(&partition.topic)
-        });
-        if let Some(owner) = owner {
+        let Some(owner) = by_producer.get(&transaction.producer_id) else {
+            continue;
+        };
+        // The owner need not list the partition. While it ends a transaction, it forgets each partition once
+        // the marker is written there. It also leaves out the topics that the user may not describe.
+        let may_omit_partition = owner.state != "Ongoing" || !is_visible(&partition.topic);
+        if owner.partitions.contains(partition) || may_omit_partition {
             transaction.owner = TransactionOwner::Coordinator {
                 transactional_id: owner.transactional_id.clone(),
                 started_ms: owner.start_time_ms,
@@ -84,24 +115,11 @@ async fn look_for_owners(
             };
         }
     }
-    if !open.iter().any(OpenTransaction::has_no_owner) {
-        return;
-    }
-    let answers = join_all(brokers.iter().map(Cluster::node_report)).await;
-    let reports = Vec::from_iter(answers.iter().flatten().flatten());
-    let failure = listed
-        .iter()
-        .find_map(|list| list.as_ref().err())
-        .or(answers.iter().find_map(|answer| answer.as_ref().err()));
-    if let Some(reason) = failure
-        .map(|error| format!("a broker has not answered: {error}"))
-        .or_else(|| gap_in_lists(&reports))
-    {
-        for transaction in open.iter_mut().filter(|transaction| transaction.has_no_owner()) {
-            transaction.owner = TransactionOwner::Unknown(reason.clone());
-        }
-    }
-    let still_open = reports.into_iter().flat_map(open_in);
+}
+
+/// Removes each transaction without an owner that the fresh `reports` no longer show as open.
+fn remove_ended(reports: &[&NodeReport], open: &mut Vec<OpenTransaction>) {
+    let still_open = reports.iter().copied().flat_map(open_in);
     let first_offsets: HashMap<_, _> = still_open
         .map(|transaction| (transaction.partition, transaction.first_offset))
         .collect();

@@ -1,4 +1,7 @@
 //! Makes one value of what the parts of a cluster have answered. Pure.
+//!
+//! A *report* is kavka's own addition to a response, in which a node lists its troubles. Apache Kafka sends
+//! none. A *move* is the reassignment of a partition.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::stable_sort::StableSort;
 
 pub(crate) struct Answers {
-    /// Those that are not fenced.
+    /// The brokers that are not fenced.
     pub(crate) brokers: BTreeMap<i32, BrokerAnswers>,
     pub(crate) registrations: ClusterResult<Registrations>,
     pub(crate) reports_of_fenced: Vec<NodeReport>,
@@ -81,7 +84,7 @@ pub(crate) enum TransactionOwner {
         timeout_ms: i32,
     },
     Nobody,
-    /// It holds the reason why that cannot be told.
+    /// The owner cannot be told, for this reason.
     Unknown(String),
 }
 
@@ -177,54 +180,66 @@ pub(crate) enum Trouble {
 
 impl Overview {
     pub(crate) fn of(answers: Answers) -> Self {
-        let mut it = Self::default();
-        it.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
-        it.add_quorum(answers.quorum);
-        (it.transactions, it.retentions) = (answers.transactions, answers.retentions);
-        let moves = it.ok_or_note(Part::Partitions, "the reassignments", answers.reassignments);
-        let min_isrs = it
-            .ok_or_note(Part::Partitions, "the min ISR", answers.min_isrs)
-            .unwrap_or_default();
-        let hidden = it
-            .ok_or_note(Part::Partitions, "all topics", answers.hidden_topics)
-            .unwrap_or_default();
-        if !hidden.is_empty() {
-            let text = format!(
-                "Cannot read {} topic(s), which this user may not describe.",
-                hidden.len()
-            );
-            it.unread.push((Part::Partitions, text));
-        }
-        if let Some(metadata) = it.ok_or_note(Part::Partitions, "the topics", answers.metadata) {
+        let mut overview = Self {
+            transactions: answers.transactions,
+            retentions: answers.retentions,
+            ..Self::default()
+        };
+        overview.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
+        overview.add_quorum(answers.quorum);
+        let moves = overview.ok_or_note(Part::Partitions, "the reassignments", answers.reassignments);
+        let min_isrs = overview.ok_or_note(Part::Partitions, "the min ISR", answers.min_isrs);
+        let min_isrs = min_isrs.unwrap_or_default();
+        overview.note_hidden_topics(answers.hidden_topics);
+        if let Some(metadata) = overview.ok_or_note(Part::Partitions, "the topics", answers.metadata) {
+            // A min ISR that was not read becomes 0, which no partition is under.
             let min_isr = |topic: &str| min_isrs.get(topic).copied().unwrap_or(0);
-            it.add_partitions(
-                &metadata,
-                ReplicaSet::of_partitions(&metadata, moves.as_ref().unwrap_or(&BTreeMap::new()), min_isr),
-            );
-            it.metadata = metadata;
+            let no_moves = BTreeMap::new();
+            let sets = ReplicaSet::of_partitions(&metadata, moves.as_ref().unwrap_or(&no_moves), min_isr);
+            overview.count_replicas(&metadata);
+            overview.note_gaps_in(&metadata);
+            overview.add_partitions(&metadata, sets);
+            overview.metadata = metadata;
         }
-        it.moves = moves;
-        it.groups = it.ok_or_note(Part::Groups, "the ends of partitions", answers.lags);
-        let without_end = it
-            .groups
-            .iter()
-            .flatten()
-            .filter(|group| group.partitions_without_end > 0);
-        if let count @ 1.. = without_end.count() {
-            let text = format!("Cannot read the ends of some partitions, so {count} group(s) may lag more.");
-            it.unread.push((Part::Groups, text));
-        }
-        for (id, error) in answers.coordinator_failures {
-            it.ok_or_note::<()>(Part::Groups, &format!("the groups of broker {id}"), Err(error));
-        }
-        it
+        overview.moves = moves;
+        overview.add_groups(answers.lags, answers.coordinator_failures);
+        overview
     }
 
     /// Returns the value of `answer`, or notes in `unread` why there is none.
     fn ok_or_note<T>(&mut self, part: Part, what: &str, answer: ClusterResult<T>) -> Option<T> {
-        answer
-            .map_err(|error| self.unread.push((part, format!("Cannot read {what}: {error}"))))
-            .ok()
+        if let Err(error) = &answer {
+            self.note_unread(part, what, error);
+        }
+        answer.ok()
+    }
+
+    fn note_unread(&mut self, part: Part, what: &str, error: &ClusterError) {
+        self.unread.push((part, format!("Cannot read {what}: {error}")));
+    }
+
+    fn note_hidden_topics(&mut self, answer: ClusterResult<Vec<String>>) {
+        let count = self
+            .ok_or_note(Part::Partitions, "all topics", answer)
+            .unwrap_or_default()
+            .len();
+        if count > 0 {
+            let text = format!("Cannot read {count} topic(s), which this user may not describe.");
+            self.unread.push((Part::Partitions, text));
+        }
+    }
+
+    fn add_groups(&mut self, lags: ClusterResult<Vec<GroupLag>>, failures: BTreeMap<i32, ClusterError>) {
+        self.groups = self.ok_or_note(Part::Groups, "the ends of partitions", lags);
+        let groups = self.groups.iter().flatten();
+        let count = groups.filter(|group| group.partitions_without_end > 0).count();
+        if count > 0 {
+            let text = format!("Cannot read the ends of some partitions, so {count} group(s) may lag more.");
+            self.unread.push((Part::Groups, text));
+        }
+        for (id, error) in failures {
+            self.note_unread(Part::Groups, &format!("the groups of broker {id}"), &error);
+        }
     }
 
     fn add_brokers(
@@ -236,17 +251,16 @@ impl Overview {
         let registrations = self.ok_or_note(Part::Brokers, "the fenced brokers", registrations);
         self.cluster_id = registrations.as_ref().map(|it| it.cluster_id.clone());
         for (id, answers) in unfenced {
-            let broker = self.broker_of(id, answers);
-            self.brokers.insert(id, broker);
+            self.add_unfenced_broker(id, answers);
         }
         // A broker may have been fenced or unfenced since it was listed. Its registration is the later word.
         for registration in registrations.into_iter().flat_map(|it| it.nodes) {
             let broker = self.brokers.entry(registration.node.id).or_default();
-            broker.state = match broker.state {
-                _ if registration.is_fenced => BrokerState::Fenced,
-                BrokerState::Missing => BrokerState::Running,
-                state => state,
-            };
+            if registration.is_fenced {
+                broker.state = BrokerState::Fenced;
+            } else if broker.state == BrokerState::Missing {
+                broker.state = BrokerState::Running;
+            }
             broker.node = Some(registration.node);
         }
         for report in reports_of_fenced {
@@ -255,9 +269,11 @@ impl Overview {
         }
     }
 
-    fn broker_of(&mut self, id: i32, answers: BrokerAnswers) -> Broker {
-        let are_disks_silent = !answers.has_described_disks();
-        let is_silent = are_disks_silent && answers.report.is_err();
+    fn add_unfenced_broker(&mut self, id: i32, answers: BrokerAnswers) {
+        // If the request about the disks gets no answer, the report tells whether the whole broker is silent
+        // or only its disks are.
+        let is_silent = !answers.has_described_disks() && answers.report.is_err();
+        let are_disks_silent = !answers.has_described_disks() && answers.report.is_ok();
         let log_dirs = self.ok_or_note(
             Part::Brokers,
             &format!("the disks of broker {id}"),
@@ -269,10 +285,10 @@ impl Overview {
                 &format!("the report of broker {id}"),
                 answers.report,
             ),
-            // One line for this broker is enough.
+            // `unread` already names this broker for its disks, so a failed report is not noted too.
             None => answers.report.ok(),
         };
-        Broker {
+        let broker = Broker {
             node: Some(answers.node),
             state: if is_silent {
                 BrokerState::Silent
@@ -280,44 +296,50 @@ impl Overview {
                 BrokerState::Running
             },
             log_dirs,
-            are_disks_silent: are_disks_silent && !is_silent,
+            are_disks_silent,
             report: report.flatten(),
             ..Broker::default()
-        }
+        };
+        self.brokers.insert(id, broker);
     }
 
     fn add_quorum(&mut self, answer: ClusterResult<(Quorum, Option<NodeReport>)>) {
-        // A broker forwards the request, and holds it while it finds no active controller. That may be its
-        // own fault, so the quorum is not lost if another broker is in contact with it.
-        let mut reports = self.brokers.values().filter_map(|broker| broker.report.as_ref());
-        self.is_quorum_lost = answer
+        // A broker forwards DescribeQuorum, and lets it time out if it finds no active controller. That may
+        // be its own fault, so the quorum counts as lost only if all reports of brokers say the same.
+        let has_timed_out = answer
             .as_ref()
-            .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut)
-            && reports.all(|report| {
-                report
-                    .troubles
-                    .iter()
-                    .any(|trouble| matches!(trouble.kind, TroubleKind::NoQuorum { .. }))
-            });
-        let voters = answer.and_then(|(quorum, report)| {
-            self.controller_report = report;
-            let now_ms = quorum.leader()?.last_fetch_timestamp;
-            for replica in quorum
-                .partition
-                .observers
-                .iter()
-                .chain(&quorum.partition.current_voters)
-            {
-                let age_ms = behind(now_ms, replica.last_fetch_timestamp);
-                self.last_fetches_ms_ago
-                    .extend(age_ms.map(|age_ms| (replica.replica_id.0, age_ms)));
+            .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut);
+        let mut reports = self.brokers.values().filter_map(|broker| broker.report.as_ref());
+        self.is_quorum_lost = has_timed_out && reports.all(reports_no_quorum);
+        let voters = match answer {
+            Ok((quorum, report)) => {
+                self.controller_report = report;
+                self.add_last_fetches(&quorum);
+                voters_of(&quorum)
             }
-            voters_of(&quorum)
-        });
+            Err(error) => Err(error),
+        };
         self.voters = self.ok_or_note(Part::Quorum, "the quorum", voters);
     }
 
-    fn add_partitions(&mut self, metadata: &Metadata, sets: Vec<ReplicaSet>) {
+    fn add_last_fetches(&mut self, quorum: &Quorum) {
+        let Ok(leader) = quorum.leader() else { return };
+        // The leader gives the present time as that of its own last fetch.
+        let now_ms = leader.last_fetch_timestamp;
+        for replica in quorum
+            .partition
+            .observers
+            .iter()
+            .chain(&quorum.partition.current_voters)
+        {
+            if let Some(age_ms) = behind(now_ms, replica.last_fetch_timestamp) {
+                self.last_fetches_ms_ago.insert(replica.replica_id.0, age_ms);
+            }
+        }
+    }
+
+    /// A broker that has replicas but was not listed is added here, as `Missing`.
+    fn count_replicas(&mut self, metadata: &Metadata) {
         for partition in metadata.known_topics().flat_map(|(_, topic)| &topic.partitions) {
             for id in &partition.replicas {
                 let broker = self.brokers.entry(*id).or_default();
@@ -325,39 +347,49 @@ impl Overview {
                 broker.leaders += usize::from(partition.leader == Some(*id));
             }
         }
+    }
+
+    /// Notes the topics that have an error, and the groups that cannot be read for lack of a coordinator.
+    fn note_gaps_in(&mut self, metadata: &Metadata) {
         for (name, topic) in &metadata.topics {
-            self.ok_or_note(Part::Partitions, name, topic.as_ref().map_err(Clone::clone));
+            if let Err(error) = topic {
+                self.note_unread(Part::Partitions, name, error);
+            }
         }
-        let of_groups = metadata
-            .topic(GROUP_METADATA_TOPIC)
-            .into_iter()
-            .flat_map(|topic| &topic.partitions);
-        if let count @ 1.. = of_groups.filter(|partition| partition.leader.is_none()).count() {
+        let Ok(of_groups) = metadata.topic(GROUP_METADATA_TOPIC) else {
+            return;
+        };
+        let count = of_groups
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader.is_none())
+            .count();
+        if count > 0 {
             let text =
                 format!("Cannot read the groups in {count} offline partition(s) of {GROUP_METADATA_TOPIC}.");
             self.unread.push((Part::Groups, text));
         }
-        let total = sets.len();
+    }
+
+    fn trouble_of(&self, metadata: &Metadata, set: &ReplicaSet) -> Option<Trouble> {
         // A partition whose leader does not answer counts as offline, although the metadata names that
         // leader: without a quorum, nobody takes a partition from a broker that has died.
-        let is_silent = |id| {
-            self.brokers
-                .get(&id)
-                .is_some_and(|it| it.state == BrokerState::Silent)
-        };
-        let trouble = |set: &ReplicaSet| match set.leader.is_some_and(is_silent) {
-            true => Some(Trouble::Offline),
-            false => {
-                let state = set
-                    .partition
-                    .as_ref()
-                    .and_then(|partition| metadata.partition(partition).ok());
-                Trouble::of(set, state.map_or(0, |state| state.replicas.len()))
-            }
-        };
+        let leader = set.leader.and_then(|id| self.brokers.get(&id));
+        if leader.is_some_and(|broker| broker.state == BrokerState::Silent) {
+            return Some(Trouble::Offline);
+        }
+        let state = set
+            .partition
+            .as_ref()
+            .and_then(|partition| metadata.partition(partition).ok());
+        Trouble::of(set, state.map_or(0, |state| state.replicas.len()))
+    }
+
+    fn add_partitions(&mut self, metadata: &Metadata, sets: Vec<ReplicaSet>) {
+        let total = sets.len();
         let mut in_trouble: Vec<_> = sets
             .into_iter()
-            .filter_map(|set| Some((trouble(&set)?, set)))
+            .filter_map(|set| Some((self.trouble_of(metadata, &set)?, set)))
             .collect();
         in_trouble.stable_sort_by_key(|(trouble, _)| *trouble);
         self.partitions = Some(Partitions {
@@ -415,7 +447,14 @@ impl Voter {
     }
 }
 
-/// How far an offset or a time of a replica is behind the leader's. A negative one is unknown.
+fn reports_no_quorum(report: &NodeReport) -> bool {
+    report
+        .troubles
+        .iter()
+        .any(|trouble| matches!(trouble.kind, TroubleKind::NoQuorum { .. }))
+}
+
+/// How far an offset or a time of a replica is behind the leader's. A negative `own` means unknown.
 fn behind(of_leader: i64, own: i64) -> Option<i64> {
     (own >= 0).then(|| of_leader.saturating_sub(own).max(0))
 }
@@ -445,14 +484,18 @@ fn voters_of(quorum: &Quorum) -> ClusterResult<Vec<Voter>> {
 }
 
 impl Trouble {
-    /// `replicas` also counts those that a move is still filling, as a leader does for the min ISR.
+    /// `replicas` counts all replicas. Unlike `set.members`, it includes those that a move is still filling.
     fn of(set: &ReplicaSet, replicas: usize) -> Option<Self> {
-        match set.in_sync.len() {
-            _ if set.leader.is_none() => Some(Self::Offline),
-            // A broker never asks for more replicas in sync than the partition has.
-            count if count < set.required.min(replicas) => Some(Self::UnderMinIsr),
-            count if count < set.members.len() => Some(Self::UnderReplicated),
-            _ => set.is_reassigning.then_some(Self::Reassigning),
+        // A leader never asks for more replicas in sync than the partition has.
+        let min_isr = set.required.min(replicas);
+        if set.leader.is_none() {
+            Some(Self::Offline)
+        } else if set.in_sync.len() < min_isr {
+            Some(Self::UnderMinIsr)
+        } else if set.in_sync.len() < set.members.len() {
+            Some(Self::UnderReplicated)
+        } else {
+            set.is_reassigning.then_some(Self::Reassigning)
         }
     }
 

@@ -58,56 +58,79 @@ fn flags(command: Command) -> Command {
 async fn run(call: &Call) -> ToolResult {
     let node: i32 = call.flags.number("node")?.unwrap_or_default();
     let patience = match call.flags.number("wait")? {
+        Some(seconds) => Duration::from_secs(seconds),
+        // `--wait` without a value waits for ever.
         None if call.flags.has("wait") => Duration::MAX,
-        seconds => Duration::from_secs(seconds.unwrap_or(0)),
+        None => Duration::ZERO,
     };
     // The client gets short timeouts, because nodes may be down.
-    let (cluster, began) = (impatient(call, &call.cluster()?)?, Instant::now());
+    let cluster = impatient(call, &call.cluster()?)?;
+    let verdict = match wait_for_verdict(call, &cluster, node, patience).await {
+        Ok(verdict) => verdict,
+        Err(error) => {
+            if call.out.is_json() {
+                call.out
+                    .json(&json!({ "node": node, "can_stop": false, "error": error.to_string() }));
+            }
+            return Err(ToolError::Failed(cannot_tell(node, &error)));
+        }
+    };
+    match call.out.is_json() {
+        true => call.out.json(&verdict.json()),
+        false => call.out.line(&verdict.lines().join("\n")),
+    }
+    if verdict.can_stop() {
+        Ok(())
+    } else {
+        Err(ToolError::Exit(1))
+    }
+}
+
+/// Asks again while time is left and waiting can change the answer. It prints each new reason to wait.
+async fn wait_for_verdict(
+    call: &Call,
+    cluster: &Cluster,
+    node: i32,
+    patience: Duration,
+) -> ClusterResult<Verdict> {
+    let began = Instant::now();
     let mut last_told = String::new();
-    let result = loop {
-        let findings = investigate(&cluster, node).await;
-        let result = findings.map(|it| Verdict::of(it, node, call.flags.has("accept-no-spare")));
-        // It asks again only while time is left and waiting can change the answer.
+    loop {
+        let findings = investigate(cluster, node).await;
+        let result = findings.map(|findings| Verdict::of(findings, node, call.flags.has("accept-no-spare")));
+        if began.elapsed() >= patience {
+            return result;
+        }
         let news = match &result {
-            _ if began.elapsed() >= patience => break result,
-            Ok(verdict) if !verdict.can_stop() && !verdict.needs_a_person() => verdict.lines().join("\n"),
+            Ok(verdict) if verdict.can_stop() || verdict.needs_a_person() => return result,
+            Ok(verdict) => verdict.lines().join("\n"),
             Err(error) if error.code().is_retriable() => cannot_tell(node, error),
-            _ => break result,
+            Err(_) => return result,
         };
         if news != last_told {
             call.out.note(&format!("Waiting. {news}"));
             last_told = news;
         }
         tokio::time::sleep(POLL_INTERVAL.min(patience.saturating_sub(began.elapsed()))).await;
-    };
-    let verdict = result.map_err(|error| {
-        if call.out.is_json() {
-            call.out
-                .json(&json!({ "node": node, "can_stop": false, "error": error.to_string() }));
-        }
-        ToolError::Failed(cannot_tell(node, &error))
-    })?;
-    match call.out.is_json() {
-        true => call.out.json(&verdict.json()),
-        false => call.out.line(&verdict.lines().join("\n")),
     }
-    verdict.can_stop().then_some(()).ok_or(ToolError::Exit(1))
 }
 
 fn cannot_tell(node: i32, error: &ClusterError) -> String {
     format!("Cannot tell whether node {node} can stop. {error}")
 }
 
-/// Gathers what the verdict on `node` needs: which brokers are sound, which means that they answer with the
-/// present metadata, then the replicas and min ISRs, and last the topics that this user cannot see.
+/// Gathers what the verdict on `node` needs: first the sound brokers, then the replicas and min ISRs, and
+/// last the topics that this user cannot see. A broker is *sound* if it answers with the present metadata.
 pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     let brokers = cluster.nodes().await?;
     let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
         ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))
     })?;
-    // Three things are asked at once: each broker's state, the voters if `node` is one, and the log
-    // directories of `node`.
+    // The last committed record of the metadata log is the one before the high watermark.
     let committed = quorum.partition.high_watermark.saturating_sub(1);
+    // Three things are asked at once: each broker's state, the voters if `node` is one, and the log
+    // directories of `node`. Only a failure to watch the voters ends the check here. The other two keep their
+    // errors inside an `Ok`, to be judged below.
     let probes = async { Ok(join_all(brokers.iter().map(|broker| probe(cluster, broker, committed))).await) };
     let voters = async {
         match quorum.has_voter(node) {
@@ -118,6 +141,7 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
     let own_log_dirs = async {
         match brokers.iter().find(|broker| broker.id == node) {
             Some(broker) => Ok(log_dirs_of(cluster, broker).await),
+            // This error is used only if the metadata below lists the node, so it has started meanwhile.
             None => Ok(Err(ClusterError::Unanswered(
                 "It has only just started.".to_owned(),
             ))),
@@ -146,10 +170,7 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
             "The cluster knows no node with this id.".to_owned(),
         ));
     }
-    let counts_on_node = |topic: &Topic| topic.partitions.iter().any(|it| it.isr.contains(&node));
-    let topics = metadata.known_topics().filter(|(_, topic)| counts_on_node(topic));
-    let topics: Vec<&str> = topics.map(|(name, _)| name).collect();
-    let min_isrs = highest_min_isrs(cluster, &sound, &topics).await?;
+    let min_isrs = highest_min_isrs(cluster, &sound, &topics_in_sync_on(&metadata, node)).await?;
     // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always holds.
     findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
         min_isrs.get(topic).copied().unwrap_or(0)
@@ -165,6 +186,18 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
         findings.hidden_topics = source.hidden_topics(&metadata, log_dirs.iter()).await?;
     }
     Ok(findings)
+}
+
+/// The topics that have `node` in the ISR of any partition.
+fn topics_in_sync_on(metadata: &Metadata, node: i32) -> Vec<&str> {
+    let is_in_sync = |topic: &Topic| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| partition.isr.contains(&node))
+    };
+    let topics = metadata.known_topics().filter(|(_, topic)| is_in_sync(topic));
+    topics.map(|(name, _)| name).collect()
 }
 
 /// Brokers may have different defaults. Each leader enforces its own, and any of them may come to lead.
@@ -192,9 +225,11 @@ async fn log_dirs_of(cluster: &Cluster, broker: &Node) -> ClusterResult<Vec<LogD
         .await
 }
 
-/// The log directories from which to learn the topics of a broker that has failed its probe. Its `own` list
-/// may be incomplete, so those of the sound brokers are added, which show the topics that it shares with
-/// them. The rest only it can show, so without its list this user must be allowed to describe all topics.
+/// Returns the log directories from which to learn the topics of a broker that has failed its probe.
+///
+/// `own` is that broker's answer, which may be incomplete. The directories of the sound brokers are added,
+/// because they show the shared topics. A topic on no sound broker shows only in `own`. So if `own` is an
+/// error, this fails unless the user may describe all topics, in which case no topic is hidden.
 async fn log_dirs_around(
     cluster: &Cluster,
     sound: &[&Node],
@@ -215,17 +250,20 @@ async fn log_dirs_around(
     Ok(others.into_iter().chain(own).flatten().collect())
 }
 
-/// Succeeds if the broker answers, and has applied the metadata up to the offset `committed`. A kavka broker
-/// also says when it is a new process that still starts behind the registration of the old one.
+/// Succeeds if the broker answers, and has applied the metadata up to the offset `committed`.
+///
+/// A broker that has just been restarted may still be starting while the registration of its old process
+/// makes it look running. A kavka broker says so in its answer to `HealthQuestion`, which fails the probe.
 async fn probe(cluster: &Cluster, broker: &Node, committed: i64) -> ClusterResult<()> {
     let (broker, mut retry) = (cluster.only_at(broker.address.clone()), cluster.retry());
     let request = |_| HealthQuestion::default().add_to(api_versions_request());
     let is_behind = ClusterError::Unanswered("its metadata is behind that of the controller".to_owned());
     loop {
         let response = broker.call(Route::Any, request, Ok).await?;
-        HealthQuestion::answer_in(&response)
-            .unwrap_or(Ok(()))
-            .map_err(ClusterError::Unanswered)?;
+        if let Some(Err(reason)) = HealthQuestion::answer_in(&response) {
+            return Err(ClusterError::Unanswered(reason));
+        }
+        // The epoch of a broker's features is the offset up to which it has applied the metadata.
         if response.finalized_features_epoch >= committed {
             return Ok(());
         }
@@ -235,19 +273,22 @@ async fn probe(cluster: &Cluster, broker: &Node, committed: i64) -> ClusterResul
 
 /// Nothing needs a node that does not exist, so a mistyped id would always be allowed to stop.
 async fn is_known(source: &Cluster, quorum: &Quorum, metadata: &Metadata, node: i32) -> ClusterResult<bool> {
-    let mut partitions = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
-    // `registrations(true)` includes the fenced brokers.
-    Ok(quorum.has_voter(node)
-        || quorum
-            .partition
-            .observers
-            .iter()
-            .any(|observer| observer.replica_id.0 == node)
-        || partitions.any(|partition| partition.replicas.contains(&node))
-        || source
-            .registrations(true)
-            .await?
-            .nodes
-            .iter()
-            .any(|it| it.node.id == node))
+    let is_observer = quorum
+        .partition
+        .observers
+        .iter()
+        .any(|observer| observer.replica_id.0 == node);
+    let has_replicas = metadata
+        .known_topics()
+        .flat_map(|(_, topic)| &topic.partitions)
+        .any(|partition| partition.replicas.contains(&node));
+    if quorum.has_voter(node) || is_observer || has_replicas {
+        return Ok(true);
+    }
+    let includes_fenced = true;
+    let registrations = source.registrations(includes_fenced).await?;
+    Ok(registrations
+        .nodes
+        .iter()
+        .any(|registration| registration.node.id == node))
 }

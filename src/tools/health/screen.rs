@@ -29,7 +29,9 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
     );
     for (shown, left_out) in diagnosis::by_kind(findings, shows_all) {
         text.extend(shown.iter().map(finding));
-        text.extend(more(shown.len() + left_out, shown.len()).map(|line| format!("\n{line}\n")));
+        if left_out > 0 {
+            text.push_str(&format!("\n{}\n", more(left_out)));
+        }
     }
     for (part, section) in [
         (Part::Brokers, Some(brokers(overview))),
@@ -39,18 +41,35 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
     ] {
         let (heading, rows) = section.unwrap_or(("unknown".to_owned(), Vec::new()));
         text.push_str(&format!("\n{part:?}: {heading}\n"));
-        // Below the table stand the reasons for whatever could not be read of this part.
-        let unread = overview.unread.iter().filter(|(each, _)| *each == part);
-        let unread: Vec<&String> = unread.map(|(_, reason)| reason).collect();
-        // A table that has only the names of its columns is left out.
-        let shown = rows.get(..=rows_max.min(rows.len().saturating_sub(1)));
-        let mut lines = aligned(shown.filter(|rows| rows.len() > 1).unwrap_or_default());
-        lines.extend(more(rows.len().saturating_sub(1), rows_max));
-        lines.extend(unread.iter().take(rows_max).map(ToString::to_string));
-        lines.extend(more(unread.len(), rows_max));
+        let mut lines = table_lines(&rows, rows_max);
+        lines.extend(unread_lines(overview, part, rows_max));
         text.extend(lines.iter().map(|line| format!("  {line}\n")));
     }
     text
+}
+
+/// The names of the columns and at most `rows_max` rows. A table that has only the names is left out.
+fn table_lines(table: &[Vec<String>], rows_max: usize) -> Vec<String> {
+    let rows = table.len().saturating_sub(1);
+    if rows == 0 {
+        return Vec::new();
+    }
+    let mut lines = aligned(&table[..=rows.min(rows_max)]);
+    if rows > rows_max {
+        lines.push(more(rows - rows_max));
+    }
+    lines
+}
+
+/// The reasons for whatever could not be read of this part.
+fn unread_lines(overview: &Overview, part: Part, rows_max: usize) -> Vec<String> {
+    let unread = overview.unread.iter().filter(|(each, _)| *each == part);
+    let reasons: Vec<&String> = unread.map(|(_, reason)| reason).collect();
+    let mut lines: Vec<String> = reasons.iter().take(rows_max).map(ToString::to_string).collect();
+    if reasons.len() > rows_max {
+        lines.push(more(reasons.len() - rows_max));
+    }
+    lines
 }
 
 fn finding(finding: &Finding) -> String {
@@ -63,8 +82,8 @@ fn finding(finding: &Finding) -> String {
     text
 }
 
-fn more(count: usize, shown: usize) -> Option<String> {
-    (count > shown).then(|| format!("and {} more; --all lists them", count - shown))
+fn more(left_out: usize) -> String {
+    format!("and {left_out} more; --all lists them")
 }
 
 fn table<const COLUMNS: usize>(
@@ -92,7 +111,8 @@ fn brokers(overview: &Overview) -> Section {
         .filter(|(_, it)| it.state == BrokerState::Running)
         .count();
     // Replicas and leaders were counted only if the partitions could be read.
-    let count = |count: usize| or_unknown(overview.partitions.as_ref().map(|_| count));
+    let has_counts = overview.partitions.is_some();
+    let count = |count: usize| or_unknown(has_counts.then_some(count));
     let rows = brokers.iter().map(|(id, it)| {
         [
             id.to_string(),
@@ -126,11 +146,13 @@ fn brokers(overview: &Overview) -> Section {
 }
 
 fn disk(directory: &LogDir) -> String {
-    let sizes = directory.total_bytes.zip(directory.usable_bytes);
-    let percent = sizes.and_then(|(total, usable)| {
-        (u128::from(total.saturating_sub(usable)) * 100).checked_div(total.into())
-    });
-    let used = or_unknown(percent.map(|percent| format!("{percent}%")));
+    let used = match (directory.total_bytes, directory.usable_bytes) {
+        (Some(total), Some(usable)) if total > 0 => {
+            let percent = u128::from(total.saturating_sub(usable)) * 100 / u128::from(total);
+            format!("{percent}%")
+        }
+        _ => UNKNOWN.to_owned(),
+    };
     match directory.error {
         Some(_) => format!("{} offline", directory.path),
         None if directory.is_cordoned => format!("{used} cordoned"),
@@ -148,14 +170,15 @@ fn quorum(overview: &Overview) -> Option<Section> {
             false if it.is_silent() => "silent",
             false => "follower",
         };
-        let last_fetch = it
-            .last_fetch_ms_ago
-            .map(|ms| format!("{:.1} s ago", ms as f64 / 1000.0));
+        let last_fetch = match it.last_fetch_ms_ago {
+            Some(ms) if !it.is_leader => format!("{:.1} s ago", ms as f64 / 1000.0),
+            _ => UNKNOWN.to_owned(),
+        };
         [
             it.id.to_string(),
             state.to_owned(),
             or_unknown(it.lag),
-            or_unknown(last_fetch.filter(|_| !it.is_leader)),
+            last_fetch,
         ]
     });
     let heading = format!("{}, led by {leader}", counted(voters.len(), "voter"));
@@ -192,7 +215,8 @@ fn partitions(overview: &Overview) -> Option<Section> {
             or_unknown(set.leader),
             joined(&set.members, ","),
             joined(&set.in_sync, ","),
-            or_unknown(Some(set.required).filter(|required| *required > 0)),
+            // A min ISR of 0 was not read.
+            or_unknown((set.required > 0).then_some(set.required)),
         ]
     });
     Some((

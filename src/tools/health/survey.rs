@@ -1,4 +1,6 @@
 //! Asks all parts of a cluster side by side, so that one that is silent hides no other.
+//!
+//! A *report* is kavka's own addition to a response, in which a node lists its troubles.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,9 +26,11 @@ pub(crate) struct Depth {
 
 pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     let nodes = cluster.nodes().await?;
-    // The first round needs only the brokers. The registrations include those of fenced brokers.
+    // The first round needs only the list of brokers. The inner `join` is there because `join5` takes no
+    // sixth request.
+    let wants_fenced = true;
     let (registrations, (quorum, reassignments), metadata, brokers, commits) = join5(
-        cluster.registrations(true),
+        cluster.registrations(wants_fenced),
         join(
             cluster.describe_quorum_with_report(),
             cluster.list_reassignments(),
@@ -37,18 +41,14 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
     )
     .await;
     let mut brokers = BTreeMap::from_iter(brokers);
-    // A leader that has just lost its majority still describes the quorum for some seconds. The moves show
-    // it, because the controller lists them only when all its changes are committed.
-    let quorum = match (quorum, &reassignments) {
-        (Ok(_), Err(error)) if error.code() == ErrorCode::RequestTimedOut => {
-            cluster.describe_quorum_with_report().await
-        }
-        (quorum, _) => quorum,
+    // A leader that has just lost its majority still describes the quorum for some seconds. But it lists the
+    // reassignments only when all its changes are committed. So if the request for the reassignments has
+    // timed out, the description is doubtful, and the quorum is asked again.
+    let quorum = match quorum {
+        Ok(_) if has_timed_out(&reassignments) => cluster.describe_quorum_with_report().await,
+        quorum => quorum,
     };
-    if quorum
-        .as_ref()
-        .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut)
-    {
+    if has_timed_out(&quorum) {
         join_all(brokers.values_mut().map(|broker| renew_report(cluster, broker))).await;
     }
     // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
@@ -56,7 +56,11 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
     let of_topics = async {
         let metadata = match &metadata {
             Ok(metadata) => metadata,
-            Err(error) => return (Ok(BTreeMap::new()), Ok(Vec::new()), Err(error.clone())),
+            Err(error) => {
+                let (min_isrs, hidden_topics) = (Ok(BTreeMap::new()), Ok(Vec::new()));
+                let lags = Err(error.clone());
+                return (min_isrs, hidden_topics, lags);
+            }
         };
         let log_dirs = brokers
             .values()
@@ -67,9 +71,11 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
             cluster.lags(&commits, metadata, has_answered),
         )
     };
-    // Without reports, no transaction is open.
-    let reporting = brokers.values().filter(|_| depth.transactions);
-    let reports = Vec::from_iter(reporting.map(|broker| (&broker.node, &broker.report)));
+    // `open_transactions::ask` learns of transactions only from the reports, so with none it asks nothing.
+    let reports = match depth.transactions {
+        true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
+        false => Vec::new(),
+    };
     let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
         of_topics,
         open_transactions::ask(cluster, &reports, &metadata),
@@ -92,6 +98,12 @@ pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answer
     })
 }
 
+fn has_timed_out<T>(answer: &ClusterResult<T>) -> bool {
+    answer
+        .as_ref()
+        .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut)
+}
+
 async fn ask_broker(cluster: &Cluster, node: &Node) -> (i32, BrokerAnswers) {
     let broker = cluster.only_at(node.address.clone());
     let (log_dirs, report) = join(broker.describe_log_dirs(node.id), broker.node_report()).await;
@@ -105,7 +117,8 @@ async fn ask_broker(cluster: &Cluster, node: &Node) -> (i32, BrokerAnswers) {
     )
 }
 
-/// While the quorum was waited for, each broker has had time to notice whether it is lost.
+/// Asks for a broker's report again. While the request for the quorum timed out, the broker has had time to
+/// notice that the quorum is lost, which its first report may not say yet.
 async fn renew_report(cluster: &Cluster, broker: &mut BrokerAnswers) {
     if matches!(broker.report, Ok(Some(_))) {
         broker.report = cluster.only_at(broker.node.address.clone()).node_report().await;
@@ -131,7 +144,8 @@ async fn ask_fenced_brokers(
     reports.into_iter().flatten().collect()
 }
 
-/// Only these can be under their min ISR, so a healthy cluster is asked for no configs.
+/// The topics in which some replica is out of sync. The min ISR is looked up only for these topics, so a
+/// healthy cluster is asked for no configs.
 fn topics_with_replicas_behind(metadata: &Metadata) -> impl Iterator<Item = &str> {
     let is_behind = |topic: &Topic| topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len());
     metadata

@@ -30,9 +30,9 @@ pub(crate) struct Verdict {
     node: i32,
     /// With `--accept-no-spare`, the sets in `without_spare` may pause while the node is down.
     accepts_no_spare: bool,
-    /// These need the node until another replica is in sync.
+    /// The sets that need the node until another replica is in sync.
     behind: Vec<ReplicaSet>,
-    /// These need it although all their replicas are in sync.
+    /// The sets that need the node although all their replicas are in sync.
     without_spare: Vec<ReplicaSet>,
     doubtful_brokers: BTreeMap<i32, String>,
     hidden_topics: Vec<String>,
@@ -61,7 +61,8 @@ impl Verdict {
         sets.retain(|set| set.needs(node));
         // The quorum is listed first.
         sets.stable_sort_by_key(|set| set.partition.is_some());
-        // A set without a spare replica also counts as behind until all its replicas are in sync.
+        // A set that has a spare needs the node only because a replica lags, so it is behind. A set without a
+        // spare is behind too while a replica lags, so that its pause cannot be accepted until none does.
         let (behind, without_spare) = sets
             .into_iter()
             .partition(|set| set.has_spare() || set.in_sync.len() < set.members.len());
@@ -106,7 +107,7 @@ impl Verdict {
             }
         };
         let doubts = self.doubtful_brokers.iter().filter(|(id, _)| **id != self.node);
-        for (heading, mut entries) in [
+        let sections: [(&'static str, Vec<String>); 4] = [
             (
                 "Without it, too few replicas would be in sync:",
                 self.behind.iter().map(describe).collect(),
@@ -120,12 +121,16 @@ impl Verdict {
                 "These brokers do not count as in sync:",
                 doubts.map(|(id, reason)| format!("{id}: {reason}")).collect(),
             ),
-        ] {
+        ];
+        for (heading, mut entries) in sections {
             if entries.len() > ROWS_MAX {
-                let more = entries.split_off(ROWS_MAX).len();
+                let more = entries.len() - ROWS_MAX;
+                entries.truncate(ROWS_MAX);
                 entries.push(format!("and {more} more"));
             }
-            reasons.extend((!entries.is_empty()).then_some((heading, entries)));
+            if !entries.is_empty() {
+                reasons.push((heading, entries));
+            }
         }
         reasons
     }

@@ -24,6 +24,13 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+/// An entry of the plan: a partition that needs more replicas.
+struct RaisedPartition {
+    index: i32,
+    /// The old replicas, followed by the new ones.
+    replicas: Vec<i32>,
+}
+
 fn flags(command: Command) -> Command {
     command
         .args([
@@ -53,27 +60,7 @@ async fn run(call: &Call) -> ToolResult {
     if moves.keys().any(|partition| &*partition.topic == topic) {
         fail!("{topic} is being moved. Wait until that has ended.");
     }
-    if found
-        .partitions
-        .iter()
-        .any(|partition| partition.replicas.len() > factor)
-    {
-        fail!(
-            "A partition of {topic} has more than {}. reassign-partitions can remove some.",
-            counted(factor, "replica")
-        );
-    }
-    // A new replica of such a partition would be empty, and an unclean election could make it the leader.
-    if let Some(offline) = found
-        .partitions
-        .iter()
-        .find(|partition| partition.leader.is_none())
-    {
-        fail!(
-            "{topic}-{} has no leader to copy from. Bring its brokers back first.",
-            offline.index
-        );
-    }
+    check_partitions(topic, &found.partitions, factor)?;
     let brokers = uncordoned(&cluster, &metadata.brokers).await?;
     let Some(plan) = plan(&metadata, &found.partitions, &brokers, factor) else {
         fail!(
@@ -82,17 +69,7 @@ async fn run(call: &Call) -> ToolResult {
             listed(brokers.iter().map(|broker| broker.id))
         );
     };
-    let entries = plan
-        .iter()
-        .map(|(index, replicas)| json!({ "topic": topic, "partition": index, "replicas": replicas }));
-    match call.out.is_json() {
-        true => call.out.json(&json!({ "partitions": Value::from_iter(entries) })),
-        false => call
-            .out
-            .print(&String::from_iter(plan.iter().map(|(index, replicas)| {
-                format!("{topic}-{index}: {}\n", listed(replicas))
-            }))),
-    }
+    print_plan(call, topic, &plan);
     if plan.is_empty() {
         say!(
             call,
@@ -111,6 +88,41 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
+fn check_partitions(topic: &str, partitions: &[Partition], factor: usize) -> ToolResult {
+    if partitions
+        .iter()
+        .any(|partition| partition.replicas.len() > factor)
+    {
+        fail!(
+            "A partition of {topic} has more than {}. reassign-partitions can remove some.",
+            counted(factor, "replica")
+        );
+    }
+    // A new replica of a partition without a leader would be empty, and an unclean election could choose it.
+    if let Some(offline) = partitions.iter().find(|partition| partition.leader.is_none()) {
+        fail!(
+            "{topic}-{} has no leader to copy from. Bring its brokers back first.",
+            offline.index
+        );
+    }
+    Ok(())
+}
+
+fn print_plan(call: &Call, topic: &str, plan: &[RaisedPartition]) {
+    if call.out.is_json() {
+        let entries = plan
+            .iter()
+            .map(|entry| json!({ "topic": topic, "partition": entry.index, "replicas": entry.replicas }));
+        call.out.json(&json!({ "partitions": Value::from_iter(entries) }));
+    } else {
+        let lines = plan
+            .iter()
+            .map(|entry| format!("{topic}-{}: {}\n", entry.index, listed(&entry.replicas)));
+        call.out.print(&String::from_iter(lines));
+    }
+}
+
+/// The brokers that have a log directory which is not cordoned, and so takes new replicas.
 async fn uncordoned<'a>(cluster: &Cluster, brokers: &'a [Node]) -> ClusterResult<Vec<&'a Node>> {
     let disks = try_join_all(
         brokers
@@ -125,14 +137,14 @@ async fn uncordoned<'a>(cluster: &Cluster, brokers: &'a [Node]) -> ClusterResult
     Ok(open.map(|(broker, _)| broker).collect())
 }
 
-/// The index and the new replicas of each partition that needs more. A new replica goes to the rack that has
-/// the fewest of its partition, and there to the broker with the fewest replicas.
+/// A new replica goes to the rack that has the fewest replicas of its partition, and there to the broker with
+/// the fewest replicas of all topics. Returns `None` if there are too few brokers.
 fn plan(
     metadata: &Metadata,
     partitions: &[Partition],
     brokers: &[&Node],
     factor: usize,
-) -> Option<Vec<(i32, Vec<i32>)>> {
+) -> Option<Vec<RaisedPartition>> {
     let mut counts = BTreeMap::<i32, usize>::new();
     let all = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
     for id in all.flat_map(|partition| &partition.replicas) {
@@ -159,18 +171,25 @@ fn plan(
             *counts.entry(best.id).or_default() += 1;
             replicas.push(best.id);
         }
-        plan.push((partition.index, replicas));
+        plan.push(RaisedPartition {
+            index: partition.index,
+            replicas,
+        });
     }
     Some(plan)
 }
 
-async fn execute(cluster: &Cluster, topic: &str, plan: Vec<(i32, Vec<i32>)>) -> ToolResult {
+async fn execute(cluster: &Cluster, topic: &str, plan: Vec<RaisedPartition>) -> ToolResult {
     let mut targets = BTreeMap::new();
     targets.extend(
         plan.into_iter()
-            .map(|(index, replicas)| (TopicPartition::new(topic, index), Some(replicas))),
+            .map(|entry| (TopicPartition::new(topic, entry.index), Some(entry.replicas))),
     );
-    for (partition, result) in cluster.reassign(&targets, true).await? {
+    let allows_replication_factor_change = true;
+    let results = cluster
+        .reassign(&targets, allows_replication_factor_change)
+        .await?;
+    for (partition, result) in results {
         if let Err(error) = result {
             fail!("The controller refuses the new replicas of {partition}: {error}");
         }

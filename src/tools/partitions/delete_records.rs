@@ -36,12 +36,11 @@ fn flags(command: Command) -> Command {
 }
 
 async fn run(call: &Call) -> ToolResult {
-    let offsets = offsets(&JsonFile::read(
-        call.flags.required("offset-json-file")?,
-        &call.out,
-    )?)?;
+    let json_file = JsonFile::read(call.flags.required("offset-json-file")?, &call.out)?;
+    let offsets = offsets(&json_file)?;
     let cluster = call.cluster()?;
-    // Kafka's tool reports even a failed login for each partition, and exits with 0.
+    // If the whole request fails, as after a failed login, Kafka's tool prints that error for each partition
+    // and exits with 0. So does this one.
     let results = match cluster.delete_records(&offsets).await {
         Ok(results) => results,
         Err(error @ ClusterError::Invalid(_)) => return Err(error.into()),

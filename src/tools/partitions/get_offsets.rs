@@ -26,6 +26,9 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+/// ListOffsets answers with this offset if no record matches the time.
+const NO_OFFSET: i64 = -1;
+
 /// The words for the numbers that ListOffsets takes in place of a timestamp.
 const NAMED_TIMES: [(&str, i64); 6] = [
     ("latest", LATEST),
@@ -74,7 +77,7 @@ async fn run(call: &Call) -> ToolResult {
     let mut offsets = Vec::new();
     for (partition, result) in results.await? {
         match result {
-            Ok(offset) => offsets.push((partition, Some(offset).filter(|offset| *offset != -1))),
+            Ok(offset) => offsets.push((partition, (offset != NO_OFFSET).then_some(offset))),
             Err(error) => call.out.problem_on_stderr(&format!(
                 "Skip getting offsets for topic-partition {partition} due to error: {}",
                 error.java_text()
@@ -90,6 +93,7 @@ async fn run(call: &Call) -> ToolResult {
     }
     // Kafka's tool sorts by text, which puts partition 10 before partition 2.
     offsets.sort_by_cached_key(|(partition, _)| partition.to_string());
+    // A partition without a matching offset gets no line.
     let line = |(it, offset): (TopicPartition, Option<i64>)| {
         Some(format!("{}:{}:{}\n", it.topic, it.partition, offset?))
     };
@@ -108,7 +112,8 @@ fn filter(flags: &Flags) -> ToolResult<PartitionFilter> {
     }
 }
 
-/// Any number counts milliseconds, as for Kafka's tool.
+/// Reads `--time`. As in Kafka's tool, each positive number counts milliseconds. One that looks more like
+/// seconds or a date gets a warning.
 fn timestamp(call: &Call, text: &str) -> ToolResult<i64> {
     let number = text.parse::<i64>().ok();
     if number.is_some_and(|number| number > 0 && !time::LIKELY_MILLISECONDS.contains(&number)) {
@@ -117,11 +122,11 @@ fn timestamp(call: &Call, text: &str) -> ToolResult<i64> {
             time::ADVICE
         ));
     }
-    let named = NAMED_TIMES.iter().find(|(name, _)| *name == text);
-    match number
-        .or(named.map(|(_, number)| *number))
-        .or_else(|| time::parse_ms(text))
-    {
+    let named = NAMED_TIMES
+        .iter()
+        .find(|(name, _)| *name == text)
+        .map(|(_, number)| *number);
+    match number.or(named).or_else(|| time::parse_ms(text)) {
         Some(timestamp) => Ok(timestamp),
         None => misuse!(
             "Malformed time argument {text}. {} It may also be one of {}.",

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::common::TopicPartition;
-use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::files::read_text;
 use crate::tools::shell::{Output, ToolError, ToolResult};
 
@@ -27,7 +26,8 @@ impl JsonFile {
     pub(super) fn read(path: &str, out: &Output) -> ToolResult<Self> {
         let text = read_text(path)?;
         let (file, rest) = Self::parse(path, &text)?;
-        // Kafka's tools read only the first document, so files with more behind it are in use.
+        // Kafka's tools read only the first document. People's files may have more text behind it, so that
+        // gets only a warning.
         if let Some(line) = rest.lines().map(str::trim).find(|line| !line.is_empty()) {
             out.note(&format!(
                 "Warning: {path} goes on after its JSON with `{}`. That is ignored.",
@@ -161,10 +161,14 @@ impl<'a> Place<'a> {
 /// The values that occur more than once.
 pub(super) fn duplicates<T: Ord + Copy>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    values
-        .into_iter()
-        .filter(|value| !seen.insert(*value))
-        .collect_by_insert()
+    let mut repeated = BTreeSet::new();
+    for value in values {
+        let is_new = seen.insert(value);
+        if !is_new {
+            repeated.insert(value);
+        }
+    }
+    repeated
 }
 
 fn shortened(text: &str) -> String {
@@ -185,13 +189,12 @@ fn advice(text: &str, error: &serde_json::Error) -> &'static str {
     if line.starts_with("Current partition") || line.starts_with("Proposed partition") {
         return " This is the whole output of the tool. Keep only the line with the plan that you want.";
     }
+    if error.is_eof() {
+        return " A closing bracket or quote is missing.";
+    }
     // The error's column counts bytes from 1, so the last character that begins before it is the culprit.
-    let mut letters = line.char_indices();
-    match letters
-        .rfind(|(start, _)| *start < error.column())
-        .map(|(_, letter)| letter)
-    {
-        _ if error.is_eof() => " A closing bracket or quote is missing.",
+    let culprit = line.char_indices().rfind(|(start, _)| *start < error.column());
+    match culprit.map(|(_, letter)| letter) {
         Some('\'' | '‘' | '’' | '“' | '”' | '„') => " JSON needs straight double quotes.",
         Some('`') => " Remove the backticks of Markdown.",
         // These begin `NaN`, `None`, `Infinity`, `True` and `False`.

@@ -68,11 +68,12 @@ async fn run(call: &Call) -> ToolResult {
     let results = cluster
         .elect_leaders_in_order(election_type, partitions.as_deref())
         .await;
-    let elections = results.inspect_err(|error| match error.code() {
-        ErrorCode::RequestTimedOut => say!(call, "Timeout waiting for election results"),
-        ErrorCode::ClusterAuthorizationFailed => say!(call, "Not authorized to perform leader election"),
+    match results.as_ref().map_err(|error| error.code()) {
+        Err(ErrorCode::RequestTimedOut) => say!(call, "Timeout waiting for election results"),
+        Err(ErrorCode::ClusterAuthorizationFailed) => say!(call, "Not authorized to perform leader election"),
         _ => {}
-    })?;
+    }
+    let elections = results?;
     if elections.iter().any(|(_, result)| result.is_ok()) {
         // Wait until all nodes know the new leaders, so that the next command sees them.
         cluster.settle().await;
@@ -118,9 +119,9 @@ fn partitions(call: &Call) -> ToolResult<Option<Vec<TopicPartition>>> {
     Ok(Some(partitions))
 }
 
-/// Puts the elections into the order of Java's request: that of a `HashSet` of the partitions, with those of
-/// a topic gathered where its first one stands. It shows in the output wherever two partitions share a bucket
-/// of a hash table.
+/// Puts the elections into the order in which Kafka's tool requests them. That tool keeps the partitions in a
+/// `HashSet`, and its request groups them by topic: if the set has a-1, b-0, a-0, it asks for a-1, a-0, b-0.
+/// The later sorts by hash keep this order among partitions of the same bucket, so it shows in the output.
 fn sort_as_java_requests(elections: &mut [&Election], mut partitions: Vec<TopicPartition>) {
     // This is the capacity of a `HashSet` that is made from a list.
     let capacity = (partitions.len() * 4 / 3 + 1).max(DEFAULT_CAPACITY);
@@ -142,7 +143,8 @@ fn print_text(
     if let Some(requested) = requested {
         sort_as_java_requests(&mut elections, requested);
     }
-    // Kafka's tool gets the results in one hash map, and copies them into three others.
+    // Kafka's tool gets the results in one hash map, and copies them into three others. To print in the same
+    // order, this sorts by hash once for all results, and again for each of the three lists.
     sort_by_partition_hash(&mut elections, |(partition, _)| partition);
     let (mut elected, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (partition, result) in elections {

@@ -71,6 +71,7 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
+/// The `wanted` brokers, or all that run if none is wanted. They are sorted as in a `HashSet`, because
 /// Java's order decides which broker's failure is reported.
 fn chosen_brokers(wanted: Vec<i32>, running: Vec<i32>) -> ToolResult<Vec<i32>> {
     let known: BTreeSet<i32> = running.iter().copied().collect_by_insert();
@@ -89,12 +90,13 @@ fn chosen_brokers(wanted: Vec<i32>, running: Vec<i32>) -> ToolResult<Vec<i32>> {
     }))
 }
 
-/// No topics stand for all.
+/// Keeps the replicas of `topics`, or all replicas if `topics` is empty.
 fn keep_topics(replicas: &mut Vec<StoredReplica>, topics: &HashSet<&str>) {
     replicas.retain(|replica| topics.is_empty() || topics.contains(&*replica.partition.topic));
 }
 
-/// Scripts cut this JSON with text tools, so its keys and entries keep the order of Java's hash tables.
+/// The JSON that Kafka's tool prints. Scripts cut it with text tools, so it is written by hand, with keys and
+/// entries in the order of Java's hash tables. That order depends on the initial capacity of a table.
 fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) -> String {
     let replica_text = |it: &StoredReplica| {
         format!(
@@ -117,7 +119,8 @@ fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) -> S
     sort_by_hash(&mut brokers, capacity, |(id, _)| id.cast_unsigned());
     let brokers = brokers.into_iter().map(|(id, mut log_dirs)| {
         for LogDir { replicas, .. } in &mut log_dirs {
-            // Kafka's tool has all replicas in one hash table, and copies the wanted ones into another.
+            // Kafka's tool has all replicas in one hash table, and copies the wanted ones into another. The
+            // second may be smaller and so have another order, which is why they are sorted twice.
             sort_by_partition_hash(replicas, |replica| &replica.partition);
             keep_topics(replicas, topics);
             sort_by_partition_hash(replicas, |replica| &replica.partition);

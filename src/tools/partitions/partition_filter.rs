@@ -34,15 +34,17 @@ impl PartitionFilter {
     /// Reads `--topic` and `--partitions`.
     pub(super) fn of_topics(pattern: Option<&str>, partitions: Option<&str>) -> ToolResult<Self> {
         let list = partitions.unwrap_or_default();
-        let indexes = match split_at_commas(list)
+        let indexes = if list.trim_matches(',').is_empty() {
+            ALL_INDEXES
+        } else if let Ok(indexes) = split_at_commas(list)
             .map(str::parse)
-            .collect::<Result<Vec<_>, _>>()
+            .collect::<Result<Vec<i32>, _>>()
         {
-            _ if list.trim_matches(',').is_empty() => ALL_INDEXES,
-            Ok(indexes) => Indexes::Listed(indexes),
-            Err(_) => misuse!(
+            Indexes::Listed(indexes)
+        } else {
+            misuse!(
                 "--partitions expects a comma separated list of numeric partition ids, but received: {list}"
-            ),
+            )
         };
         let topics = topic_pattern(pattern.unwrap_or(".*"))?;
         Ok(Self(vec![Rule { topics, indexes }]))
@@ -67,20 +69,7 @@ impl PartitionFilter {
 impl Rule {
     fn parse(rule: &str) -> ToolResult<Self> {
         let (topics, indexes) = rule.split_once(':').unwrap_or((rule, ""));
-        let number = |digits: &str, default: i32| match digits {
-            "" => Some(default),
-            _ if digits.bytes().all(|byte| byte.is_ascii_digit()) => digits.parse().ok(),
-            _ => None,
-        };
-        let indexes = match indexes.split_once('-') {
-            Some((first, end)) => {
-                let bounds = number(first, 0).zip(number(end, i32::MAX));
-                bounds.map(|(first, end)| Indexes::Between(first..end))
-            }
-            None if indexes.is_empty() => Some(ALL_INDEXES),
-            None => number(indexes, 0).map(|index| Indexes::Listed(vec![index])),
-        };
-        let Some(indexes) = indexes else {
+        let Some(indexes) = Indexes::parse(indexes) else {
             misuse!("Invalid rule specification: {rule}. Write TOPIC, TOPIC:INDEX or TOPIC:FIRST-END.");
         };
         let topics = topic_pattern(if topics.is_empty() { ".*" } else { topics })?;
@@ -88,11 +77,33 @@ impl Rule {
     }
 }
 
-/// Like Java's `split`, this drops empty parts at the end, unless the whole text is empty.
+impl Indexes {
+    /// Reads `INDEX` or `FIRST-END`, where each bound may be left out. An empty text stands for all indexes.
+    fn parse(text: &str) -> Option<Self> {
+        // `parse` alone would accept a sign.
+        let number = |digits: &str| match digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            true => digits.parse::<i32>().ok(),
+            false => None,
+        };
+        match text.split_once('-') {
+            Some((first, end)) => {
+                let first = if first.is_empty() { 0 } else { number(first)? };
+                let end = if end.is_empty() { i32::MAX } else { number(end)? };
+                Some(Self::Between(first..end))
+            }
+            None if text.is_empty() => Some(ALL_INDEXES),
+            None => Some(Self::Listed(vec![number(text)?])),
+        }
+    }
+}
+
+/// Like Java's `split`, this drops empty parts at the end. So `a,` has one part and `,` has none, but an
+/// empty text has one empty part.
 fn split_at_commas(list: &str) -> impl Iterator<Item = &str> {
     let trimmed = list.trim_end_matches(',');
-    let has_parts = list.is_empty() || !trimmed.is_empty();
-    trimmed.split(',').filter(move |_| has_parts)
+    let has_only_commas = !list.is_empty() && trimmed.is_empty();
+    // `split` gives one empty part for the empty `trimmed`, which must then be skipped.
+    trimmed.split(',').skip(usize::from(has_only_commas))
 }
 
 #[cfg(test)]

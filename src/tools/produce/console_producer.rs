@@ -10,9 +10,10 @@ use clap::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 
+use super::Losses;
 use super::encoder::{self, Encoder};
+use super::input::{self, Piece};
 use super::line_reader::{self, LineReader};
-use super::{Losses, input};
 use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
 use crate::io::clock::{Clock, SystemClock};
@@ -139,7 +140,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
     if let Some(class) = call
         .flags
         .text("line-reader")?
-        .filter(|it| !READER_CLASSES.contains(it))
+        .filter(|class| !READER_CLASSES.contains(class))
     {
         fail!(
             "kavka cannot run the Java class {class}. Only {} is built in.",
@@ -151,6 +152,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
         properties.0 = read_properties(path)?;
     }
     properties.set("topic", topic);
+    // This checks the keys of the file, and looks up those of `--reader-property` by itself.
     property_keys::warn_of_ignored(call, "reader-property", &properties, &line_reader::KEYS, &[]);
     for (key, value) in call.flags.key_values("reader-property") {
         properties.set(key, value);
@@ -161,7 +163,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
 fn producer_properties(call: &Call) -> ToolResult<Properties> {
     let mut properties = call.client_properties()?;
     for (flag, key, _) in PROPERTY_FLAGS {
-        // All these flags but that of `acks` must be numbers.
+        // All these flags but that of `acks` must be numbers. The number is parsed only to check that.
         if key != "acks" {
             call.flags.number::<i64>(flag)?;
         }
@@ -174,7 +176,10 @@ fn producer_properties(call: &Call) -> ToolResult<Properties> {
             .note("Warning: --max-partition-memory-bytes is deprecated. Use --batch-size instead.");
     }
     if call.flags.has("compression-codec") {
-        let codec = call.flags.text("compression-codec")?.filter(|it| !it.is_empty());
+        let codec = call
+            .flags
+            .text("compression-codec")?
+            .filter(|codec| !codec.is_empty());
         properties.set("compression.type", codec.unwrap_or("gzip"));
     } else if call.manner == Manner::Stock && properties.0.remove("compression.type").is_some() {
         call.out
@@ -187,7 +192,8 @@ fn producer_properties(call: &Call) -> ToolResult<Properties> {
     properties.set_if_absent("retries", 3);
     if let Some(delivery_ms) = properties.number::<i64>("delivery.timeout.ms")? {
         // `delivery.timeout.ms` must cover `request.timeout.ms`, whose default is 30 s here but 1.5 s in
-        // Kafka's tool. A short limit that suits that tool must work here too.
+        // Kafka's tool. A short delivery timeout that works with Kafka's tool must work here too. So the
+        // request timeout defaults to half of the delivery timeout, within 1.5 s to 30 s.
         properties.set_if_absent("request.timeout.ms", (delivery_ms / 2).clamp(1500, 30_000));
     }
     Ok(properties)
@@ -237,14 +243,15 @@ async fn run(call: &Call) -> ToolResult {
             Err(exit)
         }
     };
-    console.report_losses();
+    console.count_outcomes();
     if console.encoder.as_ref().is_some_and(|encoder| encoder.reads_json) {
         call.out
             .note(&format!("Sent {}.", counted(console.acknowledged, "record")));
     }
     result.and(closed)?;
-    // This fails if the producer as a whole has failed. Lost records fail only `kavka console-producer`.
+    // `check` fails if the producer as a whole has failed.
     console.producer.check().map_err(|_| ToolError::Exit(1))?;
+    // Lost records fail the tool only if it was called as a command of `kavka`.
     console.losses.verdict()
 }
 
@@ -256,10 +263,16 @@ async fn next_signal([interrupt, terminate]: &mut [Signal; 2]) -> ToolError {
     }
 }
 
+/// True for a line as `--output json` prints it.
+fn looks_like_whole_record(line: &str) -> bool {
+    line.starts_with("{\"topic\":") && line.contains("\"timestamp_type\":")
+}
+
 struct Console<'a> {
     call: &'a Call,
     producer: Producer,
     reader: LineReader,
+    /// Only with `--input json`, or with a flag for a format or a schema.
     encoder: Option<Encoder>,
     acknowledged: usize,
     losses: Losses<'a>,
@@ -290,7 +303,7 @@ impl Console<'_> {
         let (clock, mut headers) = (SystemClock::new(), Headers::default());
         self.prompt();
         loop {
-            self.report_losses();
+            self.count_outcomes();
             let piece = tokio::select! {
                 biased;
                 () = stop.notified() => {
@@ -305,21 +318,27 @@ impl Console<'_> {
                 Some(Err(error)) => fail!("Cannot read stdin: {error}"),
                 None => return Ok(()),
             };
-            for (index, doubt) in &piece.doubts {
-                let number = self.reader.line_count() + index + 1;
-                self.call.out.warn(&format!("Line {number} of stdin {doubt}"));
-            }
-            let mut now_ms = clock.now_ms();
-            for line in piece.text.split_terminator('\n') {
-                self.send_line(line, now_ms, &mut headers).await?;
-                if self.is_sync {
-                    self.wait_for_acknowledgement().await?;
-                    now_ms = clock.now_ms();
-                }
-                self.prompt();
-            }
+            self.send_piece(&piece, &clock, &mut headers).await?;
             self.producer.poll().await;
         }
+    }
+
+    async fn send_piece(&mut self, piece: &Piece, clock: &SystemClock, headers: &mut Headers) -> ToolResult {
+        // A doubt is a warning about the encoding of a line. Its index counts from 0 within the piece.
+        for (index, doubt) in &piece.doubts {
+            let number = self.reader.line_count() + index + 1;
+            self.call.out.warn(&format!("Line {number} of stdin {doubt}"));
+        }
+        let mut now_ms = clock.now_ms();
+        for line in piece.text.split_terminator('\n') {
+            self.send_line(line, now_ms, headers).await?;
+            if self.is_sync {
+                self.wait_for_acknowledgement().await?;
+                now_ms = clock.now_ms();
+            }
+            self.prompt();
+        }
+        Ok(())
     }
 
     async fn send_line(&mut self, line: &str, now_ms: i64, headers: &mut Headers) -> ToolResult {
@@ -329,10 +348,11 @@ impl Console<'_> {
                 "Line {number} and those after it were not sent. {reason}"
             ))
         };
+        // A draft owns the bytes of an encoded record, so it must outlive the `match`.
         let draft;
         let (record, partition) = match &mut self.encoder {
             None => {
-                if number == 1 && line.starts_with("{\"topic\":") && line.contains("\"timestamp_type\":") {
+                if number == 1 && looks_like_whole_record(line) {
                     self.call.out.warn("The lines look like whole records, but each is sent as a value. --input json reads them.");
                 }
                 (self.reader.read(line, now_ms, headers)?, None)
@@ -344,13 +364,16 @@ impl Console<'_> {
                 }
                 let read = json_line::read(line, &mut encoder.catalog)
                     .map_err(|error| refusal(error.to_string()))?;
-                // Not all clients choose the same partition for a key, and a correction must follow its
-                // original.
-                let source = read.source.filter(|(topic, _)| topic == self.losses.topic);
+                // A record that goes back to the topic from which it was read keeps its partition. Not all
+                // clients choose the same one for a key, and a correction must follow its original.
+                let partition = match read.source {
+                    Some((topic, partition)) if topic == self.losses.topic => Some(partition),
+                    _ => None,
+                };
                 draft = read.draft;
                 (
                     draft.record(read.timestamp_ms.unwrap_or(now_ms), headers),
-                    source.map(|(_, index)| index),
+                    partition,
                 )
             }
             Some(encoder) => {
@@ -368,7 +391,7 @@ impl Console<'_> {
 
     async fn wait_for_acknowledgement(&mut self) -> ToolResult {
         self.producer.flush().await;
-        self.report_losses();
+        self.count_outcomes();
         match self.losses.are_possible() {
             false => Ok(()),
             true => Err(ToolError::Exit(1)),
@@ -381,7 +404,8 @@ impl Console<'_> {
         }
     }
 
-    fn report_losses(&mut self) {
+    /// Counts the records that were acknowledged or lost since the last call, and reports the losses.
+    fn count_outcomes(&mut self) {
         self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
             match &outcome.result {

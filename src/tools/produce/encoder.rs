@@ -4,6 +4,7 @@ use clap::Arg;
 
 use crate::cluster_client::Properties;
 use crate::cluster_client::producer::NewRecord;
+use crate::registry::client::RegistryClient;
 use crate::tools::records::flags::{self, FORMAT_FLAGS};
 use crate::tools::records::{Catalog, Draft, Encoding, Format, Part};
 use crate::tools::shell::flags::value;
@@ -31,9 +32,28 @@ pub(super) fn flags() -> impl Iterator<Item = Arg> {
     own.into_iter().chain(flags::format_flags(Format::is_writable))
 }
 
+/// What the flags choose for the keys or for the values. The error of `registry` says why there is none.
+async fn encoding_of(
+    call: &Call,
+    part: Part,
+    registry: &Result<RegistryClient, String>,
+) -> ToolResult<Option<Encoding>> {
+    let schema_flag = SCHEMA_FLAGS[part as usize];
+    call.flags.exclude(schema_flag, &[FORMAT_FLAGS[part as usize]])?;
+    match (call.flags.text(schema_flag)?, registry) {
+        (Some(typed), Ok(registry)) => match registry.choose(typed).await {
+            Ok((id, message)) => Ok(Some(Encoding::Schema(id, message))),
+            Err(error) => fail!("--{schema_flag}: {error}"),
+        },
+        (Some(_), Err(reason)) => fail!("{reason}"),
+        (None, _) => Ok(flags::format_of(call, part)?.map(Encoding::Plain)),
+    }
+}
+
 pub(super) struct Encoder {
     pub(super) reads_json: bool,
     pub(super) catalog: Catalog,
+    /// The encodings of the key and of the value. A part without an encoding is sent as it was typed.
     encodings: [Option<Encoding>; 2],
 }
 
@@ -50,19 +70,11 @@ impl Encoder {
         } else if !own.iter().any(|flag| call.flags.has(flag)) {
             return Ok(None);
         }
-        let (registry, mut encodings) = (flags::registry(call, properties)?, [None, None]);
-        for part in Part::BOTH {
-            let index = part as usize;
-            call.flags.exclude(SCHEMA_FLAGS[index], &[FORMAT_FLAGS[index]])?;
-            encodings[index] = match (call.flags.text(SCHEMA_FLAGS[index])?, &registry) {
-                (Some(typed), Ok(registry)) => match registry.choose(typed).await {
-                    Ok((id, message)) => Some(Encoding::Schema(id, message)),
-                    Err(error) => fail!("--{}: {error}", SCHEMA_FLAGS[index]),
-                },
-                (Some(_), Err(reason)) => fail!("{reason}"),
-                (None, _) => flags::format_of(call, part)?.map(Encoding::Plain),
-            };
-        }
+        let registry = flags::registry(call, properties)?;
+        let encodings = [
+            encoding_of(call, Part::Key, &registry).await?,
+            encoding_of(call, Part::Value, &registry).await?,
+        ];
         Ok(Some(Self {
             reads_json,
             catalog: Catalog::of(registry),
@@ -74,11 +86,12 @@ impl Encoder {
         self.encodings[Part::Key as usize].is_some()
     }
 
-    /// `typed` has the texts of a line. A null stays one.
+    /// Encodes the key and the value of `typed`, which are the texts of a line. A null stays null.
     pub(super) fn encode(&mut self, typed: &NewRecord<'_>) -> Result<Draft, String> {
-        let (typed, mut draft) = (typed.raw(), Draft::of(&typed.raw()));
+        let raw = typed.raw();
+        let mut draft = Draft::of(&raw);
         for (part, encoding) in Part::BOTH.into_iter().zip(&self.encodings) {
-            if let (Some(text), Some(encoding)) = (part.of(&typed), encoding) {
+            if let (Some(text), Some(encoding)) = (part.of(&raw), encoding) {
                 let encoded = draft.encode(part, &String::from_utf8_lossy(text), encoding, &mut self.catalog);
                 encoded.map_err(|error| format!("Its {} cannot be encoded. {error}", part.name()))?;
             }

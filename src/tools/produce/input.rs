@@ -16,11 +16,12 @@ const PIECES_AHEAD_MAX: usize = 4;
 pub(super) struct Piece {
     /// Each line ends with LF.
     pub(super) text: String,
-    /// Each comes with the index of its line in `text`. Only the first line of stdin that raises it is named.
+    /// Each doubt comes with the index of its line in `text`. A kind of doubt is raised only once for stdin.
     pub(super) doubts: Vec<(usize, Doubt)>,
 }
 
-/// Why a record may not hold the text that its line was meant to have. Each continues "Line 7 of stdin".
+/// Why a record may not hold the text that its line was meant to have. Each message is printed after
+/// words such as "Line 7 of stdin".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Doubt {
     #[error(
@@ -34,31 +35,41 @@ pub(super) enum Doubt {
     UnmarkedUtf16,
 }
 
-/// A line is cut off soon after `line_bytes_max`.
+/// To bound the memory, a line that is longer than `line_bytes_max` may lose bytes. It still comes out longer
+/// than that limit, so the caller refuses it.
 pub(super) fn read_stdin(line_bytes_max: usize) -> io::Result<mpsc::Receiver<io::Result<Piece>>> {
     let (sender, pieces) = mpsc::channel(PIECES_AHEAD_MAX);
-    let read = move || {
-        let (mut cutter, mut buffer) = (Cutter::new(line_bytes_max), vec![0; READ_BYTES]);
-        let mut decoder = Decoder::default();
-        let last = loop {
-            let piece = match io::stdin().read(&mut buffer) {
-                Ok(0) => break cutter.finish(&decoder.push(&[])).map(Ok),
-                Ok(count) => cutter.push(&decoder.push(&buffer[..count])),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => None,
-                Err(error) => break Some(Err(error)),
-            };
-            if piece.is_some_and(|piece| sender.blocking_send(Ok(piece)).is_err()) {
-                return;
-            }
-        };
-        if let Some(last) = last {
-            let _ = sender.blocking_send(last);
-        }
-    };
+    let read = move || forward_stdin(&sender, line_bytes_max);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(read)?;
     Ok(pieces)
 }
 
+/// Returns when stdin ends or fails, or when the receiver is closed.
+fn forward_stdin(sender: &mpsc::Sender<io::Result<Piece>>, line_bytes_max: usize) {
+    let (mut cutter, mut buffer) = (Cutter::new(line_bytes_max), vec![0; READ_BYTES]);
+    let mut decoder = Decoder::default();
+    loop {
+        let piece = match io::stdin().read(&mut buffer) {
+            Ok(0) => break,
+            Ok(count) => cutter.push(&decoder.push(&buffer[..count])),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => None,
+            Err(error) => {
+                let _ = sender.blocking_send(Err(error));
+                return;
+            }
+        };
+        let Some(piece) = piece else { continue };
+        if sender.blocking_send(Ok(piece)).is_err() {
+            return;
+        }
+    }
+    // An empty slice tells the decoder that the stream has ended.
+    if let Some(last) = cutter.finish(&decoder.push(&[])) {
+        let _ = sender.blocking_send(Ok(last));
+    }
+}
+
+/// Cuts a stream of bytes at the ends of lines.
 struct Cutter {
     unfinished: Vec<u8>,
     line_bytes_max: usize,
@@ -83,7 +94,9 @@ impl Cutter {
             return None;
         }
         // If a read has ended between CR and LF, the CR has already ended the line.
-        if std::mem::replace(&mut self.follows_cr, bytes.ends_with(b"\r")) {
+        let follows_cr = self.follows_cr;
+        self.follows_cr = bytes.ends_with(b"\r");
+        if follows_cr {
             bytes = bytes.strip_prefix(b"\n").unwrap_or(bytes);
         }
         let Some(last_end) = bytes.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')) else {
@@ -102,7 +115,7 @@ impl Cutter {
                 Some(error.utf8_error().valid_up_to()),
             ),
         };
-        let doubts = self.new_doubts(&text, replaced_at);
+        let doubts = self.raise_doubts(&text, replaced_at);
         let text = if text.contains('\r') {
             with_line_feeds(&text)
         } else {
@@ -112,9 +125,10 @@ impl Cutter {
     }
 
     /// `replaced_at` is the position in `text` at which bytes were first replaced.
-    fn new_doubts(&mut self, text: &str, replaced_at: Option<usize>) -> Vec<(usize, Doubt)> {
+    fn raise_doubts(&mut self, text: &str, replaced_at: Option<usize>) -> Vec<(usize, Doubt)> {
         let begins_line = |position: &usize| *position == 0 || text[..*position].ends_with(['\n', '\r']);
         let mut marks = text.match_indices('\u{feff}').map(|(position, _)| position);
+        // In UTF-16, each ASCII character has a zero byte after or before it.
         let is_utf_16 = matches!(
             text.as_bytes(),
             [b' '..=b'~', 0, b' '..=b'~', 0, ..] | [0, b' '..=b'~', 0, b' '..=b'~', ..]
@@ -125,9 +139,12 @@ impl Cutter {
             (marks.find(begins_line), Doubt::InnerMark),
             (is_utf_16.then_some(0), Doubt::UnmarkedUtf16),
         ] {
-            if let Some(position) = position.filter(|_| !self.raised.contains(&doubt)) {
+            if let Some(position) = position
+                && !self.raised.contains(&doubt)
+            {
                 self.raised.push(doubt);
-                doubts.push((with_line_feeds(&text[..position]).matches('\n').count(), doubt));
+                let line_index = with_line_feeds(&text[..position]).matches('\n').count();
+                doubts.push((line_index, doubt));
             }
         }
         doubts

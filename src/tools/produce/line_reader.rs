@@ -62,7 +62,7 @@ impl LineReader {
         let is_on = |key| {
             properties
                 .text(key)
-                .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+                .is_some_and(|text| text.eq_ignore_ascii_case("true"))
         };
         if let Some((one, other)) = DISTINCT.iter().find(|(one, other)| exact(one) == exact(other)) {
             fail!("{one} and {other} may not be equal");
@@ -80,7 +80,11 @@ impl LineReader {
             });
         }
         Ok(Self {
-            key_separator: exact("key.separator").filter(|_| is_on("parse.key")),
+            key_separator: if is_on("parse.key") {
+                exact("key.separator")
+            } else {
+                None
+            },
             header_syntax,
             null_marker: exact("null.marker"),
             ignores_errors: is_on("ignore.error"),
@@ -111,24 +115,14 @@ impl LineReader {
     ) -> ToolResult<NewRecord<'a>> {
         self.line_number += 1;
         let mut rest = line;
-        // This takes the field before `separator` off the front of `rest`, or nothing without a separator.
-        let mut cut = |separator: Option<&String>, name: &str| match separator
-            .map(|separator| rest.split_once(separator.as_str()))
-        {
-            Some(Some((field, after))) => {
-                rest = after;
-                Ok(self.unless_null(field))
-            }
-            Some(None) if !self.ignores_errors => {
-                fail!("No {name} found on line number {}: '{line}'", self.line_number)
-            }
-            _ => Ok(None),
+        let header_text = match &self.header_syntax {
+            Some(syntax) => self.take_field(&mut rest, &syntax.delimiter, "headers delimiter", line)?,
+            None => None,
         };
-        let header_text = cut(
-            self.header_syntax.as_ref().map(|it| &it.delimiter),
-            "headers delimiter",
-        )?;
-        let key = cut(self.key_separator.as_ref(), "key separator")?;
+        let key = match &self.key_separator {
+            Some(separator) => self.take_field(&mut rest, separator, "key separator", line)?,
+            None => None,
+        };
         headers.clear();
         if let (Some(syntax), Some(text)) = (&self.header_syntax, header_text) {
             split_as_java(&syntax.separator, text, |pair| {
@@ -141,6 +135,28 @@ impl LineReader {
             value: self.unless_null(rest).map(str::as_bytes),
             headers,
         })
+    }
+
+    /// Takes the field before `separator` off the front of `rest`. Returns `None` for the null marker, and
+    /// for a missing separator if errors are ignored.
+    fn take_field<'a>(
+        &self,
+        rest: &mut &'a str,
+        separator: &str,
+        separator_name: &str,
+        line: &str,
+    ) -> ToolResult<Option<&'a str>> {
+        match rest.split_once(separator) {
+            Some((field, after)) => {
+                *rest = after;
+                Ok(self.unless_null(field))
+            }
+            None if self.ignores_errors => Ok(None),
+            None => fail!(
+                "No {separator_name} found on line number {}: '{line}'",
+                self.line_number
+            ),
+        }
     }
 
     fn add_header(&self, syntax: &HeaderSyntax, pair: &str, headers: &mut Headers) -> ToolResult {
@@ -163,20 +179,27 @@ impl LineReader {
     }
 }
 
-/// Java's `Pattern.split` leaves out the empty parts at the end, and one before an empty match at the start.
+/// Calls `take` with each part of `text`. As in Java's `Pattern.split`, the empty parts at the end are left
+/// out, so `a,,b,,` has the parts `a`, an empty one and `b`. But an empty `text` keeps its one empty part.
 fn split_as_java(separator: &Regex, text: &str, mut take: impl FnMut(&str) -> ToolResult) -> ToolResult {
     if text.is_empty() {
         return take(text);
     }
-    let matches = separator.find_iter(text.as_bytes()).map(|it| it.range());
-    let matches = matches.filter(|it| it.end > 0 && text.get(it.clone()).is_some());
+    let matches = separator.find_iter(text.as_bytes()).map(|found| found.range());
+    // Two kinds of match are no separators: an empty one at the start, which Java ignores, and one inside of
+    // a character, which a pattern for bytes can find.
+    let matches = matches.filter(|range| range.end > 0 && text.get(range.clone()).is_some());
+    let end_of_text = text.len()..text.len();
     // Empty parts are held back until a part with text follows, which drops those at the end.
     let (mut start, mut empty_parts) = (0, 0);
-    for found in matches.chain(std::iter::once(text.len()..text.len())) {
+    for found in matches.chain(std::iter::once(end_of_text)) {
         match text.get(start..found.start).unwrap_or_default() {
             "" => empty_parts += 1,
             part => {
-                (0..std::mem::take(&mut empty_parts)).try_for_each(|_| take(""))?;
+                for _ in 0..empty_parts {
+                    take("")?;
+                }
+                empty_parts = 0;
                 take(part)?;
             }
         }

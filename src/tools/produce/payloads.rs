@@ -94,9 +94,11 @@ impl SplittableRandom {
             return self.next() & (bound - 1);
         }
         loop {
-            // The last, incomplete run of remainders would favour the small ones.
+            // The 31-bit numbers fall into runs of `bound` numbers. A draw from the last, incomplete run is
+            // repeated, because it would favour the small remainders.
             let drawn = self.next() >> 1;
-            if drawn - drawn % bound + bound <= 1 << 31 {
+            let end_of_run = drawn - drawn % bound + bound;
+            if end_of_run <= 1 << 31 {
                 return drawn % bound;
             }
         }

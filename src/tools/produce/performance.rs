@@ -32,6 +32,8 @@ pub(super) const TOOL: Tool = Tool {
 /// The producer has no task of its own. It is polled each millisecond, and after this many bytes.
 const POLL_BYTES: usize = 16 << 10;
 const DEFAULT_TRANSACTION_MS: i64 = 3000;
+/// A client id may be very long, and `format!` panics at a huge width.
+const METRIC_NAME_WIDTH_MAX: usize = 1000;
 
 fn flags(command: Command) -> Command {
     command
@@ -169,7 +171,7 @@ fn read_payloads(call: &Call, path: &str) -> ToolResult<Vec<Vec<u8>>> {
     Ok(list)
 }
 
-fn producer_properties(call: &Call, plan: &mut Plan) -> ToolResult<Properties> {
+fn producer_properties(call: &Call, plan: &Plan) -> ToolResult<Properties> {
     if let Some((key, _)) = call
         .flags
         .key_values("command-property")
@@ -185,8 +187,6 @@ fn producer_properties(call: &Call, plan: &mut Plan) -> ToolResult<Properties> {
     if plan.transaction_ms.is_some() {
         let id = format!("performance-producer-{}", crate::common::ids::random_uuid());
         properties.set_if_absent("transactional.id", id);
-    } else if properties.text("transactional.id").is_some() {
-        plan.transaction_ms = Some(DEFAULT_TRANSACTION_MS);
     }
     Ok(properties)
 }
@@ -194,7 +194,11 @@ fn producer_properties(call: &Call, plan: &mut Plan) -> ToolResult<Properties> {
 async fn run(call: &Call) -> ToolResult {
     let (topic, mut plan) = (call.flags.required("topic")?, plan(&call.flags)?);
     let mut payloads = payloads(call)?;
-    let properties = producer_properties(call, &mut plan)?;
+    let properties = producer_properties(call, &plan)?;
+    // A transactional id turns on transactions even without `--transaction-duration-ms`.
+    if plan.transaction_ms.is_none() && properties.text("transactional.id").is_some() {
+        plan.transaction_ms = Some(DEFAULT_TRANSACTION_MS);
+    }
     let settings = ProducerSettings::new(&properties)?;
     let cluster = call.cluster_with(&properties)?;
     let mut producer = Producer::new(cluster, topic, settings);
@@ -208,6 +212,7 @@ async fn run(call: &Call) -> ToolResult {
             "Warmup first {count} records. Steady state results will print after the complete test summary."
         );
     }
+    let (is_steady_state, start_ms) = (false, 0);
     let mut test = Test {
         call,
         producer,
@@ -219,24 +224,25 @@ async fn run(call: &Call) -> ToolResult {
         },
         clock: SystemClock::new(),
         unacknowledged: BTreeMap::new(),
-        stats: Stats::new(plan.records, plan.interval_ms, false, 0),
+        stats: Stats::new(plan.records, plan.interval_ms, is_steady_state, start_ms),
         steady_stats: None,
         batches: 0,
         batch_bytes: 0,
+        polled_ms: 0,
+        unpolled_bytes: 0,
+        transaction_began_ms: None,
         plan,
     };
     if let Err(error) = test.send_all(&mut payloads).await {
         test.count_outcomes();
-        // The first failure is the one that explains.
+        // A failure of the abort is ignored, because `error` is the one that tells what went wrong.
         let _ = test.producer.abort_transaction().await;
         return Err(error);
     }
     let now_ms = test.clock.monotonic_ms();
-    for stats in [Some(&mut test.stats), test.steady_stats.as_mut()]
-        .into_iter()
-        .flatten()
-    {
-        call.out.line(&stats.summary(now_ms));
+    call.out.line(&test.stats.summary(now_ms));
+    if let Some(steady) = &mut test.steady_stats {
+        call.out.line(&steady.summary(now_ms));
     }
     if call.flags.has("print-metrics") {
         test.print_metrics(properties.text("client.id").unwrap_or_default());
@@ -262,23 +268,23 @@ struct Test<'a> {
     unacknowledged: BTreeMap<usize, VecDeque<Sent>>,
     /// The figures of all records.
     stats: Stats,
-    /// The figures of the records after the warm-up. The flag of `Stats::new` is true only for these.
+    /// The figures of the records after the warm-up.
     steady_stats: Option<Stats>,
     batches: usize,
     batch_bytes: usize,
+    /// When the producer was last polled, and the bytes of the values that it has been given since.
+    polled_ms: i64,
+    unpolled_bytes: usize,
+    transaction_began_ms: Option<i64>,
 }
 
 impl Test<'_> {
     async fn send_all(&mut self, payloads: &mut Payloads) -> ToolResult {
         let headers = Headers::default();
-        let (mut transaction_began_ms, mut polled_ms, mut unpolled_bytes) = (None, 0, 0);
         for number in 0..self.plan.records {
             let (key, value) = payloads.next(number);
             let at_ms = self.wait_until_due(number).await;
-            if number > 0 && number == self.plan.warmup_records {
-                let records = self.plan.records - number;
-                self.steady_stats = Some(Stats::new(records, self.plan.interval_ms, true, at_ms));
-            }
+            self.end_warmup_if_due(number, at_ms);
             let record = NewRecord {
                 timestamp_ms: self.clock.now_ms(),
                 key,
@@ -293,20 +299,10 @@ impl Test<'_> {
                 }),
                 Err(error) => self.losses.add_refused(error, &self.producer)?,
             }
-            unpolled_bytes += value.len();
-            if at_ms > polled_ms || unpolled_bytes >= POLL_BYTES {
-                (polled_ms, unpolled_bytes) = (at_ms, 0);
-                self.producer.poll().await;
-            }
+            self.unpolled_bytes += value.len();
+            self.poll_if_due(at_ms).await;
             self.count_outcomes();
-            if let Some(duration_ms) = self.plan.transaction_ms {
-                let age_ms = at_ms - *transaction_began_ms.get_or_insert(at_ms);
-                if age_ms >= duration_ms || number + 1 == self.plan.records {
-                    self.flush().await;
-                    self.producer.commit_transaction().await?;
-                    transaction_began_ms = None;
-                }
-            }
+            self.commit_if_due(number, at_ms).await?;
         }
         self.flush().await;
         self.producer.close().await;
@@ -314,7 +310,41 @@ impl Test<'_> {
         self.producer.check().map_err(|_| ToolError::Exit(1))
     }
 
-    /// Keeps to `--throughput`, and returns the time.
+    async fn poll_if_due(&mut self, now_ms: i64) {
+        if now_ms > self.polled_ms || self.unpolled_bytes >= POLL_BYTES {
+            (self.polled_ms, self.unpolled_bytes) = (now_ms, 0);
+            self.producer.poll().await;
+        }
+    }
+
+    /// A transaction begins with its first record. It is committed after its duration or the last record.
+    async fn commit_if_due(&mut self, number: u64, now_ms: i64) -> ToolResult {
+        let Some(duration_ms) = self.plan.transaction_ms else {
+            return Ok(());
+        };
+        let began_ms = *self.transaction_began_ms.get_or_insert(now_ms);
+        let is_last_record = number + 1 == self.plan.records;
+        if now_ms - began_ms >= duration_ms || is_last_record {
+            self.flush().await;
+            self.producer.commit_transaction().await?;
+            self.transaction_began_ms = None;
+        }
+        Ok(())
+    }
+
+    fn end_warmup_if_due(&mut self, number: u64, now_ms: i64) {
+        if self.plan.warmup_records > 0 && number == self.plan.warmup_records {
+            let (records, is_steady_state) = (self.plan.records - number, true);
+            self.steady_stats = Some(Stats::new(
+                records,
+                self.plan.interval_ms,
+                is_steady_state,
+                now_ms,
+            ));
+        }
+    }
+
+    /// Keeps to `--throughput`, and returns the time. Meanwhile, the producer sends and receives in `turn`.
     async fn wait_until_due(&mut self, number: u64) -> i64 {
         // A rate of -1 makes this time negative, so nothing waits.
         let due_ms = (number as f64 * 1000.0 / self.plan.records_per_second) as i64;
@@ -346,16 +376,16 @@ impl Test<'_> {
                 self.losses.add(outcome.count, error);
                 continue;
             }
-            (self.batches, self.batch_bytes) = (self.batches + 1, self.batch_bytes + outcome.size);
+            self.batches += 1;
+            self.batch_bytes += outcome.size;
             for sent in records {
+                let overall_report = self.stats.add(sent.bytes, sent.at_ms, now_ms);
                 // After the warm-up, the lines of progress are those of the steady state.
-                let mut report = self.stats.add(sent.bytes, sent.at_ms, now_ms);
-                if let Some(steady) = &mut self.steady_stats {
-                    let counted = sent
-                        .is_steady_state
-                        .then(|| steady.add(sent.bytes, sent.at_ms, now_ms));
-                    report = counted.flatten();
-                }
+                let report = match &mut self.steady_stats {
+                    None => overall_report,
+                    Some(steady) if sent.is_steady_state => steady.add(sent.bytes, sent.at_ms, now_ms),
+                    Some(_) => None,
+                };
                 if let Some(report) = report {
                     self.call.out.line(&report);
                 }
@@ -372,14 +402,18 @@ impl Test<'_> {
             ("record-send-rate", sent / seconds),
             ("record-send-total", sent),
         ];
-        let metrics =
-            metrics.map(|(name, it)| (format!("producer-metrics:{name}:{{client-id={client_id}}}"), it));
+        let metrics = metrics.map(|(name, value)| {
+            (
+                format!("producer-metrics:{name}:{{client-id={client_id}}}"),
+                value,
+            )
+        });
         let width = metrics
             .iter()
             .map(|(name, _)| name.len())
             .max()
             .unwrap_or(0)
-            .min(1000);
+            .min(METRIC_NAME_WIDTH_MAX);
         say!(self.call, "\n{:width$}   Value", "Metric Name");
         for (name, value) in metrics {
             say!(self.call, "{name:width$} : {value:.3}");

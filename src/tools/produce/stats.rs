@@ -73,7 +73,8 @@ impl Stats {
             return None;
         }
         let window = std::mem::replace(&mut self.window, Period::new(now_ms));
-        let begins_steady_state = self.is_steady_state && window.records == self.total.records;
+        let is_first_window = window.records == self.total.records;
+        let begins_steady_state = self.is_steady_state && is_first_window;
         let [rate, mib, mean, max] = window.figures(now_ms);
         Some(format!(
             "{}{} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, \

@@ -1,6 +1,7 @@
 //! The schemas that records have named, with bounds on the look-ups. Pure.
 //!
-//! Any bytes that begin with a zero look as if they named a schema, so look-ups that find nothing must end.
+//! A key or value names its schema with a zero byte and an id. Other bytes that begin with a zero look the
+//! same, so the number of look-ups that find nothing is limited.
 //! A catalog belongs to one user and one request or run of a tool, so it shows nobody another's schemas.
 
 use std::collections::BTreeMap;
@@ -12,8 +13,11 @@ use crate::registry::formats::Schema;
 
 const SCHEMAS_MAX: usize = 1000;
 const SCHEMA_BYTES_MAX: usize = 16 << 20;
-/// Keys and values are counted apart, so that keys that are numbers do not keep values from being decoded.
+/// The failed look-ups of keys and of values are counted apart. Keys that are numbers often begin with a
+/// zero, and must not use up the look-ups of the values.
 const FAILURES_MAX: usize = 100;
+/// An error code of the registry's API.
+const NO_SUCH_SCHEMA: u32 = 40403;
 
 /// Returns a schema, and the length of its text with that of its references.
 type LookUp = Box<dyn FnMut(SchemaId) -> RegistryCallResult<(Schema, usize)> + Send>;
@@ -24,7 +28,9 @@ pub(crate) struct Catalog {
     /// Why the registry has not answered. It is not asked again, or each record would wait for it.
     outage: Option<String>,
     known: BTreeMap<SchemaId, Result<Schema, String>>,
+    /// The length of the texts of the `known` schemas.
     bytes: usize,
+    /// The number of failed look-ups for each `Part`: the keys and the values.
     failures: [usize; 2],
 }
 
@@ -44,10 +50,14 @@ impl Catalog {
         }
     }
 
+    /// Asks the registry for an id that is new. The error says why there is no schema.
     pub(super) fn get(&mut self, id: SchemaId, part: Part) -> Result<&Schema, &str> {
-        let (is_full, failures) = (self.is_full(), &mut self.failures[part as usize]);
+        let is_full = self.is_full();
+        let failures = &mut self.failures[part as usize];
         let look_up = self.look_up.as_mut().map_err(|reason| reason.as_str())?;
-        if !self.known.contains_key(&id) && self.outage.is_none() && !is_full && *failures < FAILURES_MAX {
+        let is_within_bounds = !is_full && *failures < FAILURES_MAX;
+        let may_ask = self.outage.is_none() && is_within_bounds;
+        if may_ask && !self.known.contains_key(&id) {
             match look_up(id) {
                 Ok((schema, bytes)) => {
                     self.bytes += bytes;
@@ -83,7 +93,9 @@ impl Catalog {
 
 fn reason_of(id: SchemaId, error: &RegistryCallError) -> String {
     match error {
-        RegistryCallError::Refused { code: 40403, .. } => format!("The registry has no schema {id}."),
+        RegistryCallError::Refused {
+            code: NO_SUCH_SCHEMA, ..
+        } => format!("The registry has no schema {id}."),
         RegistryCallError::Refused { status: 401, .. } => {
             "The schema registry needs a valid login.".to_owned()
         }

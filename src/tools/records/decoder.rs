@@ -12,8 +12,9 @@ use crate::record::RawRecord;
 use crate::registry::SchemaId;
 use crate::registry::formats::{SchemaType, decode_raw_protobuf};
 
-/// A few bytes can decode to a megabyte of nulls, and a batch can hold a million such records. So each
-/// record earns an amount of JSON by its size, and only this much can be saved up.
+/// A few bytes can decode to a megabyte of nulls, and a batch can hold a million such records. So a decoder
+/// has a credit, in bytes of JSON. Each key or value adds to it by its size, up to this much, and the JSON
+/// that is written is taken off. While the credit is negative, nothing is decoded.
 const CREDIT_MAX: i64 = 64 << 20;
 const CREDIT_FOR_A_RECORD: i64 = 4 << 10;
 const CREDIT_FOR_A_BYTE: i64 = 64;
@@ -62,7 +63,8 @@ impl<'a> Decoded<'a> {
         self.json.is_none() && readable(self.bytes).is_none()
     }
 
-    /// The JSON, which may also be the bytes themselves if they are an object or an array.
+    /// The decoded JSON, or else the bytes themselves if they are JSON. In the format `Auto`, they count only
+    /// if they are an object or an array.
     pub(crate) fn any_json(&self) -> Option<&str> {
         let is_wanted = |text: &&str| match self.format {
             Format::Auto => text.trim_start().starts_with(['{', '[']),
@@ -77,6 +79,7 @@ impl<'a> Decoded<'a> {
 pub(crate) struct Decoder {
     pub(crate) formats: [Format; 2],
     pub(crate) catalog: Catalog,
+    /// The JSON of the key or value that was decoded last.
     json: String,
     credit: i64,
 }
@@ -95,52 +98,65 @@ impl Decoder {
     pub(crate) fn decode<'a>(&'a mut self, record: &ConsumerRecord<'a>, part: Part) -> Option<Decoded<'a>> {
         let (bytes, format) = (part.of(&record.fields)?, self.formats[part as usize]);
         let earned = CREDIT_FOR_A_RECORD + CREDIT_FOR_A_BYTE * bytes.len() as i64;
-        self.credit = CREDIT_MAX.min(self.credit + earned - self.json.len() as i64);
+        let spent_last_time = self.json.len() as i64;
+        self.credit = CREDIT_MAX.min(self.credit + earned - spent_last_time);
         self.json.clear();
         let mut decoded = Decoded::plain(bytes, format);
+        if matches!(format, Format::Text | Format::Hex) {
+            return Some(decoded);
+        }
+        if self.credit < 0 {
+            decoded.problem = Some("These records decode to far more than their size.".into());
+            return Some(decoded);
+        }
         let (out, topic) = (&mut self.json, &*record.partition.topic);
-        let outcome: Result<Form, Cow<'_, str>> = match format {
-            Format::Text | Format::Hex => Ok(Form::Bytes),
-            _ if self.credit < 0 => Err("These records decode to far more than their size.".into()),
+        let outcome: Result<Form, String> = match format {
             Format::Auto | Format::Json if internal::is_decoded(topic) => {
-                let written = internal::write(topic, part, &record.fields, out);
-                written
-                    .map(|()| Form::Internal)
-                    .map_err(|error| format!("Kafka's schema does not fit: {error}.").into())
+                match internal::write(topic, part, &record.fields, out) {
+                    Ok(()) => Ok(Form::Internal),
+                    Err(error) => Err(format!("Kafka's schema does not fit: {error}.")),
+                }
             }
             Format::Auto | Format::Json => match framed(&record.fields, part, bytes) {
                 Some((id, body)) => Ok(by_schema(&mut self.catalog, id, part, &body, out, &mut decoded)),
                 None => Ok(Form::Bytes),
             },
-            Format::Protobuf => {
-                let prefixed = prefixed(bytes);
-                decoded.schema = prefixed.map(|(id, _)| id);
-                let written =
-                    decode_raw_protobuf(prefixed.map_or(bytes, |(_, body)| body), prefixed.is_some(), out);
-                written
-                    .map(|()| Form::RawProtobuf)
-                    .map_err(|error| error.to_string().into())
-            }
-            _ => match format.write_number(bytes, out) {
-                Some(()) => Ok(Form::Number),
-                None => Err(format!(
-                    "The length {} does not fit the format {}.",
-                    bytes.len(),
-                    format.name()
-                )
-                .into()),
-            },
+            Format::Protobuf => as_raw_protobuf(out, &mut decoded),
+            number_format => as_number(bytes, number_format, out),
         };
         match outcome {
             Ok(form) => decoded.form = form,
-            Err(problem) => decoded.problem = Some(problem),
+            Err(problem) => decoded.problem = Some(problem.into()),
         }
         decoded.json = (decoded.form != Form::Bytes).then_some(self.json.as_str());
         Some(decoded)
     }
 }
 
-/// Without the schema, it shows what `body` tells by itself.
+fn as_number(bytes: &[u8], format: Format, out: &mut String) -> Result<Form, String> {
+    match format.write_number(bytes, out) {
+        Some(()) => Ok(Form::Number),
+        None => Err(format!(
+            "The length {} does not fit the format {}.",
+            bytes.len(),
+            format.name()
+        )),
+    }
+}
+
+/// If the bytes name a schema all the same, its id is noted in `decoded`, but not looked up.
+fn as_raw_protobuf(out: &mut String, decoded: &mut Decoded<'_>) -> Result<Form, String> {
+    let (schema, body) = match prefixed(decoded.bytes) {
+        Some((id, body)) => (Some(id), body),
+        None => (None, decoded.bytes),
+    };
+    decoded.schema = schema;
+    let has_indexes = schema.is_some();
+    decode_raw_protobuf(body, has_indexes, out).map_err(|error| error.to_string())?;
+    Ok(Form::RawProtobuf)
+}
+
+/// Writes the JSON to `out`, and notes the schema, the message and any problem in `decoded`.
 fn by_schema<'a>(
     catalog: &'a mut Catalog,
     id: SchemaId,
@@ -150,33 +166,43 @@ fn by_schema<'a>(
     decoded: &mut Decoded<'a>,
 ) -> Form {
     decoded.schema = Some(id);
-    match catalog
-        .get(id, part)
-        .map(|schema| (schema.kind(), schema.decode(body, out)))
-    {
-        Ok((kind, Ok(message))) => {
+    let schema = match catalog.get(id, part) {
+        Ok(schema) => schema,
+        Err(reason) => {
+            decoded.problem = Some(reason.into());
+            return without_schema(body, out);
+        }
+    };
+    match schema.decode(body, out) {
+        Ok(message) => {
             decoded.message = message;
-            return Form::Schema(kind);
+            Form::Schema(schema.kind())
         }
-        Ok((_, Err(error))) => {
+        Err(error) => {
             decoded.problem = Some(error.to_string().into());
-            return Form::Bytes;
+            Form::Bytes
         }
-        Err(reason) => decoded.problem = Some(reason.into()),
-    }
-    let text = str::from_utf8(body).ok();
-    match text.filter(|text| text.starts_with(['{', '[']) && json_text::check(text).is_ok()) {
-        Some(json) => {
-            out.push_str(&json_text::on_one_line(json));
-            Form::UncheckedJson
-        }
-        None if decode_raw_protobuf(body, true, out).is_ok() => Form::RawProtobuf,
-        None => Form::Bytes,
     }
 }
 
-/// The schema that a header or a prefix names, and what follows its id. With a header, Protobuf's indexes
-/// are in the header too.
+/// For a `body` whose schema could not be had. JSON and Protobuf's raw fields can be read without it.
+fn without_schema(body: &[u8], out: &mut String) -> Form {
+    if let Ok(text) = str::from_utf8(body)
+        && text.starts_with(['{', '['])
+        && json_text::check(text).is_ok()
+    {
+        out.push_str(&json_text::on_one_line(text));
+        return Form::UncheckedJson;
+    }
+    let has_indexes = true;
+    match decode_raw_protobuf(body, has_indexes, out) {
+        Ok(()) => Form::RawProtobuf,
+        Err(_) => Form::Bytes,
+    }
+}
+
+/// The schema that a header or a prefix names, and what follows its id. A header has the byte 1, a GUID and
+/// any message indexes of Protobuf. Those are put before the bytes, where they also stand after a prefix.
 fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(SchemaId, Cow<'a, [u8]>)> {
     let header = record
         .headers()
@@ -194,7 +220,8 @@ fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(Sc
     prefixed(bytes).map(|(id, body)| (id, body.into()))
 }
 
-/// Ids begin at 1, so a small number of eight bytes is not taken for a prefix.
+/// A prefix is a zero byte and an id of four bytes. Ids begin at 1, so a small Long, whose first five bytes
+/// are zero, is not taken for a prefix.
 fn prefixed(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     let (id, body) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
     let id = i32::from_be_bytes(*id);

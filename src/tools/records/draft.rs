@@ -5,6 +5,11 @@ use crate::cluster_client::producer::{Headers, NewRecord};
 use crate::record::RawRecord;
 use crate::registry::SchemaId;
 
+/// The first byte of a prefix that names a schema by its number.
+const NUMBER_MAGIC: u8 = 0;
+/// The first byte of a header that names a schema by its GUID.
+const GUID_MAGIC: u8 = 1;
+
 /// How the text of a key or a value becomes bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Encoding {
@@ -31,7 +36,8 @@ impl Draft {
         }
     }
 
-    /// The headers must be set first, because one of them may name the schema.
+    /// Sets the key or the value. Call it after the headers are set, because it may remove or add the header
+    /// that names the schema.
     pub(crate) fn encode(
         &mut self,
         part: Part,
@@ -50,18 +56,18 @@ impl Draft {
             .get(id, part)
             .map_err(|reason| EncodeError::NoSchema(reason.to_owned()))?;
         let encoded = schema.encode(text, message)?;
-        // A deserializer prefers this header to a prefix, so an earlier one must go.
+        // A deserializer prefers this header to a prefix, so one that names an earlier schema must go.
         self.headers.retain(|(name, _)| name != part.schema_header());
         self.parts[part as usize] = Some(match id {
             SchemaId::Number(id) => [
-                &[0][..],
+                &[NUMBER_MAGIC][..],
                 &id.to_be_bytes(),
                 &encoded.message_indexes,
                 &encoded.body,
             ]
             .concat(),
             SchemaId::Guid(guid) => {
-                let header = [&[1][..], guid.as_bytes(), &encoded.message_indexes].concat();
+                let header = [&[GUID_MAGIC][..], guid.as_bytes(), &encoded.message_indexes].concat();
                 self.headers.push((part.schema_header().to_vec(), Some(header)));
                 encoded.body
             }

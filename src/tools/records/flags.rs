@@ -75,15 +75,20 @@ pub(crate) fn decoder(call: &Call, properties: &Properties, defaults: [Format; 2
         format_of(call, Part::Value)?.unwrap_or(defaults[1]),
     ];
     // A tool that decodes nothing must not fail over a registry's properties in a shared file.
-    let registry = match formats == [Format::Text; 2] {
+    let decodes_nothing = formats == [Format::Text; 2];
+    let registry = match decodes_nothing {
+        // No schema is ever looked up, so nobody sees this empty reason.
         true => Err(String::new()),
         false => registry(call, properties)?,
     };
     Ok(Decoder::new(formats, Catalog::of(registry)))
 }
 
-/// The inner error says that there is none. The registry of this machine would decode the records of another
-/// cluster with the wrong schemas, so it is the default only together with the default broker.
+/// Returns the client of the schema registry. The outer error means that a flag or property is invalid. The
+/// inner error only says that no registry is known, which matters once a schema is needed.
+///
+/// The registry on `localhost` is the default only together with the default broker, because it would decode
+/// the records of another cluster with the wrong schemas.
 pub(crate) fn registry(call: &Call, properties: &Properties) -> ToolResult<Result<RegistryClient, String>> {
     let default = is_for_default_address(properties).then(|| schemas::DEFAULT_URL.to_owned());
     match schemas::url_of(call.flags.text("schema-registry")?, properties).or(default) {

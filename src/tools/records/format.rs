@@ -1,6 +1,7 @@
 //! The formats of a key or a value, and the bytes of a text in one of them. Pure.
 
-use std::fmt::{Display, Write};
+use std::fmt::{Debug, Write};
+use std::str::FromStr;
 
 use super::json_text;
 use crate::record::RawRecord;
@@ -64,7 +65,8 @@ pub(crate) enum EncodeError {
 }
 
 impl Format {
-    /// Each with its name in flags and addresses, and its label on a page.
+    /// Each format with its name in flags and URLs, and its label in the console. The order is that of the
+    /// variants, which `name` relies on.
     pub(crate) const ALL: [(Self, &str, &str); 10] = [
         (Self::Auto, "auto", "Auto"),
         (Self::Text, "text", "Text"),
@@ -86,7 +88,8 @@ impl Format {
     }
 
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL[self as usize].1
+        let (_, name, _) = Self::ALL[self as usize];
+        name
     }
 
     pub(crate) fn is_writable(self) -> bool {
@@ -94,57 +97,56 @@ impl Format {
     }
 
     pub(crate) fn encode(self, text: &str) -> Result<Vec<u8>, EncodeError> {
-        let digits = text.trim();
-        let number = match self {
-            Self::Auto | Self::Text => return Ok(text.into()),
-            Self::Json => return Ok(json_text::check(text).map(|()| text.into())?),
-            Self::Hex => return parse_hex(text).ok_or(EncodeError::NotHex),
-            Self::Protobuf => return Err(EncodeError::RawProtobuf),
-            Self::Int16 => digits
-                .parse()
-                .ok()
-                .map(|number| i16::to_be_bytes(number).to_vec()),
-            Self::Int32 => digits
-                .parse()
-                .ok()
-                .map(|number| i32::to_be_bytes(number).to_vec()),
-            Self::Int64 => digits
-                .parse()
-                .ok()
-                .map(|number| i64::to_be_bytes(number).to_vec()),
-            Self::Float32 => digits
-                .parse()
-                .ok()
-                .map(|number| f32::to_be_bytes(number).to_vec()),
-            Self::Float64 => digits
-                .parse()
-                .ok()
-                .map(|number| f64::to_be_bytes(number).to_vec()),
-        };
-        number.ok_or(EncodeError::NotNumber(self.name()))
+        match self {
+            Self::Auto | Self::Text => Ok(text.into()),
+            Self::Json => Ok(json_text::check(text).map(|()| text.into())?),
+            Self::Hex => parse_hex(text).ok_or(EncodeError::NotHex),
+            Self::Protobuf => Err(EncodeError::RawProtobuf),
+            Self::Int16 => self.encode_number(text, i16::to_be_bytes),
+            Self::Int32 => self.encode_number(text, i32::to_be_bytes),
+            Self::Int64 => self.encode_number(text, i64::to_be_bytes),
+            Self::Float32 => self.encode_number(text, f32::to_be_bytes),
+            Self::Float64 => self.encode_number(text, f64::to_be_bytes),
+        }
+    }
+
+    fn encode_number<T: FromStr, const N: usize>(
+        self,
+        text: &str,
+        to_bytes: impl Fn(T) -> [u8; N],
+    ) -> Result<Vec<u8>, EncodeError> {
+        match text.trim().parse::<T>() {
+            Ok(number) => Ok(to_bytes(number).to_vec()),
+            Err(_) => Err(EncodeError::NotNumber(self.name())),
+        }
     }
 
     /// Appends the number as JSON. Returns `None` unless this is the format of a number of that length.
     pub(super) fn write_number(self, bytes: &[u8], out: &mut String) -> Option<()> {
-        let mut write = |number: &dyn Display, is_finite: bool| match is_finite {
-            true => write!(out, "{number}").ok(),
-            false => write!(out, "\"{}\"", number.to_string().replace("inf", "Infinity")).ok(),
-        };
         match self {
-            Self::Int16 => write(&i16::from_be_bytes(bytes.try_into().ok()?), true),
-            Self::Int32 => write(&i32::from_be_bytes(bytes.try_into().ok()?), true),
-            Self::Int64 => write(&i64::from_be_bytes(bytes.try_into().ok()?), true),
+            Self::Int16 => write!(out, "{}", i16::from_be_bytes(bytes.try_into().ok()?)).ok(),
+            Self::Int32 => write!(out, "{}", i32::from_be_bytes(bytes.try_into().ok()?)).ok(),
+            Self::Int64 => write!(out, "{}", i64::from_be_bytes(bytes.try_into().ok()?)).ok(),
             Self::Float32 => {
                 let number = f32::from_be_bytes(bytes.try_into().ok()?);
-                write(&format_args!("{number:?}"), number.is_finite())
+                write_float(&number, number.is_finite(), out)
             }
             Self::Float64 => {
                 let number = f64::from_be_bytes(bytes.try_into().ok()?);
-                write(&format_args!("{number:?}"), number.is_finite())
+                write_float(&number, number.is_finite(), out)
             }
             _ => None,
         }
     }
+}
+
+/// JSON has no number for NaN or an infinity, so those become strings. `Debug` keeps the `.0` of `1.0`.
+fn write_float(number: &dyn Debug, is_finite: bool, out: &mut String) -> Option<()> {
+    if is_finite {
+        return write!(out, "{number:?}").ok();
+    }
+    let name = format!("{number:?}").replace("inf", "Infinity");
+    write!(out, "\"{name}\"").ok()
 }
 
 /// The bytes as text, if they are UTF-8 without other control characters than tabs and line ends.

@@ -41,12 +41,12 @@ pub(super) fn write(
         }
         (REMOTE_LOG_METADATA_TOPIC, Part::Value) => {
             let _frame_version = reader.unsigned_varint()?;
-            (
-                "metadata",
-                reader.unsigned_varint()? as i16,
-                reader.unsigned_varint()? as i16,
-            )
+            let record_type = reader.unsigned_varint()? as i16;
+            let version = reader.unsigned_varint()? as i16;
+            ("metadata", record_type, version)
         }
+        // A coordinator's key begins with the record's type, and is always read as version 0. Its value
+        // begins with a version, and has the type of the key.
         (_, Part::Key) => ("coordinator-key", reader.i16()?, 0),
         (_, Part::Value) => ("coordinator-value", reader_of(Part::Key).i16()?, reader.i16()?),
     };
@@ -55,6 +55,7 @@ pub(super) fn write(
         version,
     })?;
     let mut json = record_json::decode_prefix(schema, version, &mut reader)?;
+    // These two leave a record alone unless it is the state of a transaction or the metadata of a group.
     record_json::name_transaction_status(&mut json);
     record_json::decode_members(&mut json);
     if let Json::Object(fields) = &mut json {

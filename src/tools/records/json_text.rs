@@ -1,6 +1,6 @@
 //! The tokens of JSON, and its fields. Pure.
 //!
-//! No number is parsed, so each stays as it was written. The text may end anywhere.
+//! No number is parsed, so each stays as it was written. The text need not be valid or complete JSON.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -49,7 +49,7 @@ impl<'a> Token<'a> {
         match self.kind {
             TokenKind::String => {
                 let content = self.content();
-                // A decimal of a schema is a string.
+                // A schema's decimals are shown as strings, so a string may hold a number too.
                 let is_same_number =
                     || shortest(&content) == shortest(typed) && content.parse::<f64>().is_ok();
                 self.text == typed || content == typed || is_same_number()
@@ -68,7 +68,7 @@ pub(super) fn shortest(number: &str) -> &str {
     }
 }
 
-/// It passes over blanks, commas and colons.
+/// An iterator over tokens. Blanks, commas and colons are no tokens.
 pub(crate) struct Tokens<'a> {
     json: &'a str,
     position: usize,
@@ -84,27 +84,17 @@ impl<'a> Iterator for Tokens<'a> {
     fn next(&mut self) -> Option<Token<'a>> {
         let is_gap = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':');
         let bytes = self.json.as_bytes();
-        let start = self.position
-            + bytes
-                .get(self.position..)?
-                .iter()
-                .position(|byte| !is_gap(byte))?;
+        let gap = bytes
+            .get(self.position..)?
+            .iter()
+            .position(|byte| !is_gap(byte))?;
+        let start = self.position + gap;
         let (first, rest) = bytes.get(start..)?.split_first()?;
+        // `more` is the length of the token after its first byte, or `None` if it runs to the end.
         let (kind, more) = match first {
             b'{' | b'[' => (TokenKind::Opening, Some(0)),
             b'}' | b']' => (TokenKind::Closing, Some(0)),
-            b'"' => {
-                let mut is_escaped = false;
-                let closes = |byte: &u8| {
-                    let was_escaped = std::mem::replace(&mut is_escaped, false);
-                    is_escaped = !was_escaped && *byte == b'\\';
-                    !was_escaped && *byte == b'"'
-                };
-                (
-                    TokenKind::String,
-                    rest.iter().position(closes).map(|quote| quote + 1),
-                )
-            }
+            b'"' => (TokenKind::String, length_through_closing_quote(rest)),
             _ => {
                 let ends = |byte: &u8| is_gap(byte) || matches!(byte, b'}' | b']');
                 (TokenKind::Word, rest.iter().position(ends))
@@ -114,6 +104,20 @@ impl<'a> Iterator for Tokens<'a> {
         let text = self.json.get(start..self.position)?;
         Some(Token { kind, start, text })
     }
+}
+
+fn length_through_closing_quote(bytes: &[u8]) -> Option<usize> {
+    let mut is_escaped = false;
+    for (index, byte) in bytes.iter().enumerate() {
+        if is_escaped {
+            is_escaped = false;
+        } else if *byte == b'\\' {
+            is_escaped = true;
+        } else if *byte == b'"' {
+            return Some(index + 1);
+        }
+    }
+    None
 }
 
 impl Tokens<'_> {
@@ -130,7 +134,8 @@ impl Tokens<'_> {
         }
     }
 
-    /// Seeks in the value that begins with `first`. If nothing is found, that value has been passed.
+    /// Does the work of [`find_field`] in the value that begins with `first`. `path` is what is left of the
+    /// path there. If nothing is found, all tokens of that value have been consumed.
     fn seek(
         &mut self,
         first: Token<'_>,
@@ -145,26 +150,37 @@ impl Tokens<'_> {
             self.pass(first);
             return None;
         }
+        let is_object = first.text == "{";
         loop {
-            let mut value = self.next().filter(|token| token.kind != TokenKind::Closing)?;
-            let mut rest = Some(path);
-            if first.text == "{" {
-                // A name may hold dots itself, so the path is not split beforehand.
-                let after = path.strip_prefix(&*value.content());
-                rest = after.and_then(|after| after.strip_prefix('.').or(after.is_empty().then_some("")));
-                value = self.next()?;
-            }
-            match rest.map(|rest| self.seek(value, rest, typed, depth + 1)) {
-                Some(Some(found)) => return Some(found),
-                Some(None) => {}
-                None => self.pass(value),
+            let next = self.next().filter(|token| token.kind != TokenKind::Closing)?;
+            // In an object, `next` is the name of a field. In an array, it begins an item.
+            let (value, rest) = if is_object {
+                (self.next()?, path_below(path, &next.content()))
+            } else {
+                (next, Some(path))
+            };
+            let Some(rest) = rest else {
+                self.pass(value);
+                continue;
+            };
+            if let Some(found) = self.seek(value, rest, typed, depth + 1) {
+                return Some(found);
             }
         }
     }
 }
 
-/// Where the field at `path` has the value `typed`, or else any value. Arrays are looked through, so
-/// `items.sku` is that field of any item.
+/// The rest of `path` if it leads through the field `name`: for `address.city` and `address`, it is `city`.
+/// A name may hold dots itself, so the path is not split beforehand.
+fn path_below<'a>(path: &'a str, name: &str) -> Option<&'a str> {
+    match path.strip_prefix(name)? {
+        "" => Some(""),
+        after => after.strip_prefix('.'),
+    }
+}
+
+/// Where the field at `path` has the value `typed`, or any value if that is `None`. Arrays are looked
+/// through, so `items.sku` is that field of any item.
 pub(super) fn find_field(json: &str, path: &str, typed: Option<&str>) -> Option<Range<usize>> {
     let mut tokens = tokens(json);
     let first = tokens.next()?;
@@ -175,7 +191,7 @@ pub(crate) fn check(text: &str) -> serde_json::Result<()> {
     serde_json::from_str::<&RawValue>(text).map(drop)
 }
 
-/// JSON has line ends only between its tokens.
+/// Valid JSON has line ends only between its tokens, so blanks can take their place.
 pub(super) fn on_one_line(json: &str) -> String {
     json.trim().replace(['\r', '\n'], " ")
 }

@@ -27,7 +27,8 @@ impl Layout {
         if self == Self::Csv { CSV_TITLES } else { "" }
     }
 
-    /// The last line of a file that lacks records, for a reader who sees no exit code.
+    /// The last line of a file that lacks records, for a reader who sees no exit code. `gaps` says why
+    /// records are missing. Only JSON and CSV are exported as files. The CSV row has all seven columns.
     pub(crate) fn incomplete(self, gaps: &str) -> String {
         match self {
             Self::Json => format!("{}\n", serde_json::json!({ "incomplete": gaps })),
@@ -43,18 +44,16 @@ impl Layout {
         out: &mut Vec<u8>,
     ) -> io::Result<()> {
         if self == Self::Json {
-            return json_line::write(record, decoder, false, out);
+            // With `true`, the line would say `"deserialized":true`, and could not be sent to a topic again.
+            // That mark is for bytes that one of Kafka's deserializers has replaced by text. A listing uses
+            // no such deserializer, and `decoder` only chooses how the record's own bytes are shown.
+            let is_deserialized = false;
+            return json_line::write(record, decoder, is_deserialized, out);
         }
-        let text_of = |bytes| readable(bytes).map_or_else(|| hex(bytes), str::to_owned);
-        let mut headers = String::new();
-        for (index, (name, value)) in record.fields.headers().enumerate() {
-            headers += if index > 0 { ", " } else { "" };
-            headers += &text_of(name);
-            headers.extend(value.map(|value| format!("={}", text_of(value))));
-        }
+        let headers = headers_text(record);
+        // A key or a value that is null has no text.
         let [key, value] =
             Part::BOTH.map(|part| Some(plain_text(&decoder.decode(record, part)?).into_owned()));
-        let headers = (record.fields.header_count > 0).then_some(headers);
         let (separator, end) = if self == Self::Csv {
             (',', "\r\n")
         } else {
@@ -62,26 +61,43 @@ impl Layout {
         };
         let (partition, time) = (record.partition.partition, time::iso(record.timestamp));
         write!(out, "{partition}{separator}{}{separator}{time}", record.offset)?;
-        for (part, text) in [
-            (Some(Part::Key), key),
-            (Some(Part::Value), value),
-            (None, headers),
-        ] {
-            let text = match (self, text) {
-                (Self::Text(_), None) if part.is_some() => "null".to_owned(),
-                (_, None) => String::new(),
-                (Self::Text(true), Some(text)) => highlighted(&text, query, part),
-                (Self::Text(false), Some(text)) => escaped(&text),
-                (_, Some(text)) => cell(&text),
+        for (part, text) in [(Part::Key, key), (Part::Value, value)] {
+            let column = match text {
+                Some(text) => self.column(&text, query, Some(part)),
+                None if self == Self::Csv => String::new(),
+                None => "null".to_owned(),
             };
-            write!(out, "{separator}{text}")?;
+            write!(out, "{separator}{column}")?;
         }
-        write!(
-            out,
-            "{separator}{}{end}",
-            record.doubt.map_or("", |doubt| doubt.name())
-        )
+        let headers = headers.map(|text| self.column(&text, query, None));
+        write!(out, "{separator}{}", headers.unwrap_or_default())?;
+        // This column marks a record whose transaction was aborted or is pending.
+        let transaction = record.doubt.map_or("", |doubt| doubt.name());
+        write!(out, "{separator}{transaction}{end}")
     }
+
+    /// `part` is `None` for the column of the headers.
+    fn column(self, text: &str, query: &Query, part: Option<Part>) -> String {
+        match self {
+            Self::Text(true) => highlighted(text, query, part),
+            Self::Text(false) => escaped(text),
+            Self::Csv | Self::Json => cell(text),
+        }
+    }
+}
+
+/// The headers as `name=value, name=value`, if the record has any.
+fn headers_text(record: &ConsumerRecord<'_>) -> Option<String> {
+    let text_of = |bytes| readable(bytes).map_or_else(|| hex(bytes), str::to_owned);
+    let mut headers = String::new();
+    for (index, (name, value)) in record.fields.headers().enumerate() {
+        headers += if index > 0 { ", " } else { "" };
+        headers += &text_of(name);
+        if let Some(value) = value {
+            headers += &format!("={}", text_of(value));
+        }
+    }
+    (record.fields.header_count > 0).then_some(headers)
 }
 
 /// A key or a value for people: its JSON, its text or its hex digits, followed by any problem.
@@ -104,6 +120,7 @@ fn escaped(text: &str) -> String {
     with_escapes(text, char::is_control)
 }
 
+/// Shows the matches in reverse video.
 fn highlighted(text: &str, query: &Query, part: Option<Part>) -> String {
     let piece = |from: usize, to: usize| escaped(text.get(from..to).unwrap_or_default());
     let (mut written, mut position) = (String::new(), 0);
@@ -131,12 +148,10 @@ fn cell(text: &str) -> String {
         .iter()
         .any(|word| text.trim().eq_ignore_ascii_case(word));
     let is_word = text.starts_with(|letter: char| letter.is_alphabetic() || matches!(letter, '{' | '['));
-    let mut cell = String::from(if is_word && !is_date && !is_truth {
-        "\""
-    } else {
-        "\"'"
-    });
-    // In many countries a spreadsheet parts the cells at semicolons, and then ignores these quotes.
+    let stays_text = is_word && !is_date && !is_truth;
+    let mut cell = String::from(if stays_text { "\"" } else { "\"'" });
+    // In many countries a spreadsheet parts the cells at semicolons, and then ignores the quotes. So a
+    // formula after a semicolon gets an apostrophe too.
     for (index, piece) in text.split(';').enumerate() {
         let begins_formula = piece.trim_start_matches([' ', '"']).starts_with(FORMULA_SIGNS);
         cell += match (index, begins_formula) {

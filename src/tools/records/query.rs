@@ -11,7 +11,7 @@ use crate::cluster_client::consumer::ConsumerRecord;
 
 const TEXT_BYTES_MAX: usize = 256;
 const CONDITIONS_MAX: usize = 16;
-/// A value has been searched for fields.
+/// This bit of `Query::seen_fields` is set once any value has been searched for fields.
 const HAS_LOOKED: u64 = 1 << CONDITIONS_MAX;
 const MARKS_MAX: usize = 100;
 
@@ -83,14 +83,28 @@ struct WantedKey {
 }
 
 #[derive(Debug, Clone)]
+struct WantedHeader {
+    name: String,
+    /// `None` if any value will do.
+    value: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+struct WantedField {
+    path: String,
+    value: String,
+}
+
+#[derive(Debug, Clone)]
 pub(crate) struct Query {
     text: Option<Regex>,
     key: Option<WantedKey>,
-    headers: Vec<(String, Option<String>)>,
-    fields: Vec<(String, String)>,
-    times: (Option<i64>, Option<i64>),
-    /// One bit for each of `fields` that a value has had, and `HAS_LOOKED`. A search that takes several steps
-    /// hands it on.
+    headers: Vec<WantedHeader>,
+    fields: Vec<WantedField>,
+    since_ms: Option<i64>,
+    until_ms: Option<i64>,
+    /// Bit `n` is set once the path of `fields[n]` has occurred in a value; see also `HAS_LOOKED`. It serves
+    /// only [`Self::unseen_field`]. The console carries it from one request of a search to the next.
     pub(crate) seen_fields: Cell<u64>,
 }
 
@@ -102,44 +116,32 @@ impl Query {
         if criteria.headers.len() + criteria.fields.len() > CONDITIONS_MAX {
             return Err(QueryError::ManyConditions);
         }
-        if criteria
-            .since_ms
-            .zip(criteria.until_ms)
-            .is_some_and(|(since, until)| until <= since)
+        if let (Some(since), Some(until)) = (criteria.since_ms, criteria.until_ms)
+            && until <= since
         {
             return Err(QueryError::NoTime);
         }
-        let header = |typed: &&str| match typed.split_once('=') {
-            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-            None => ((*typed).to_owned(), None),
-        };
-        // People also write `$.name == "Ada"`, as for jq or JSONPath.
-        let field = |typed: &&str| {
-            let (path, value) = typed
-                .split_once("==")
-                .filter(|(path, _)| !path.contains('='))
-                .or(typed.split_once('='))?;
-            let path = path
-                .trim()
-                .trim_start_matches("$.")
-                .trim_start_matches('.')
-                .replace("[]", "");
-            (!path.ends_with(['!', '<', '>'])).then(|| (path, value.trim().to_owned()))
-        };
         Ok(Self {
             text: criteria.text.map(text_filter::pattern_of).transpose()?,
             key: criteria
                 .key
                 .map(|typed| WantedKey::new(typed, key_format))
                 .transpose()?,
-            headers: criteria.headers.iter().map(header).collect(),
+            headers: criteria
+                .headers
+                .iter()
+                .copied()
+                .map(WantedHeader::parse)
+                .collect(),
             fields: criteria
                 .fields
                 .iter()
-                .map(field)
+                .copied()
+                .map(WantedField::parse)
                 .collect::<Option<_>>()
                 .ok_or(QueryError::Field)?,
-            times: (criteria.since_ms, criteria.until_ms),
+            since_ms: criteria.since_ms,
+            until_ms: criteria.until_ms,
             seen_fields: Cell::new(0),
         })
     }
@@ -149,30 +151,33 @@ impl Query {
         self.text.is_none() && self.is_text_alone()
     }
 
+    /// True if it has no other condition than perhaps a text.
     pub(crate) fn is_text_alone(&self) -> bool {
-        self.key.is_none() && self.headers.is_empty() && self.fields.is_empty() && self.times == (None, None)
+        let is_for_any_time = self.since_ms.is_none() && self.until_ms.is_none();
+        let is_for_any_content = self.key.is_none() && self.headers.is_empty() && self.fields.is_empty();
+        is_for_any_time && is_for_any_content
     }
 
     /// A sentence about a field that no value has had, since its name is probably mistyped.
     pub(crate) fn unseen_field(&self) -> Option<String> {
         let seen = self.seen_fields.get();
-        let (_, (path, _)) = self
-            .fields
-            .iter()
-            .enumerate()
-            .find(|(index, _)| seen & (1 << index) == 0)?;
-        (seen & HAS_LOOKED != 0)
-            .then(|| format!("None of the values that were searched has the field {path}."))
+        if seen & HAS_LOOKED == 0 {
+            return None;
+        }
+        let index = (0..self.fields.len()).find(|index| seen & (1 << index) == 0)?;
+        let path = &self.fields[index].path;
+        Some(format!(
+            "None of the values that were searched has the field {path}."
+        ))
     }
 
-    /// It decodes only what the cheaper conditions have left.
+    /// The time and the headers are checked first, so that a record that fails them is not decoded. A failed
+    /// condition outweighs an undecided one. If the value is searched for fields, `seen_fields` is updated.
     pub(crate) fn judge(&self, record: &ConsumerRecord<'_>, decoder: &mut Decoder) -> Finding {
-        let (since, until) = self.times;
-        let has_header = |wanted| record.fields.headers().any(|header| is_header(wanted, header));
-        if since.is_some_and(|since| record.timestamp < since)
-            || until.is_some_and(|until| record.timestamp >= until)
-            || !self.headers.iter().all(has_header)
-        {
+        let is_too_early = self.since_ms.is_some_and(|since| record.timestamp < since);
+        let is_too_late = self.until_ms.is_some_and(|until| record.timestamp >= until);
+        let has_header = |wanted: &WantedHeader| record.fields.headers().any(|header| wanted.is(header));
+        if is_too_early || is_too_late || !self.headers.iter().all(has_header) {
             return Finding::NoMatch;
         }
         let mut finding = Finding::Match;
@@ -211,26 +216,33 @@ impl Query {
         let Some(value) = decoder.decode(record, Part::Value) else {
             return Finding::NoMatch;
         };
+        // A value that was not decoded to JSON is searched as text, without a leading byte-order mark.
         let json = value.json.or_else(|| str::from_utf8(value.bytes).ok());
         let json = json.unwrap_or_default().trim_start_matches('\u{feff}');
+        self.note_seen_fields(json);
+        let has_field = |wanted: &WantedField| wanted.find_in(json).is_some();
+        if self.fields.iter().all(has_field) {
+            return Finding::Match;
+        }
+        // A binary value that no decoder has tried may hold the fields in an unknown format.
+        let may_be_json = json.starts_with(['{', '[']);
+        if value.problem.is_none() && !may_be_json && value.is_binary() {
+            return Finding::Undecided(
+                "Its value is neither text nor decoded, so it has no fields to search.".to_owned(),
+            );
+        }
+        no_match_unless_undecoded(&value, Part::Value)
+    }
+
+    fn note_seen_fields(&self, json: &str) {
         let mut seen = self.seen_fields.get() | HAS_LOOKED;
-        for (index, (path, _)) in self.fields.iter().enumerate() {
-            seen |= u64::from(seen & (1 << index) == 0 && find_field(json, path, None).is_some()) << index;
+        for (index, field) in self.fields.iter().enumerate() {
+            let bit = 1u64 << index;
+            if seen & bit == 0 && find_field(json, &field.path, None).is_some() {
+                seen |= bit;
+            }
         }
         self.seen_fields.set(seen);
-        match self
-            .fields
-            .iter()
-            .all(|(path, typed)| find_field(json, path, Some(typed)).is_some())
-        {
-            true => Finding::Match,
-            false if value.problem.is_none() && !json.starts_with(['{', '[']) && value.is_binary() => {
-                Finding::Undecided(
-                    "Its value is neither text nor decoded, so it has no fields to search.".to_owned(),
-                )
-            }
-            false => no_match_unless_undecoded(&value, Part::Value),
-        }
     }
 
     /// The bytes are searched first. What decoding adds, such as numbers and names, counts too.
@@ -240,29 +252,28 @@ impl Query {
         };
         let holds = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| pattern.is_match(bytes));
         let fields = &record.fields;
-        if holds(fields.value)
-            || holds(fields.key)
-            || fields
-                .headers()
-                .any(|(name, value)| holds(Some(name)) || holds(value))
-        {
+        let header_holds = |(name, value): (&[u8], Option<&[u8]>)| holds(Some(name)) || holds(value);
+        if holds(fields.value) || holds(fields.key) || fields.headers().any(header_holds) {
             return Finding::Match;
         }
         let mut finding = Finding::NoMatch;
         for part in Part::BOTH {
-            match decoder.decode(record, part) {
-                Some(decoded) if holds(decoded.json.map(str::as_bytes)) => return Finding::Match,
-                Some(decoded) if finding == Finding::NoMatch => {
-                    finding = no_match_unless_undecoded(&decoded, part)
-                }
-                _ => {}
+            let Some(decoded) = decoder.decode(record, part) else {
+                continue;
+            };
+            if holds(decoded.json.map(str::as_bytes)) {
+                return Finding::Match;
+            }
+            // If neither could be decoded, the key's reason stays.
+            if finding == Finding::NoMatch {
+                finding = no_match_unless_undecoded(&decoded, part);
             }
         }
         finding
     }
 
-    /// What to mark in the text that shows a key, a value, or else the piece of a header. The ranges are in
-    /// order, and do not overlap.
+    /// The ranges to highlight in `shown`, which is the text of a key or a value, or of headers if `part` is
+    /// `None`. The ranges are in order, and do not overlap.
     pub(crate) fn marks(&self, part: Option<Part>, shown: &str) -> Vec<Range<usize>> {
         let found = self
             .text
@@ -270,32 +281,29 @@ impl Query {
             .flat_map(|pattern| pattern.find_iter(shown.as_bytes()));
         let mut marks = Vec::from_iter(found.take(MARKS_MAX).map(|found| found.range()));
         match part {
-            Some(Part::Key) => marks.extend(self.key.as_ref().map(|_| 0..shown.len())),
-            Some(Part::Value) => {
-                marks.extend(
-                    self.fields
-                        .iter()
-                        .filter_map(|(path, typed)| find_field(shown, path, Some(typed))),
-                );
-            }
-            None => {}
+            Some(Part::Key) if self.key.is_some() => marks.push(0..shown.len()),
+            Some(Part::Value) => marks.extend(self.fields.iter().filter_map(|field| field.find_in(shown))),
+            _ => {}
         }
-        marks.sort_unstable_by_key(|mark| mark.start);
-        marks.dedup_by(|later, earlier| {
-            let overlaps = later.start <= earlier.end;
-            earlier.end = if overlaps {
-                earlier.end.max(later.end)
-            } else {
-                earlier.end
-            };
-            overlaps
-        });
+        merge_overlapping(&mut marks);
         marks
     }
 
     pub(crate) fn wants_header(&self, header: (&[u8], Option<&[u8]>)) -> bool {
-        self.headers.iter().any(|wanted| is_header(wanted, header))
+        self.headers.iter().any(|wanted| wanted.is(header))
     }
+}
+
+fn merge_overlapping(ranges: &mut Vec<Range<usize>>) {
+    ranges.sort_unstable_by_key(|range| range.start);
+    // `dedup_by` removes `later` if it overlaps, so `earlier` is first made to cover it.
+    ranges.dedup_by(|later, earlier| {
+        let overlaps = later.start <= earlier.end;
+        if overlaps {
+            earlier.end = earlier.end.max(later.end);
+        }
+        overlaps
+    });
 }
 
 impl WantedKey {
@@ -315,7 +323,7 @@ impl WantedKey {
         })
     }
 
-    /// The blanks between the tokens do not count.
+    /// True if `json` is a string or a number that people would type as this key, or has the same tokens.
     fn is_json(&self, json: &str) -> bool {
         let texts = |json| tokens(json).map(|token| token.text);
         tokens(json)
@@ -325,20 +333,58 @@ impl WantedKey {
     }
 }
 
-fn is_header(
-    (wanted_name, wanted): &(String, Option<String>),
-    (name, value): (&[u8], Option<&[u8]>),
-) -> bool {
-    wanted_name.as_bytes() == name
-        && wanted
-            .as_ref()
-            .is_none_or(|wanted| value == Some(wanted.as_bytes()))
+impl WantedHeader {
+    fn parse(typed: &str) -> Self {
+        let (name, value) = match typed.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (typed, None),
+        };
+        Self {
+            name: name.to_owned(),
+            value,
+        }
+    }
+
+    fn is(&self, (name, value): (&[u8], Option<&[u8]>)) -> bool {
+        self.name.as_bytes() == name
+            && self
+                .value
+                .as_ref()
+                .is_none_or(|wanted| value == Some(wanted.as_bytes()))
+    }
+}
+
+impl WantedField {
+    /// Reads `name=Ada`, and also `$.name == "Ada"`, as people write it for jq or JSONPath. The comparisons
+    /// `!=`, `<=` and `>=` are refused. `[]` is dropped from the path, because a search looks through arrays.
+    fn parse(typed: &str) -> Option<Self> {
+        let (path, after) = typed.split_once('=')?;
+        let value = after.strip_prefix('=').unwrap_or(after);
+        let path = path
+            .trim()
+            .trim_start_matches("$.")
+            .trim_start_matches('.')
+            .replace("[]", "");
+        if path.ends_with(['!', '<', '>']) {
+            return None;
+        }
+        Some(Self {
+            path,
+            value: value.trim().to_owned(),
+        })
+    }
+
+    fn find_in(&self, json: &str) -> Option<Range<usize>> {
+        find_field(json, &self.path, Some(self.value.as_str()))
+    }
 }
 
 fn no_match_unless_undecoded(decoded: &Decoded<'_>, part: Part) -> Finding {
     match &decoded.problem {
+        // The schema could not be had, but the bytes were JSON, which has been searched.
         Some(_) if decoded.form == Form::UncheckedJson => Finding::NoMatch,
-        // A Long of 2^24 or more looks like the prefix of a schema.
+        // A schema is named by a zero byte and an id of four bytes. The eight bytes of a Long of 2^24 or more
+        // can begin like that.
         Some(problem) if decoded.schema.is_some() && decoded.bytes.len() == 8 => Finding::Undecided(format!(
             "{problem} If the {}s are numbers, choose their format.",
             part.name()

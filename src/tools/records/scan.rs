@@ -1,7 +1,7 @@
 //! Reads partitions to their ends, one after the other, and lists the matches.
 //!
 //! It holds one fetch at a time, and hands its lines on in small pieces. What it cannot read does not end
-//! it, but is kept in `Tally`, so that nobody is told that a record does not exist when it may.
+//! it, but is kept in `Tally` as a *gap*, so that nobody is told that a record does not exist when it may.
 
 use std::io;
 use std::ops::Range;
@@ -23,7 +23,7 @@ const FETCH_BYTES: usize = 1 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 const NAMED_GAPS_MAX: usize = 10;
 
-/// It takes the next lines, and may block.
+/// A sink takes the next lines of the listing, and may block.
 type Sink = Box<dyn FnMut(Vec<u8>) -> io::Result<()> + Send>;
 
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +46,7 @@ pub(crate) struct Scan {
 
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
+    /// How many offsets the scan covers in all partitions.
     pub(crate) offsets: i64,
     pub(crate) offsets_read: i64,
     pub(crate) matches: u64,
@@ -67,30 +68,28 @@ impl Tally {
 
     /// Sentences about all that was not searched.
     pub(crate) fn gaps(&self) -> Vec<String> {
+        let mut sentences = self.named_gaps.clone();
         let more = self.gap_count - self.named_gaps.len();
-        let more = (more > 0).then(|| format!("There are {more} more such gaps."));
-        let undecided = self.undecided.reason.as_ref().map(|reason| {
-            format!(
-                "{} could not be decoded, and may match. {reason}",
-                counted(self.undecided.count as usize, "record")
-            )
-        });
-        self.named_gaps
-            .iter()
-            .cloned()
-            .chain(more)
-            .chain(undecided)
-            .collect()
+        if more > 0 {
+            sentences.push(format!("There are {more} more such gaps."));
+        }
+        if let Some(reason) = &self.undecided.reason {
+            let records = counted(self.undecided.count as usize, "record");
+            sentences.push(format!("{records} could not be decoded, and may match. {reason}"));
+        }
+        sentences
     }
 }
 
-/// The part of a scan that runs on a thread of its own.
+/// Picks the matches out of each fetch and writes them. It runs on a blocking thread, because the sink and
+/// the look-up of a schema may block.
 struct Sifter {
     query: Query,
     decoder: Decoder,
     layout: Layout,
     matches_max: u64,
     sink: Sink,
+    /// The lines that the sink has not got yet.
     piece: Vec<u8>,
     tally: Tally,
 }
@@ -118,16 +117,17 @@ impl Scan {
             piece: self.layout.opening().into(),
             tally,
         });
-        for (partition, mut left) in ranges {
-            while !left.is_empty() && sifter.tally.matches < sifter.matches_max {
-                let (wanted, own) = (left.clone(), partition.clone());
-                let fetched = fetcher.fetch(&partition, left.start).await;
-                let sift = move || (sifter.sift(own, wanted, fetched), sifter);
-                let reached;
-                (reached, sifter) = tokio::task::spawn_blocking(sift).await.map_err(io::Error::from)?;
-                let reached = reached?.min(left.end);
-                sifter.tally.offsets_read += reached - left.start;
-                left.start = reached;
+        for (partition, mut remaining) in ranges {
+            while !remaining.is_empty() && sifter.tally.matches < sifter.matches_max {
+                let fetched = fetcher.fetch(&partition, remaining.start).await;
+                let (partition, wanted) = (partition.clone(), remaining.clone());
+                // The sifter moves to the blocking thread, and comes back with the result.
+                let sift = move || (sifter.sift(partition, wanted, fetched), sifter);
+                let (reached, returned) = tokio::task::spawn_blocking(sift).await.map_err(io::Error::from)?;
+                sifter = returned;
+                let reached = reached?.min(remaining.end);
+                sifter.tally.offsets_read += reached - remaining.start;
+                remaining.start = reached;
                 watch(&sifter.tally)?;
             }
         }
@@ -138,15 +138,17 @@ impl Scan {
             .map_err(io::Error::from)??)
     }
 
-    /// The offsets to read. Records that arrive later are not part of the scan.
+    /// The offsets to read. Records that arrive later are not part of the scan. The count of the offsets, and
+    /// the gaps that are known already, go into `tally`.
     async fn ranges(&self, tally: &mut Tally) -> ClusterResult<Vec<(TopicPartition, Range<i64>)>> {
         let at = |time, level| self.cluster.list_offsets(self.partitions.clone(), time, level);
-        let (time, first) = match self.start {
+        let (time, offset_min) = match self.start {
             ScanStart::Offset(offset) => (EARLIEST, offset),
             ScanStart::Time(time) => (time, 0),
         };
-        // These are read first, so that a record that arrives in between is not taken for one that is held
-        // back.
+        // A `read_committed` scan ends at the last stable offset. If the log ends later, an open transaction
+        // holds records back. The log ends are read first, so that a record that arrives between the two
+        // requests does not look as if it were held back.
         let log_ends = match self.isolation_level {
             IsolationLevel::ReadCommitted => at(LATEST, IsolationLevel::ReadUncommitted).await?,
             IsolationLevel::ReadUncommitted => Default::default(),
@@ -155,6 +157,7 @@ impl Scan {
             tokio::try_join!(at(time, self.isolation_level), at(LATEST, self.isolation_level))?;
         let mut ranges = Vec::new();
         for partition in &self.partitions {
+            // This error stands in for a partition that an answer lacks.
             let left_out = Err(ClusterError::left_out(partition));
             match [&starts, &ends].map(|offsets| offsets.get(partition).unwrap_or(&left_out)) {
                 [Ok(start), Ok(end)] => {
@@ -168,7 +171,7 @@ impl Scan {
                     let start = if *start < 0 {
                         *end
                     } else {
-                        first.max(*start).min(*end)
+                        offset_min.max(*start).min(*end)
                     };
                     tally.offsets = tally.offsets.saturating_add(end - start);
                     ranges.push((partition.clone(), start..*end));
@@ -183,7 +186,7 @@ impl Scan {
     }
 }
 
-/// True for what would fail for each other partition too.
+/// True for an error that every other partition would get too. Such an error ends the scan.
 fn is_refusal(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Login(..) | ClusterError::Tls(_))
         || error.code() == ErrorCode::TopicAuthorizationFailed
@@ -191,7 +194,7 @@ fn is_refusal(error: &ClusterError) -> bool {
 
 struct Fetcher {
     cluster: Cluster,
-    /// Its leaders are kept current. Its id stays, so a later topic of the same name is not read.
+    /// A retry refreshes only the partitions. The id stays, so a later topic of the same name is not read.
     topic: Topic,
     isolation_level: IsolationLevel,
 }
@@ -203,7 +206,7 @@ enum FetchOutcome {
 }
 
 impl Fetcher {
-    /// It follows a change of the leader, and waits for a quota, until the client's timeout.
+    /// Retries until the client's timeout, to follow a change of the leader or to wait out a quota.
     async fn fetch(&mut self, partition: &TopicPartition, offset: i64) -> ClusterResult<FetchOutcome> {
         let mut retry = self.cluster.retry();
         loop {
@@ -250,13 +253,15 @@ impl Fetcher {
 }
 
 impl Sifter {
-    /// Lists the matches of one fetch, and returns the offset at which to go on.
+    /// Lists the matches of one fetch, notes its gaps, and returns the offset at which to go on. If the fetch
+    /// has failed or brings no progress, all of `wanted` becomes a gap, which ends the scan of the partition.
     fn sift(
         &mut self,
         partition: TopicPartition,
         wanted: Range<i64>,
         fetched: ClusterResult<FetchOutcome>,
     ) -> ToolResult<i64> {
+        // The callback of `read` cannot fail, so the first error of the sink is kept here.
         let mut written = Ok(());
         let reading = match fetched {
             Ok(FetchOutcome::Deleted(start)) => {
@@ -273,7 +278,8 @@ impl Sifter {
             }
             Err(error) => Err(error),
         };
-        written.and_then(|()| self.flush())?;
+        written?;
+        self.flush()?;
         let reason = match reading {
             Ok(reading) if reading.reached > wanted.start => {
                 for (offsets, error) in &reading.unread {
@@ -293,11 +299,10 @@ impl Sifter {
     }
 
     fn offer(&mut self, record: &ConsumerRecord<'_>) -> io::Result<()> {
-        if self
-            .tally
-            .undecided
-            .note(self.query.judge(record, &mut self.decoder))
-        {
+        let finding = self.query.judge(record, &mut self.decoder);
+        // `note` counts a record that could not be decoded, and may therefore match.
+        let is_match = self.tally.undecided.note(finding);
+        if is_match {
             self.tally.matches += 1;
             self.layout
                 .write(record, &mut self.decoder, &self.query, &mut self.piece)?;

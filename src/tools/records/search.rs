@@ -79,15 +79,19 @@ async fn scan_of(call: &Call, name: &str) -> ToolResult<Scan> {
     let mut properties = call.client_properties()?;
     properties.set_if_absent("client.id", "kavka-search");
     let decoder = flags::decoder(call, &properties, [Format::Auto; 2])?;
-    let (query, index) = (flags::query(call)?, call.flags.number::<i32>("partition")?);
+    let query = flags::query(call)?;
+    let only_index = call.flags.number::<i32>("partition")?;
     let cluster = call.cluster_with(&properties)?;
     let topic = cluster.metadata(Some(&[name])).await?.topic(name)?.clone();
     let indexes = topic.partitions.iter().map(|partition| partition.index);
-    let chosen = indexes.filter(|each| index.is_none_or(|index| index == *each));
+    let chosen = indexes.filter(|index| only_index.is_none_or(|only| only == *index));
     let partitions = Vec::from_iter(chosen.map(|index| TopicPartition::new(name, index)));
-    if let (Some(index), []) = (index, &partitions[..]) {
+    if let Some(index) = only_index
+        && partitions.is_empty()
+    {
         fail!("The topic {name} has no partition {index}.");
     }
+    let highlights = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     Ok(Scan {
         cluster,
         topic,
@@ -106,7 +110,7 @@ async fn scan_of(call: &Call, name: &str) -> ToolResult<Scan> {
         layout: match call.flags.text("output")? {
             Some("json") => Layout::Json,
             Some("csv") => Layout::Csv,
-            _ => Layout::Text(io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none()),
+            _ => Layout::Text(highlights),
         },
         matches_max: call.flags.number("max-messages")?.unwrap_or(u64::MAX),
     })
@@ -119,8 +123,9 @@ async fn print_matches(call: &Call, scan: Scan) -> ToolResult {
             let _ = write!(io::stderr(), "{CLEAR_LINE}{bar}");
         }
     };
+    let erase_bar = move || draw("");
     let sink = move |piece: Vec<u8>| {
-        draw("");
+        erase_bar();
         io::stdout().write_all(&piece)
     };
     let mut drawn = Instant::now();
@@ -132,12 +137,19 @@ async fn print_matches(call: &Call, scan: Scan) -> ToolResult {
         Ok(())
     };
     let tally = scan.run(Box::new(sink), &mut watch).await;
-    draw("");
-    let tally = tally?;
+    erase_bar();
+    print_summary(call, &tally?, matches_max)
+}
+
+/// A gap is a sentence about records that could not be searched.
+fn print_summary(call: &Call, tally: &Tally, matches_max: u64) -> ToolResult {
     let (found, gaps) = (counted(tally.matches as usize, "record"), tally.gaps());
-    gaps.iter()
-        .chain(&tally.unseen_field)
-        .for_each(|remark| call.out.note(remark));
+    for gap in &gaps {
+        call.out.note(gap);
+    }
+    if let Some(remark) = &tally.unseen_field {
+        call.out.note(remark);
+    }
     if tally.matches == matches_max {
         call.out
             .note(&format!("Found {found}, and stopped at --max-messages."));

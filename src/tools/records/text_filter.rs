@@ -17,16 +17,19 @@ static THIRD_FORMS: LazyLock<Vec<char>> = LazyLock::new(|| {
 /// A letter whose upper case is several letters, such as `ß`, stays as it is.
 fn upper(letter: char) -> char {
     let mut upper = letter.to_uppercase();
-    upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
+    match (upper.next(), upper.next()) {
+        (Some(only), None) => only,
+        _ => letter,
+    }
 }
 
-/// It is the same for all cases of a letter.
+/// The lower case that all forms of a letter share, such as `σ` for `Σ`, `σ` and `ς`.
 fn folded(letter: char) -> char {
     upper(letter).to_lowercase().next().unwrap_or(letter)
 }
 
-/// A pattern for the UTF-8 of a letter in any case. The regular expressions are built without the tables
-/// that would do this.
+/// A pattern for the UTF-8 of a letter in any case. The crate `regex` is built without its Unicode tables
+/// of cases, so each form is spelled out.
 fn in_any_case(letter: char) -> String {
     let lower = folded(letter);
     let third_forms = THIRD_FORMS.iter().copied().filter(|form| folded(*form) == lower);
@@ -34,21 +37,26 @@ fn in_any_case(letter: char) -> String {
     forms.dedup();
     let mut spellings = Vec::new();
     for form in forms {
-        let mut utf_8 = String::new();
-        for byte in form.to_string().bytes() {
-            let _ = write!(utf_8, r"\x{byte:02x}");
-        }
-        if matches!(form, '"' | '\\' | '/') {
-            spellings.push(format!(r"\\{utf_8}"));
-        }
-        spellings.push(utf_8);
-        // Python escapes all that is not ASCII, and Go and Gson escape signs such as `&` and `=`.
-        if !form.is_ascii_alphanumeric() && form != ' ' {
-            let escape = |unit: &mut u16| format!(r"\\u(?i:{unit:04x})");
-            spellings.push(form.encode_utf16(&mut [0; 2]).iter_mut().map(escape).collect());
-        }
+        add_spellings(form, &mut spellings);
     }
     format!("(?:{})", spellings.join("|"))
+}
+
+/// Adds a pattern for the UTF-8 of `letter`, and one for each way in which JSON may have escaped it.
+fn add_spellings(letter: char, spellings: &mut Vec<String>) {
+    let mut utf_8 = String::new();
+    for byte in letter.to_string().bytes() {
+        let _ = write!(utf_8, r"\x{byte:02x}");
+    }
+    if matches!(letter, '"' | '\\' | '/') {
+        spellings.push(format!(r"\\{utf_8}"));
+    }
+    spellings.push(utf_8);
+    // Python escapes all that is not ASCII, and Go and Gson escape signs such as `&` and `=`.
+    if !letter.is_ascii_alphanumeric() && letter != ' ' {
+        let escape = |unit: &mut u16| format!(r"\\u(?i:{unit:04x})");
+        spellings.push(letter.encode_utf16(&mut [0; 2]).iter_mut().map(escape).collect());
+    }
 }
 
 pub(super) fn pattern_of(text: &str) -> Result<Regex, regex::Error> {

@@ -40,7 +40,7 @@ pub(crate) const ALL_ACLS: AclFilter<'static> = AclFilter {
     permission_type: codes::ANY,
 };
 
-/// With the pattern types `ANY` and `MATCH`, it stands for several patterns.
+/// A resource pattern. With the pattern type `ANY` or `MATCH`, it is a filter that stands for several.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pattern {
     resource_type: i8,
@@ -48,8 +48,12 @@ pub(super) struct Pattern {
     pattern_type: i8,
 }
 
-/// A principal, a host and a permission type.
-type Grantee = (Arc<str>, Arc<str>, i8);
+/// Who is allowed or denied, and from where.
+struct Grantee {
+    principal: Arc<str>,
+    host: Arc<str>,
+    permission_type: i8,
+}
 
 impl Pattern {
     /// Selects all ACLs of this pattern.
@@ -62,15 +66,15 @@ impl Pattern {
         }
     }
 
-    fn acl(&self, (principal, host, permission_type): &Grantee, operation: i8) -> AccessControlEntry {
+    fn acl(&self, grantee: &Grantee, operation: i8) -> AccessControlEntry {
         AccessControlEntry {
             resource_type: self.resource_type,
             resource_name: self.name.clone(),
             pattern_type: self.pattern_type,
-            principal: principal.clone(),
-            host: host.clone(),
+            principal: grantee.principal.clone(),
+            host: grantee.host.clone(),
             operation,
-            permission_type: *permission_type,
+            permission_type: grantee.permission_type,
         }
     }
 }
@@ -102,7 +106,7 @@ pub(super) fn patterns(flags: &Flags) -> ToolResult<BTreeSet<Pattern>> {
     let mut patterns = BTreeSet::new();
     for (flag, resource_type) in RESOURCE_FLAGS {
         for name in flags.texts(flag) {
-            // Kafka's tool trims all names but these.
+            // Kafka's tool trims all names except transactional ids.
             let name = if resource_type == ResourceType::TransactionalId {
                 name
             } else {
@@ -112,13 +116,14 @@ pub(super) fn patterns(flags: &Flags) -> ToolResult<BTreeSet<Pattern>> {
         }
     }
     // The cluster has only a literal pattern, so `--cluster` is ignored with any other pattern type.
+    // `--idempotent` stands for an operation on the cluster, so it adds that pattern in every case.
     if flags.has("idempotent") || (flags.has("cluster") && pattern_type == codes::LITERAL) {
         patterns.insert(pattern(ResourceType::Cluster, CLUSTER_NAME, codes::LITERAL));
     }
     Ok(patterns)
 }
 
-/// Without a principal, each pattern has an empty set.
+/// The ACLs of each pattern. If no principal is named, each set is empty.
 pub(super) fn acls(flags: &Flags) -> ToolResult<BTreeMap<Pattern, BTreeSet<AccessControlEntry>>> {
     let (grantees, patterns) = (grantees(flags)?, patterns(flags)?);
     if patterns.is_empty() {
@@ -129,21 +134,27 @@ pub(super) fn acls(flags: &Flags) -> ToolResult<BTreeMap<Pattern, BTreeSet<Acces
     }
     let mut selected = BTreeMap::new();
     for pattern in patterns {
-        let operations = match flags.has("producer") || flags.has("consumer") {
-            true => operations_of_roles(flags, pattern.resource_type),
-            // Kafka's tool does not look at operations that apply to nobody.
-            false if grantees.is_empty() => vec![codes::ALL_OPERATIONS],
-            false => named_operations(flags, pattern.resource_type)?,
+        let operations = if flags.has("producer") || flags.has("consumer") {
+            operations_of_roles(flags, pattern.resource_type)
+        } else if grantees.is_empty() {
+            // Kafka's tool does not check operations that apply to nobody. This only keeps the pattern.
+            vec![codes::ALL_OPERATIONS]
+        } else {
+            named_operations(flags, pattern.resource_type)?
         };
-        if !operations.is_empty() {
-            let pairs = grantees
-                .iter()
-                .flat_map(|it| operations.iter().map(move |operation| (it, *operation)));
-            let acls = pairs
-                .map(|(grantee, operation)| pattern.acl(grantee, operation))
-                .collect();
-            selected.insert(pattern, acls);
+        // The roles need nothing on this type of resource, as `--producer` on a group.
+        if operations.is_empty() {
+            continue;
         }
+        let mut acls = BTreeSet::new();
+        for grantee in &grantees {
+            acls.extend(
+                operations
+                    .iter()
+                    .map(|operation| pattern.acl(grantee, *operation)),
+            );
+        }
+        selected.insert(pattern, acls);
     }
     Ok(selected)
 }
@@ -159,7 +170,11 @@ fn grantees(flags: &Flags) -> ToolResult<Vec<Grantee>> {
             hosts => hosts.iter().map(|host| host.trim()).collect(),
         };
         for principal in principals(flags, principal_flag)? {
-            let grantee = |host: &&str| (principal.to_string().into(), (*host).into(), permission_type);
+            let grantee = |host: &&str| Grantee {
+                principal: principal.to_string().into(),
+                host: (*host).into(),
+                permission_type,
+            };
             grantees.extend(hosts.iter().map(grantee));
         }
     }
@@ -169,7 +184,7 @@ fn grantees(flags: &Flags) -> ToolResult<Vec<Grantee>> {
 fn operations_of_roles(flags: &Flags, resource_type: i8) -> Vec<i8> {
     let roles = ROLES
         .iter()
-        .filter(|(flag, it, _)| flags.has(flag) && *it as i8 == resource_type);
+        .filter(|(flag, needed_on, _)| flags.has(flag) && *needed_on as i8 == resource_type);
     let operations = roles.flat_map(|(_, _, operations)| *operations);
     operations.map(|operation| *operation as i8).collect()
 }
@@ -178,15 +193,17 @@ fn named_operations(flags: &Flags, resource_type: i8) -> ToolResult<Vec<i8>> {
     if !flags.has("operation") {
         return Ok(vec![codes::ALL_OPERATIONS]);
     }
-    let types = RESOURCE_TYPES.iter().filter(|(it, _)| *it as i8 == resource_type);
+    let types = RESOURCE_TYPES
+        .iter()
+        .filter(|(known, _)| *known as i8 == resource_type);
     let supported = types
-        .flat_map(|(it, _)| it.operations())
+        .flat_map(|(known, _)| known.operations())
         .map(|operation| *operation as i8);
     let supported: Vec<i8> = supported.chain([codes::ALL_OPERATIONS]).collect();
     let typed_name = |code: &i8| operation_name(*code).replace('_', "");
     let parse = |typed: &String| match supported
         .iter()
-        .find(|it| typed_name(it).eq_ignore_ascii_case(typed.trim()))
+        .find(|code| typed_name(code).eq_ignore_ascii_case(typed.trim()))
     {
         Some(code) => Ok(*code),
         None => misuse!(

@@ -16,7 +16,9 @@ pub(crate) const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
 const UNKNOWN: &str = "UNKNOWN";
 
 pub(crate) fn resource_type_name(code: i8) -> &'static str {
-    let found = RESOURCE_TYPES.iter().find(|(it, _)| *it as i8 == code);
+    let found = RESOURCE_TYPES
+        .iter()
+        .find(|(resource_type, _)| *resource_type as i8 == code);
     found.map_or(UNKNOWN, |(_, name)| name)
 }
 
@@ -31,7 +33,9 @@ pub(crate) fn pattern_type_name(code: i8) -> &'static str {
 }
 
 pub(crate) fn operation_name(code: i8) -> &'static str {
-    let mut operations = RESOURCE_TYPES.iter().flat_map(|(it, _)| it.operations());
+    let mut operations = RESOURCE_TYPES
+        .iter()
+        .flat_map(|(resource_type, _)| resource_type.operations());
     match operations.find(|operation| **operation as i8 == code) {
         Some(operation) => operation.name(),
         None if code == codes::ALL_OPERATIONS => "ALL",

@@ -140,9 +140,10 @@ fn action(flags: &Flags) -> ToolResult<&'static str> {
     if flags.has("idempotent") && !flags.has("producer") {
         misuse!("The --idempotent option is only available if --producer is set");
     }
-    let has_stray_resource =
-        !flags.has("producer") && (flags.has("cluster") || flags.has("transactional-id"));
-    if flags.has("consumer") && (!flags.has("topic") || !flags.has("group") || has_stray_resource) {
+    let has_topic_and_group = flags.has("topic") && flags.has("group");
+    let has_producer_resource = flags.has("cluster") || flags.has("transactional-id");
+    let has_stray_resource = has_producer_resource && !flags.has("producer");
+    if flags.has("consumer") && (!has_topic_and_group || has_stray_resource) {
         misuse!(
             "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
              option should be specified."
@@ -163,24 +164,24 @@ async fn act(call: &Call, action: &str) -> ToolResult {
 
 fn warn_of_ignored_flags(call: &Call, action: &str) -> ToolResult {
     let has = |flag: &str| call.flags.has(flag);
-    let warn = |flag: &str, reason: &str| {
+    let warn_if_used = |flag: &str, reason: &str| {
         if has(flag) {
             call.out.warn(&format!("--{flag} is ignored {reason}."));
         }
     };
     if has("cluster") && acl_selection::pattern_type(&call.flags)? != codes::LITERAL {
-        warn("cluster", "unless the pattern type is literal");
+        warn_if_used("cluster", "unless the pattern type is literal");
     }
     if action == "list" {
-        warn("operation", "with --list");
+        warn_if_used("operation", "with --list");
     }
     match (has("allow-principal"), has("deny-principal")) {
-        (true, false) => warn("deny-host", "without --deny-principal"),
-        (false, true) => warn("allow-host", "without --allow-principal"),
+        (true, false) => warn_if_used("deny-host", "without --deny-principal"),
+        (false, true) => warn_if_used("allow-host", "without --allow-principal"),
         _ => {}
     }
     if has("producer") && !has("consumer") {
-        warn("group", "with --producer alone");
+        warn_if_used("group", "with --producer alone");
     }
     Ok(())
 }
@@ -230,7 +231,8 @@ async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
     // means all.
     let narrowing = ["operation", "allow-host", "deny-host", "producer", "consumer"];
     let ignored = narrowing.into_iter().find(|flag| call.flags.has(flag));
-    if let Some(flag) = ignored.filter(|_| selected.values().any(BTreeSet::is_empty)) {
+    let removes_all = selected.values().any(BTreeSet::is_empty);
+    if removes_all && let Some(flag) = ignored {
         call.out.note(&format!(
             "Warning: Without a principal, this removes all ACLs of a resource in spite of --{flag}."
         ));
@@ -250,7 +252,8 @@ async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
                 acls.iter().map(|acl| narrowed(pattern.filter(), acl)).collect(),
             ),
         };
-        if call.flags.has("force") || is_confirmed(call, &question)? {
+        let may_remove = call.flags.has("force") || ask_to_confirm(call, &question)?;
+        if may_remove {
             removed.extend(cluster.delete_acls(&filters).await?);
         }
     }
@@ -269,7 +272,7 @@ fn narrowed<'a>(filter: AclFilter<'a>, acl: &'a AccessControlEntry) -> AclFilter
 }
 
 /// No request is under way meanwhile, so the read may block.
-fn is_confirmed(call: &Call, question: &str) -> ToolResult<bool> {
+fn ask_to_confirm(call: &Call, question: &str) -> ToolResult<bool> {
     say!(call, "Are you sure you want to {question}? (y/n)");
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer)? == 0 {
@@ -325,10 +328,10 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
 fn as_java_set(mut principals: Vec<Principal>) -> Vec<String> {
     let mut seen = HashSet::new();
     principals.retain(|principal| seen.insert(principal.to_string()));
-    sort_by_hash(&mut principals, DEFAULT_CAPACITY, |it| {
-        java_hash(&it.principal_type)
+    sort_by_hash(&mut principals, DEFAULT_CAPACITY, |principal| {
+        java_hash(&principal.principal_type)
             .wrapping_mul(31)
-            .wrapping_add(java_hash(&it.name))
+            .wrapping_add(java_hash(&principal.name))
     });
     principals.iter().map(ToString::to_string).collect()
 }

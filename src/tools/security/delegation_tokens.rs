@@ -97,7 +97,8 @@ async fn run(call: &Call) -> ToolResult {
     let flags = &call.flags;
     let action = flags.exactly_one(&["create", "renew", "expire", "describe"])?;
     // Kafka's tool requires `--command-config`. kavka's other sources of properties may stand in for it.
-    if call.manner == Manner::Stock && !flags.has("command-property") && !flags.has("profile") {
+    let has_other_source = flags.has("command-property") || flags.has("profile");
+    if call.manner == Manner::Stock && !has_other_source {
         flags.required("command-config")?;
     }
     flags.exclude("create", &["hmac", RENEW_PERIOD, EXPIRY_PERIOD])?;
@@ -153,6 +154,7 @@ async fn change_expiry(call: &Call, cluster: &Cluster, action: &str) -> ToolResu
         true => cluster.renew_token(&hmac, period_ms).await?,
         false => cluster.expire_token(&hmac, period_ms).await?,
     };
+    // `--expire` with a negative period removes the token at once.
     let remains = renews || period_ms >= 0;
     cluster.settle_token(&hmac, remains.then_some(expiry_ms)).await;
     match call.out.is_json() {
@@ -177,8 +179,8 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     Ok(())
 }
 
-/// Prints a line of progress, unless the output is JSON. It would then go to stderr, and so bring an HMAC
-/// into logs.
+/// Prints a line of progress, unless the output is JSON. With JSON, `print` writes to stderr, and some of
+/// these lines hold an HMAC, which must not get into logs.
 fn narrate(call: &Call, text: &str) {
     if !call.out.is_json() {
         call.out.print(text);

@@ -66,7 +66,8 @@ pub(super) fn mistakes(properties: &Properties) -> Vec<String> {
     mistakes
 }
 
-/// A file that also has the right key may serve several clients, so it gets no warning.
+/// The warning about `key`, if it is one of librdkafka or a typo. A file that also has the right key may
+/// serve several clients, so it gets no warning.
 fn ignored_key(properties: &Properties, key: &str) -> Option<String> {
     let is_missing = |right: &str| properties.text(right).is_none();
     if let Some((_, right)) = LIBRDKAFKA_KEYS.iter().find(|(foreign, _)| *foreign == key) {

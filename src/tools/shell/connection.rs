@@ -1,5 +1,6 @@
 //! The flags and files that lead a tool to its cluster.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Arg, Command};
@@ -73,19 +74,7 @@ pub(crate) fn cluster_of_partial_line(
     old_spellings: &[(&str, &str)],
 ) -> ToolResult<Cluster> {
     let command = Command::new("kavka").no_binary_name(true).args(broker_flags());
-    let (mut words, mut kept) = (words.iter(), Vec::new());
-    while let Some(word) = words.next() {
-        let (flag, value) = word
-            .split_once('=')
-            .map_or((&**word, None), |(flag, value)| (flag, Some(value)));
-        let typed = flag.trim_start_matches('-');
-        let renamed = old_spellings.iter().find(|(old, _)| *old == typed);
-        let name = renamed.map_or(typed, |(_, new)| *new);
-        if flag.starts_with('-') && command.get_arguments().any(|known| known.get_id() == name) {
-            let value = value.or_else(|| words.next().map(String::as_str));
-            kept.push(format!("--{name}={}", value.unwrap_or_default()).into());
-        }
-    }
+    let kept = flags_known_to(&command, &words, old_spellings);
     let flags = Flags::parse(command, Syntax::Plain, kept);
     let call = Call {
         flags: flags.map_err(|error| ToolError::Usage(error.to_string()))?,
@@ -95,7 +84,27 @@ pub(crate) fn cluster_of_partial_line(
     // The default address applies only without properties. They may hold a login, which must not go to that
     // address just because the right one has not been typed yet.
     let has_properties = call.flags.has("command-config") || call.flags.has("command-property");
-    call.cluster_with(&call.properties_with(!has_properties)?)
+    let has_default_address = !has_properties;
+    call.cluster_with(&call.properties_with(has_default_address)?)
+}
+
+/// Picks the flags of `command` out of `words`, and writes each as `--name=value` under its present name.
+fn flags_known_to(command: &Command, words: &[String], old_spellings: &[(&str, &str)]) -> Vec<OsString> {
+    let (mut words, mut kept) = (words.iter(), Vec::new());
+    while let Some(word) = words.next() {
+        let (flag, value) = match word.split_once('=') {
+            Some((flag, value)) => (flag, Some(value)),
+            None => (word.as_str(), None),
+        };
+        let typed = flag.trim_start_matches('-');
+        let renamed = old_spellings.iter().find(|(old, _)| *old == typed);
+        let name = renamed.map_or(typed, |(_, new)| *new);
+        if flag.starts_with('-') && command.get_arguments().any(|known| known.get_id() == name) {
+            let value = value.or_else(|| words.next().map(String::as_str));
+            kept.push(format!("--{name}={}", value.unwrap_or_default()).into());
+        }
+    }
+    kept
 }
 
 pub(super) fn has_address(properties: &Properties) -> bool {
@@ -105,8 +114,8 @@ pub(super) fn has_address(properties: &Properties) -> bool {
         .is_some()
 }
 
-/// The keys for a schema registry come either all from the profile or not at all, so that no login goes to
-/// another registry than its own. `url` is that of a flag.
+/// Removes the profile's keys for a schema registry if the command line has keys for one too (`given`), or if
+/// `--schema-registry` names another `url`. So no login goes to a registry for which it was not meant.
 fn drop_foreign_registry(profile: &mut Properties, given: &Properties, url: Option<&str>) {
     let is_for_registry =
         |key: &String| key.starts_with("schema.registry.") || key.starts_with("basic.auth.");
@@ -171,7 +180,8 @@ impl Call {
         self.checked_properties(self.manner == Manner::Kavka)
     }
 
-    /// For the stock tool that has a default address in Apache Kafka too.
+    /// Like `client_properties`, but the default address applies under a stock name too. This is for
+    /// `streams-application-reset`, which also has that default in Apache Kafka.
     pub(crate) fn properties_with_default_address(&self) -> ToolResult<Properties> {
         self.checked_properties(true)
     }
@@ -185,31 +195,13 @@ impl Call {
     }
 
     fn properties_with(&self, has_default_address: bool) -> ToolResult<Properties> {
-        let mut properties = self.given_properties()?;
-        // The credentials of a profile must never go to another cluster.
-        match (has_address(&properties), self.flags.text("profile")?) {
+        let given = self.given_properties()?;
+        let mut properties = match (has_address(&given), self.flags.text("profile")?) {
+            // The credentials of a profile must never go to another cluster.
             (true, Some(_)) => misuse!("--profile cannot be used together with another bootstrap address."),
-            (true, None) => {}
-            (false, name) => {
-                let given = std::mem::replace(&mut properties, profiles::read(name, self.manner)?);
-                // Nor must a login that was meant for another cluster go to that of a profile that no flag
-                // names, which the user may have forgotten.
-                let secures = |key: &&String| SECURITY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
-                if let (None, true, Some(key)) =
-                    (name, has_address(&properties), given.0.keys().find(secures))
-                {
-                    misuse!(
-                        "{key} is set, but no address. Name the cluster with --bootstrap-server or --profile."
-                    );
-                }
-                drop_foreign_registry(
-                    &mut properties,
-                    &given,
-                    self.flags.text_if_declared("schema-registry")?,
-                );
-                properties.0.extend(given.0);
-            }
-        }
+            (true, None) => given,
+            (false, name) => self.on_top_of_profile(given, name)?,
+        };
         match (has_address(&properties), has_default_address) {
             (true, _) => {}
             (false, true) => properties.set(BROKERS, DEFAULT_ADDRESS),
@@ -219,12 +211,29 @@ impl Call {
             properties.0.remove(CONTROLLERS);
         }
         let mut resolved = ConfigProviders::declared_in(&properties.0)?.resolve(&properties.0, |_| true)?;
-        // The client resolves its properties once more. Without providers, it leaves alone a secret that
-        // looks like a variable.
+        // The client resolves its properties once more. The list of providers is removed, so that this second
+        // pass leaves alone a secret that looks like a variable.
         resolved.remove(providers::KEY);
         Ok(Properties(resolved))
     }
 
+    /// Without a `name`, the profile is that of `KAVKA_PROFILE`, the default one, or none.
+    fn on_top_of_profile(&self, given: Properties, name: Option<&str>) -> ToolResult<Properties> {
+        let mut profile = profiles::read(name, self.manner)?;
+        // The user may have forgotten a profile that no flag names. A login on the command line may then be
+        // meant for another cluster, and must not go to that of the profile.
+        let is_implicit = name.is_none() && has_address(&profile);
+        let secures = |key: &&String| SECURITY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+        if is_implicit && let Some(key) = given.0.keys().find(secures) {
+            misuse!("{key} is set, but no address. Name the cluster with --bootstrap-server or --profile.");
+        }
+        let registry_url = self.flags.text_if_declared("schema-registry")?;
+        drop_foreign_registry(&mut profile, &given, registry_url);
+        profile.0.extend(given.0);
+        Ok(profile)
+    }
+
+    /// The properties of the command line: its file, its single properties and its address.
     fn given_properties(&self) -> ToolResult<Properties> {
         let mut properties = Properties::default();
         if let Some(path) = self.flags.text("command-config")? {

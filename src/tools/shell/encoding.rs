@@ -20,7 +20,7 @@ enum Encoding {
     Utf16(fn([u8; 2]) -> u16),
 }
 
-/// Decodes a stream. It takes that for UTF-16 only after a byte-order mark, because a zero byte may be data.
+/// Decodes a stream. Only a byte-order mark makes a stream UTF-16, because a zero byte may be data.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
     /// It is `None` while the bytes so far may be the beginning of a mark.
@@ -38,14 +38,13 @@ impl Decoder {
         let is_end = bytes.is_empty();
         self.held.extend_from_slice(bytes);
         if self.encoding.is_none() {
+            let may_become_mark = !is_end && MARKS.iter().any(|(mark, _)| mark.starts_with(&self.held));
             match MARKS.iter().find(|(mark, _)| self.held.starts_with(mark)) {
                 Some((mark, encoding)) => {
                     self.held.drain(..mark.len());
                     self.encoding = Some(*encoding);
                 }
-                None if !is_end && MARKS.iter().any(|(mark, _)| mark.starts_with(&self.held)) => {
-                    return Cow::Borrowed(&[]);
-                }
+                None if may_become_mark => return Cow::Borrowed(&[]),
                 None => self.encoding = Some(Encoding::Utf8),
             }
         }
@@ -57,7 +56,7 @@ impl Decoder {
 
     fn take_utf_16(&mut self, unit: fn([u8; 2]) -> u16, is_end: bool) -> Vec<u8> {
         let (mut pairs, _) = self.held.as_chunks::<2>();
-        // A high surrogate needs the unit that follows it.
+        // A high surrogate at the end stays held, because it needs the unit that follows it.
         if let [earlier @ .., last] = pairs
             && (0xd800..0xdc00).contains(&unit(*last))
         {

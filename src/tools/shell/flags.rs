@@ -65,8 +65,11 @@ impl FlagUses {
         if !is_known || matches.value_source(name) != Some(ValueSource::CommandLine) {
             return None;
         }
-        let values = matches.get_raw(name).filter(|_| flag.get_action().takes_values());
-        let words: Vec<OsString> = values.into_iter().flatten().map(OsString::from).collect();
+        // clap stores the value `true` for a switch, which nobody has typed.
+        let words: Vec<OsString> = match matches.get_raw(name) {
+            Some(values) if flag.get_action().takes_values() => values.map(OsString::from).collect(),
+            _ => Vec::new(),
+        };
         Some(Self {
             is_used: true,
             texts: words
@@ -79,7 +82,8 @@ impl FlagUses {
     }
 }
 
-/// A shell splits `[name=a,password=my secret]` at the space, and clap would quote the second half.
+/// A shell splits `[name=a,password=my secret]` at the space, and clap's error would quote the second half.
+/// So an error about a stray word is replaced if the command line has a password.
 fn without_piece_of_password(error: clap::Error, words: &[OsString]) -> clap::Error {
     let is_stray_word = error.kind() == ErrorKind::UnknownArgument
         && error
@@ -200,13 +204,12 @@ impl Flags {
 
     /// Fails if `name` is used together with one of `others`.
     pub(crate) fn exclude(&self, name: &str, others: &[&str]) -> ToolResult {
-        match others
-            .iter()
-            .find(|other| **other != name && self.has(name) && self.has(other))
-        {
-            Some(other) => misuse!("Option \"[{name}]\" can't be used with option \"[{other}]\""),
-            None => Ok(()),
+        for other in others {
+            if *other != name && self.has(name) && self.has(other) {
+                misuse!("Option \"[{name}]\" can't be used with option \"[{other}]\"");
+            }
         }
+        Ok(())
     }
 
     /// Returns the one of `names` that is used.

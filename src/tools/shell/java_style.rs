@@ -37,7 +37,8 @@ pub(crate) fn distinct<T: Clone + Eq + Hash>(mut values: Vec<T>) -> Vec<T> {
 pub(crate) fn topic_pattern(typed: &str) -> ToolResult<Regex> {
     let pattern = typed.trim().replace(',', "|").replace(' ', "");
     let pattern = pattern.trim_matches(['"', '\'']);
-    // It would run as a greedy one, which matches more names, and those may be deleted.
+    // A possessive repetition would run as a greedy one. That matches more names, and the caller may be
+    // about to delete those topics.
     if java_pattern::has_possessive_repetition(pattern) {
         fail!("{pattern} has a possessive repetition, such as *+ or ++, which kavka does not support.");
     }

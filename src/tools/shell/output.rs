@@ -30,7 +30,7 @@ impl Output {
             records: RefCell::default(),
             write_error: RefCell::default(),
             is_json: false,
-            // A script that was written for Kafka's tool gets its bytes.
+            // Under a stock name, text for a pipe or a file stays unescaped, as with Kafka's tool.
             escapes: manner == Manner::Kavka || io::stdout().is_terminal(),
             has_failed: Cell::new(false),
         }
@@ -40,7 +40,7 @@ impl Output {
         self.is_json = is_json;
     }
 
-    /// If so, the tool prints its result with [`Self::json`], and all its other text goes to stderr.
+    /// If this is true, the tool prints its result with [`Self::json`], and all other text goes to stderr.
     pub(crate) fn is_json(&self) -> bool {
         self.is_json
     }
@@ -74,9 +74,10 @@ impl Output {
     /// For a tool that ends with its error on stdout, after `prefix`. Returns what the tool should return.
     pub(crate) fn last_problem(&self, prefix: &str, error: &ToolError) -> ToolError {
         self.problem(&format!("{prefix}{error}"));
-        // `Failed` prints the cause again on stderr, so that it does not vanish in a pipe. `Exit` does not,
-        // so that it does not stand twice on a screen or in a file.
-        match self.is_json || io::stdout().is_terminal() || is_stderr_stdout() {
+        // Returning `Failed` prints the error again on stderr, so that it cannot vanish in a pipe. Returning
+        // `Exit` prints nothing. With JSON, the line above has gone to stderr already.
+        let would_show_twice = self.is_json || io::stdout().is_terminal() || is_stderr_stdout();
+        match would_show_twice {
             true => ToolError::Exit(1),
             false => ToolError::Failed(error.to_string()),
         }
@@ -131,6 +132,7 @@ impl Output {
     /// Returns the exit code of a tool that has ended with `code`.
     pub(super) fn finish(self, code: u8) -> u8 {
         self.flush();
+        // A closed pipe, as after `| head`, is no failure.
         let lost = self
             .write_error
             .take()
@@ -139,7 +141,7 @@ impl Output {
             note(&format!("Cannot write to stdout: {error}"));
         }
         let has_failed = lost.is_some() || (self.is_json && self.has_failed.get());
-        code.max(has_failed.into())
+        if has_failed { code.max(1) } else { code }
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties
         return Ok(Properties::default());
     };
     let properties = Properties(files::read_properties(&path)?);
-    // After a typo in the key, changes would go to the default address.
+    // Without this check, a typo in the key of the address would send changes to the default address.
     if !has_address(&properties) {
         fail!(
             "The profile {} has no address. Set {BROKERS} in it.",

@@ -6,9 +6,11 @@ use crate::cluster_client::Properties;
 /// A key that needs more edits than this is not taken for a typo.
 const TYPO_EDITS_MAX: usize = 3;
 
-/// Warns of each unknown key of `flag` and of its `file`, and of each of `keys` in `--command-property`.
-/// `classes` are known keys that also have keys below them, such as `key.deserializer` with
-/// `key.deserializer.encoding`. The client may take those too, so they cause no warning there.
+/// Checks the properties of a reader or a formatter, which come from `--{flag} KEY=VALUE` and from `file`.
+/// It warns of each key there that is unknown, and of each of `keys` that was given to `--command-property`.
+///
+/// `keys` and `classes` are the known keys. A class also has keys below it, such as `key.deserializer` with
+/// `key.deserializer.encoding`. The client may take a class too, so `--command-property` may have one.
 pub(crate) fn warn_of_ignored(call: &Call, flag: &str, file: &Properties, keys: &[&str], classes: &[&str]) {
     let flagged = call.flags.key_values(flag).map(|(key, _)| key);
     for key in flagged.chain(file.0.keys().map(String::as_str)) {
@@ -20,8 +22,9 @@ pub(crate) fn warn_of_ignored(call: &Call, flag: &str, file: &Properties, keys: 
             continue;
         }
         let known = keys.iter().chain(classes);
-        let advice = match known.map(|it| (strsim::levenshtein(key, it), it)).min() {
-            Some((..=TYPO_EDITS_MAX, similar)) => format!(" Did you mean {similar}?"),
+        let nearest = known.map(|known| (strsim::levenshtein(key, known), known)).min();
+        let advice = match nearest {
+            Some((edits, similar)) if edits <= TYPO_EDITS_MAX => format!(" Did you mean {similar}?"),
             _ => String::new(),
         };
         call.out.note(&format!(

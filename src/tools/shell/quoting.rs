@@ -10,7 +10,8 @@ pub(crate) fn is_plain(text: &str) -> bool {
 
 /// True for what a screen does not show as itself, such as a line end or a change of direction.
 fn is_hidden(letter: char) -> bool {
-    !"\"'\\".contains(letter) && letter.escape_debug().len() > 1
+    // `escape_debug` escapes those, but also quotes and the backslash, which do show.
+    !matches!(letter, '"' | '\'' | '\\') && letter.escape_debug().len() > 1
 }
 
 /// Text that a shell reads as one word, and does not expand.
@@ -21,7 +22,8 @@ pub(crate) fn shell_word(text: &str) -> String {
     if !text.contains(is_hidden) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
-    // An argument ends at a NUL, and what stands before it may name somebody else's group.
+    // A NUL would cut the argument short, and the shorter name may be that of somebody else's group. So it
+    // is replaced.
     let text = text.replace('\0', "\u{fffd}");
     // Each byte is spelled out, as bash and zsh read it.
     let mut word = "$'".to_owned();

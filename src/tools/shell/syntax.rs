@@ -4,7 +4,8 @@ use clap::{Arg, Command};
 
 use super::ToolResult;
 
-/// A tool that ignored one of these would change more than it was asked to.
+/// Flags that limit what a tool changes. After `--` they are refused, because a tool that ignored one would
+/// change more than it was asked to.
 const RESTRAINING_FLAGS: [&str; 3] = ["dry-run", "node-id", "process-role"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,27 +43,25 @@ pub(super) fn normalize(
     old_spellings: &[(&str, &str)],
     words: Vec<String>,
 ) -> ToolResult<Normalized> {
-    let (mut normalized, mut names) = (Normalized::default(), Vec::<String>::new());
+    let (mut normalized, mut typed_names) = (Normalized::default(), Vec::<String>::new());
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
         if syntax == Syntax::Jopt && word == "--" {
             normalized.warnings.extend(ignore_rest(words)?);
             break;
         }
-        let long = match syntax {
-            Syntax::Jopt if word != "-h" => word.strip_prefix("--").or(word.strip_prefix('-')),
-            _ => word.strip_prefix("--"),
+        // `-h` is left to clap in each syntax.
+        let follows_jopt = syntax == Syntax::Jopt && word != "-h";
+        let without_dashes = match word.strip_prefix("--") {
+            None if follows_jopt => word.strip_prefix('-'),
+            stripped => stripped,
         };
-        // The word is no long flag. Jopt ignores it, and in the other syntaxes clap decides.
-        let Some(long) = long.filter(|long| !long.is_empty()) else {
-            match syntax == Syntax::Jopt && word != "-h" {
-                // After a flag, the word may be a piece of an unquoted password, so it is not repeated.
-                true => normalized.warnings.push(match names.last() {
-                    Some(name) => {
-                        format!("Warning: a word after --{name} belongs to no flag and is ignored.")
-                    }
-                    None => format!("Warning: `{word}` belongs to no flag and is ignored."),
-                }),
+        let Some(long) = without_dashes.filter(|text| !text.is_empty()) else {
+            // The word is no long flag. Jopt ignores it, and in the other syntaxes clap decides.
+            match follows_jopt {
+                true => normalized
+                    .warnings
+                    .push(stray_word_warning(&word, typed_names.last())),
                 false => normalized.words.push(word),
             }
             continue;
@@ -79,6 +78,7 @@ pub(super) fn normalize(
                 "Kafka no longer has ZooKeeper. Give a broker's address with --bootstrap-server HOST:PORT."
             );
         }
+        // Jopt's rules decide whether the next word is the flag's value. In the other syntaxes clap decides.
         if let (Syntax::Jopt, Some(flag)) = (syntax, flag) {
             value = match value_of(flag) {
                 Value::None => None,
@@ -86,24 +86,41 @@ pub(super) fn normalize(
                 Value::Required => value.or_else(|| words.next()),
             };
         }
-        names.push(typed.to_owned());
-        normalized
-            .words
-            .push(value.map_or(format!("--{name}"), |value| format!("--{name}={value}")));
+        typed_names.push(typed.to_owned());
+        normalized.words.push(match value {
+            Some(value) => format!("--{name}={value}"),
+            None => format!("--{name}"),
+        });
     }
-    let is_used = |name: &str| names.iter().any(|used| used == name);
+    check_old_spellings(old_spellings, &typed_names, &mut normalized.warnings)?;
+    Ok(normalized)
+}
+
+fn stray_word_warning(word: &str, last_flag: Option<&String>) -> String {
+    match last_flag {
+        // After a flag, the word may be a piece of an unquoted password, so it is not repeated.
+        Some(name) => format!("Warning: a word after --{name} belongs to no flag and is ignored."),
+        None => format!("Warning: `{word}` belongs to no flag and is ignored."),
+    }
+}
+
+/// Adds a warning for each old spelling that was typed, and fails if the new one was typed too.
+fn check_old_spellings(
+    old_spellings: &[(&str, &str)],
+    typed_names: &[String],
+    warnings: &mut Vec<String>,
+) -> ToolResult {
+    let is_used = |name: &str| typed_names.iter().any(|used| used == name);
     for (old, new) in old_spellings.iter().filter(|(old, _)| is_used(old)) {
         if is_used(new) {
             misuse!("Options --{old} and --{new} cannot be specified together.");
         }
-        normalized
-            .warnings
-            .push(format!("Warning: --{old} is deprecated. Use --{new} instead."));
+        warnings.push(format!("Warning: --{old} is deprecated. Use --{new} instead."));
     }
-    Ok(normalized)
+    Ok(())
 }
 
-/// Returns the warning about the words that follow `--`.
+/// Returns the warning about the words that follow `--`, if there are any. Fails for a restraining flag.
 fn ignore_rest(words: impl Iterator<Item = String>) -> ToolResult<Option<String>> {
     let mut warning = None;
     for word in words {
@@ -124,8 +141,10 @@ enum Value {
 }
 
 fn value_of(flag: &Arg) -> Value {
+    if !flag.get_action().takes_values() {
+        return Value::None;
+    }
     match flag.get_num_args() {
-        _ if !flag.get_action().takes_values() => Value::None,
         Some(range) if !range.takes_values() => Value::None,
         Some(range) if range.min_values() == 0 => Value::Optional,
         _ => Value::Required,

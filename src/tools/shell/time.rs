@@ -28,6 +28,7 @@ const ZONE: &str = r"(?: ?(?:Z|UTC|GMT|([-+])([01]N|2[0-3])(?::?([0-5]N))?)(?:\[
 /// have other meanings in a request.
 pub(crate) fn parse_ms(text: &str) -> Option<i64> {
     let text = text.trim().to_ascii_uppercase();
+    // The number 0 passes too, because it is the same time in every unit.
     let is_likely = |number: &i64| *number == 0 || LIKELY_MILLISECONDS.contains(number);
     if let Some(number) = text.parse().ok().filter(is_likely) {
         return Some(number);
@@ -38,7 +39,7 @@ pub(crate) fn parse_ms(text: &str) -> Option<i64> {
     })
 }
 
-/// A number that is no date stays a number.
+/// Writes the time in ISO 8601. A timestamp that is negative or too large is written as a plain number.
 pub(crate) fn iso(timestamp_ms: i64) -> String {
     match jiff::Timestamp::from_millisecond(timestamp_ms) {
         Ok(time) if timestamp_ms >= 0 => format!("{time:.3}"),
@@ -46,18 +47,21 @@ pub(crate) fn iso(timestamp_ms: i64) -> String {
     }
 }
 
+/// `parts` has the groups of one of `FORMS` and of `ZONE`. A group that is missing counts as 0.
 fn milliseconds_of(parts: &Captures<'_>) -> Option<i64> {
     let digits = |index| parts.get(index).map_or("0", |part| part.as_str());
     let small = |index| digits(index).parse::<i8>().ok();
     let (year, month, day) = (digits(1).parse().ok()?, small(2)?, small(3)?);
-    let time = DateTime::new(year, month, day, small(4)?, small(5)?, small(6)?, 0).ok()?;
+    let (hour, minute, second) = (small(4)?, small(5)?, small(6)?);
+    let time = DateTime::new(year, month, day, hour, minute, second, 0).ok()?;
     let sign = if digits(8) == "-" { -1 } else { 1 };
     let minutes = i32::from(small(9)?) * 60 + i32::from(small(10)?);
     let zone = Offset::from_seconds(sign * minutes * 60).ok()?;
     // A finer time is rounded up, because callers look for the first record at or after it.
     let fraction = format!("{:0<3}", digits(7));
     let (milliseconds, finer) = fraction.split_at_checked(3)?;
-    let milliseconds = milliseconds.parse::<i64>().ok()? + i64::from(finer.contains(|digit| digit != '0'));
+    let rounds_up = finer.contains(|digit| digit != '0');
+    let milliseconds = milliseconds.parse::<i64>().ok()? + i64::from(rounds_up);
     Some(zone.to_timestamp(time).ok()?.as_millisecond() + milliseconds)
 }
 

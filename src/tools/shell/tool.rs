@@ -82,13 +82,8 @@ impl Tool {
         let is_kavka_without_flags = manner == Manner::Kavka && arguments.is_empty();
         let result = match self.parse(manner, words.collect(), &out) {
             Ok(flags) => {
-                out.set_json(
-                    self.has_json
-                        && flags
-                            .texts("output")
-                            .last()
-                            .is_some_and(|format| format == "json"),
-                );
+                let is_json = |format: &String| format == "json";
+                out.set_json(self.has_json && flags.texts("output").last().is_some_and(is_json));
                 let call = Call { flags, out, manner };
                 let result = self.block_on(&call);
                 out = call.out;
@@ -164,33 +159,39 @@ impl Tool {
         }
         let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
         let words = normalized.words.into_iter().map(OsString::from).collect();
-        let error = match Flags::parse(command, self.syntax, words) {
-            Ok(flags) => {
-                // The warnings are printed only for a line that is accepted. In another, they would call the
-                // value of an unknown flag a stray word.
-                normalized.warnings.iter().for_each(|warning| out.note(warning));
-                if self.syntax != Syntax::Plain && flags.has_if_declared("version") {
-                    out.line(KAFKA_VERSION);
-                    return Err(ToolError::Exit(0));
-                }
-                return Ok(flags);
-            }
+        let flags = match Flags::parse(command, self.syntax, words) {
+            Ok(flags) => flags,
             // `misuse!` returns `ToolError::Usage`, for which `run` prints the help in this case.
             Err(error) if is_kavka_without_flags => misuse!("{error}"),
-            Err(error) => error,
+            Err(error) => return Err(self.print_help_or_mistake(manner, &error, out)),
         };
+        // The warnings are printed only for a command line that is accepted. If it has an unknown flag, they
+        // would call that flag's value a stray word.
+        for warning in &normalized.warnings {
+            out.note(warning);
+        }
+        // In kavka's own tools `--version` can mean something else, such as the version of a schema.
+        if self.syntax != Syntax::Plain && flags.has_if_declared("version") {
+            out.line(KAFKA_VERSION);
+            return Err(ToolError::Exit(0));
+        }
+        Ok(flags)
+    }
+
+    /// clap returns the help as an error too. The result is the tool's exit.
+    fn print_help_or_mistake(&self, manner: Manner, error: &clap::Error, out: &Output) -> ToolError {
         // Kafka's tools that use jopt-simple treat even a wish for help as a mistake.
         let helps_on_stdout = manner == Manner::Kavka || self.syntax != Syntax::Jopt;
         if error.kind() == ErrorKind::DisplayHelp && helps_on_stdout {
             out.print(&error.to_string());
             let fails = manner == Manner::Stock && FAILING_AFTER_HELP.contains(&self.name);
-            return Err(ToolError::Exit(fails.into()));
+            return ToolError::Exit(fails.into());
         }
         out.note(&joined(
             error.to_string().trim_end().lines().map(hide_password),
             "\n",
         ));
-        Err(ToolError::Exit(1))
+        ToolError::Exit(1)
     }
 
     fn block_on(&self, call: &Call) -> ToolResult {
@@ -198,7 +199,7 @@ impl Tool {
             .enable_all()
             .build()?;
         let result = runtime.block_on((self.main)(call));
-        // A look-up of a name or a read of stdin may still block a thread.
+        // A look-up of a name or a read of stdin may still block a thread, so the threads are not waited for.
         runtime.shutdown_background();
         result
     }

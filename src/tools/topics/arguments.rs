@@ -10,7 +10,6 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use uuid::Uuid;
 
 use crate::config::{ConfigDefinition, LogConfig};
-use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::java_style::{
     DEFAULT_CAPACITY, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
 };
@@ -29,9 +28,9 @@ pub(super) fn matching<'a>(pattern: &str, mut names: Vec<&'a str>) -> ToolResult
 /// which of several errors is reported, and not only how topics are shown.
 pub(super) fn sort_as_admin_client<T>(topics: &mut [(String, T)]) {
     // Java's admin client copies its map of topics twice, and the first copy may have more buckets than the
-    // second. These are their capacities.
-    let count = topics.len();
-    for capacity in [count * 4 / 3 + 1, count] {
+    // second. Topics that share a bucket of the second copy keep their order from the first.
+    let (first_capacity, second_capacity) = (topics.len() * 4 / 3 + 1, topics.len());
+    for capacity in [first_capacity, second_capacity] {
         sort_by_hash(topics, capacity, |(name, _)| java_hash(name));
     }
 }
@@ -77,18 +76,7 @@ pub(super) fn assignment(text: &str) -> ToolResult<Vec<Vec<i32>>> {
         };
         let replicas = part.trim_end_matches(':').split(':').map(str::trim).map(id);
         let replicas = replicas.collect::<ToolResult<Vec<i32>>>()?;
-        let mut seen = BTreeSet::new();
-        let repeated: BTreeSet<i32> = replicas
-            .iter()
-            .copied()
-            .filter(|id| !seen.insert(*id))
-            .collect_by_insert();
-        if !repeated.is_empty() {
-            let mut repeated = Vec::from_iter(repeated);
-            sort_by_hash(&mut repeated, DEFAULT_CAPACITY, |id| id.cast_unsigned());
-            let repeated = joined(repeated, ",");
-            fail!("Partition replica lists may not contain duplicate entries: {repeated}");
-        }
+        refuse_duplicates(&replicas)?;
         if partitions
             .first()
             .is_some_and(|first| first.len() != replicas.len())
@@ -99,6 +87,23 @@ pub(super) fn assignment(text: &str) -> ToolResult<Vec<Vec<i32>>> {
         partitions.push(replicas);
     }
     Ok(partitions)
+}
+
+fn refuse_duplicates(replicas: &[i32]) -> ToolResult {
+    let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
+    for id in replicas {
+        if !seen.insert(*id) {
+            repeated.insert(*id);
+        }
+    }
+    if repeated.is_empty() {
+        return Ok(());
+    }
+    // The message has the ids in the order of Java's `HashSet`.
+    let mut repeated = Vec::from_iter(repeated);
+    sort_by_hash(&mut repeated, DEFAULT_CAPACITY, |id| id.cast_unsigned());
+    let repeated = joined(repeated, ",");
+    fail!("Partition replica lists may not contain duplicate entries: {repeated}")
 }
 
 /// Reads and checks the values of `--config`. Whether the cluster has a feature is left to the cluster.

@@ -26,9 +26,10 @@ pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
              could collide. To avoid issues it is best to use either, but not both."
         );
     }
-    let Ok(replication_factor @ (None | Some(1..))) = replication_factor.map(i16::try_from).transpose()
-    else {
-        fail!("The replication factor must be between 1 and 32767 inclusive");
+    let replication_factor = match replication_factor.map(i16::try_from) {
+        None => None,
+        Some(Ok(factor)) if factor >= 1 => Some(factor),
+        Some(_) => fail!("The replication factor must be between 1 and 32767 inclusive"),
     };
     if partitions.is_some_and(|count| count < 1) {
         fail!("The partitions must be greater than 0");
@@ -42,7 +43,7 @@ pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
     };
     match cluster.create_topic(&topic).await {
         Ok(()) => say!(call, "Created topic {name}."),
-        // Another script may have created it a moment ago, so the brokers are waited for here too.
+        // Another script may have created it a moment ago, so this case goes on to `settle` too.
         Err(error) if error.code() == ErrorCode::TopicAlreadyExists && call.flags.has("if-not-exists") => {}
         Err(error) => return Err(error.into()),
     }
@@ -76,7 +77,8 @@ pub(super) async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
     finish(cluster, cluster.delete_topics(&names).await?).await
 }
 
-/// If `--topic` looks like a name or a list of names, this warns where it matches more or less than those.
+/// The topics that the pattern of `--topic` matches. If the pattern looks like a name or a list of names,
+/// this warns of each match that was not named, and of each name without a match.
 fn topics_to_change<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
     let matched = existing(call, metadata)?;
     let typed = Vec::from_iter(call.flags.required("topic")?.split([',', '|']).map(str::trim));
@@ -101,6 +103,7 @@ fn assignment(call: &Call) -> ToolResult<Vec<Vec<i32>>> {
     arguments::assignment(call.flags.text("replica-assignment")?.unwrap_or_default())
 }
 
+/// Waits for the nodes if any topic was changed, and returns the error that Kafka's tool would report first.
 async fn finish(cluster: &Cluster, results: ByTopic<()>) -> ToolResult {
     if results.values().any(Result::is_ok) {
         cluster.settle().await;

@@ -140,6 +140,7 @@ fn check_flags(call: &Call, action: &str) -> ToolResult {
         call.out
             .note("Warning: --delete-config has no effect here. The tool `configs` deletes configs.");
     }
+    // Kafka's tool makes these two checks only with `--if-exists`, too.
     if action == "describe" && flags.has("if-exists") {
         match (flags.has("topic"), flags.has("topic-id")) {
             (false, false) => misuse!("--topic or --topic-id is required to describe a topic"),
@@ -162,6 +163,7 @@ fn check_flags(call: &Call, action: &str) -> ToolResult {
     }
     for (flag, actions) in ACTIONS_OF_FLAGS {
         if !actions.contains(&action) {
+            // This fails if the flag is used, because the action is a flag too.
             flags.exclude(flag, &[action])?;
         }
     }

@@ -23,14 +23,16 @@ type Reassignments = BTreeMap<TopicPartition, Reassignment>;
 
 /// With any of these flags, only the partitions that pass one of their filters are shown.
 pub(super) const FILTERS: [(&str, Filter); 4] = [
-    ("under-replicated-partitions", |it| {
-        it.in_sync() < it.replication_factor()
+    ("under-replicated-partitions", |partition| {
+        partition.in_sync() < partition.replication_factor()
     }),
-    ("under-min-isr-partitions", |it| {
-        it.leader.is_none() || it.in_sync() < it.min_in_sync
+    ("under-min-isr-partitions", |partition| {
+        partition.leader.is_none() || partition.in_sync() < partition.min_in_sync
     }),
-    ("at-min-isr-partitions", |it| it.in_sync() == it.min_in_sync),
-    ("unavailable-partitions", |it| it.leader.is_none()),
+    ("at-min-isr-partitions", |partition| {
+        partition.in_sync() == partition.min_in_sync
+    }),
+    ("unavailable-partitions", |partition| partition.leader.is_none()),
 ];
 
 pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
@@ -41,9 +43,9 @@ pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
             let topic = metadata.topic(name).ok();
             json!({
                 "name": name,
-                "topic_id": topic.map(|it| directory_id_text(it.id)),
+                "topic_id": topic.map(|topic| directory_id_text(topic.id)),
                 "is_internal": is_internal(name),
-                "partition_count": topic.map(|it| it.partitions.len()),
+                "partition_count": topic.map(|topic| topic.partitions.len()),
             })
         };
         call.out
@@ -81,8 +83,11 @@ pub(super) fn existing<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Ve
 pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let (topics, running) = descriptions(call, cluster).await?;
     let resources = Vec::from_iter(topics.iter().map(|(name, _)| ConfigResource::topic(name)));
-    // This asks for all keys, without synonyms.
-    let mut configs = cluster.describe_configs(&resources, None, false).await?;
+    let (all_keys, with_synonyms) = (None, false);
+    let mut configs = cluster
+        .describe_configs(&resources, all_keys, with_synonyms)
+        .await?;
+    // A user who may not see the reassignments, or a cluster that cannot list them, still gets the topics.
     let reassignments = match cluster.list_reassignments().await {
         Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => Reassignments::new(),
         Err(error) if error.code() == ErrorCode::UnsupportedVersion => Reassignments::new(),
@@ -117,6 +122,7 @@ async fn descriptions(
         .transpose()?;
     let metadata = cluster.metadata(None).await?;
     let running = metadata.brokers.iter().map(|broker| broker.id).collect();
+    // The id of all zeros names no topic, so it counts as if `--topic-id` were not given.
     if let Some(id) = id.filter(|id| !id.is_nil()) {
         let mut topics = metadata.known_topics();
         let found = topics.find(|(name, topic)| topic.id == id && !is_excluded(call, name));
@@ -167,9 +173,9 @@ impl<'a> ShownTopic<'a> {
     ) -> Self {
         let min_in_sync = configs
             .iter()
-            .find(|it| it.name.as_str() == "min.insync.replicas");
+            .find(|config| config.name.as_str() == "min.insync.replicas");
         let min_in_sync = min_in_sync
-            .and_then(|it| it.value.as_ref()?.parse().ok())
+            .and_then(|config| config.value.as_ref()?.parse().ok())
             .unwrap_or(1);
         let show = |described: &'a PartitionDescription| ShownPartition {
             described,
@@ -188,7 +194,8 @@ impl<'a> ShownTopic<'a> {
         }
     }
 
-    /// Keeps what the flags ask for, or nothing.
+    /// `--topics-with-overrides` keeps only the heading, and a filter only the partitions that pass it.
+    /// Returns `None` if nothing of the topic is to be shown.
     fn filtered(mut self, flags: &Flags) -> Option<Self> {
         if flags.has("topics-with-overrides") {
             self.partitions.clear();
@@ -200,7 +207,7 @@ impl<'a> ShownTopic<'a> {
         }
         self.has_heading = false;
         self.partitions
-            .retain(|it| filters.iter().any(|(_, passes)| passes(it)));
+            .retain(|partition| filters.iter().any(|(_, passes)| passes(partition)));
         (!self.partitions.is_empty()).then_some(self)
     }
 
@@ -212,9 +219,11 @@ impl<'a> ShownTopic<'a> {
                 text += &format!("\tTopicId: {}", directory_id_text(self.topic.id));
             }
             let mut configs = Vec::from_iter(&self.configs);
+            // The order in a Java map depends on its size, so the defaults are dropped only after the sort.
             sort_as_java_hash_map(&mut configs, |config| config.name.as_str());
             configs.retain(|config| is_override(config));
-            let config = |it: &ConfigEntry| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null"));
+            let config =
+                |entry: &ConfigEntry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null"));
             text += &format!(
                 "\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}\n",
                 self.topic.partitions.len(),
@@ -222,7 +231,7 @@ impl<'a> ShownTopic<'a> {
                 joined(configs.into_iter().map(config), ",")
             );
         }
-        text.extend(self.partitions.iter().map(|it| it.text(self.name)));
+        text.extend(self.partitions.iter().map(|partition| partition.text(self.name)));
         text
     }
 
@@ -231,7 +240,7 @@ impl<'a> ShownTopic<'a> {
             .configs
             .iter()
             .filter(|config| is_override(config))
-            .map(|it| (it.name.as_str(), it.value.as_deref()));
+            .map(|config| (config.name.as_str(), config.value.as_deref()));
         json!({
             "name": self.name,
             "topic_id": directory_id_text(self.topic.id),
@@ -252,16 +261,20 @@ impl ShownPartition<'_> {
     /// Replicas that a reassignment is still adding do not count.
     fn replication_factor(&self) -> usize {
         let replicas = &self.described.state.replicas;
-        // The reassignments were listed after the topic was described, so these replicas may not show this
-        // one yet.
-        let is_shown = |it: &&Reassignment| {
-            it.adding
+        // The reassignments were listed after the topic was described. One that has begun in between counts
+        // only if `replicas` has a broker that it adds or removes.
+        let is_shown = |reassignment: &&Reassignment| {
+            reassignment
+                .adding
                 .iter()
-                .chain(&it.removing)
+                .chain(&reassignment.removing)
                 .any(|id| replicas.contains(id))
         };
         match self.reassignment.filter(is_shown) {
-            Some(it) => it.replicas.len().saturating_sub(it.adding.len()),
+            Some(reassignment) => reassignment
+                .replicas
+                .len()
+                .saturating_sub(reassignment.adding.len()),
             None => replicas.len(),
         }
     }
@@ -269,11 +282,11 @@ impl ShownPartition<'_> {
     fn text(&self, topic: &str) -> String {
         let ids = |ids: &Vec<i32>| joined(ids, ",");
         let ids_if_known = |known: Option<&Vec<i32>>| known.map_or("N/A".to_owned(), ids);
-        let moving = self.reassignment.map(|it| {
+        let moving = self.reassignment.map(|reassignment| {
             format!(
                 "\tAdding Replicas: {}\tRemoving Replicas: {}",
-                ids(&it.adding),
-                ids(&it.removing)
+                ids(&reassignment.adding),
+                ids(&reassignment.removing)
             )
         });
         let state = &self.described.state;
@@ -299,8 +312,8 @@ impl ShownPartition<'_> {
             "replicas": state.replicas,
             "isr": state.isr,
             "offline_replicas": state.offline_replicas,
-            "adding_replicas": self.reassignment.map(|it| &it.adding),
-            "removing_replicas": self.reassignment.map(|it| &it.removing),
+            "adding_replicas": self.reassignment.map(|moving| &moving.adding),
+            "removing_replicas": self.reassignment.map(|moving| &moving.removing),
             "elr": self.described.elr,
             "last_known_elr": self.described.last_known_elr,
         })

@@ -1,4 +1,7 @@
 //! A member of a classic group. In each rebalance it gives up all its partitions, as Java's does.
+//!
+//! `self.progress` is the state that all parts of the consumer share: `get` reads it, `update` changes it,
+//! and `found` waits until a closure finds something in it. Another part keeps the metadata in it current.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,16 +60,18 @@ impl Consumer {
                     progress.membership.member_id.clear();
                 }
             });
-            match error.code() {
-                ErrorCode::MemberIdRequired => {}
-                ErrorCode::UnknownMemberId
-                | ErrorCode::IllegalGeneration
-                | ErrorCode::RebalanceInProgress => {
-                    pace.next_round().await;
-                }
-                _ if is_transient(&error) => pace.next_round().await,
-                _ => return Err(error),
+            // The response has brought a member id, with which the member joins again at once.
+            if error.code() == ErrorCode::MemberIdRequired {
+                continue;
             }
+            let calls_for_new_join = matches!(
+                error.code(),
+                ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress
+            );
+            if !calls_for_new_join && !is_transient(&error) {
+                return Err(error);
+            }
+            pace.next_round().await;
         }
     }
 
@@ -78,7 +83,8 @@ impl Consumer {
             result = self.wait_for_change(basis) => result?,
         }
         let partitions = self.progress.get(Progress::all_partitions);
-        // Heartbeats go on while the partitions are released, although each is answered with the rebalance.
+        // Heartbeats must keep the session alive while the partitions are released. REBALANCE_IN_PROGRESS is
+        // no news now, so only another error ends them.
         let keep_session = async {
             loop {
                 if let Err(error) = self.heartbeat_until_rebalance(group).await {
@@ -98,32 +104,27 @@ impl Consumer {
     async fn join(&self, group: &GroupSettings) -> ClusterResult<Basis> {
         let limit = milliseconds(group.rebalance_timeout_ms) + JOIN_GRACE;
         // This is the same client, but with timeouts that outlast a rebalance.
-        let patient = self.cluster.with_timeouts(limit, limit);
+        let patient_cluster = self.cluster.with_timeouts(limit, limit);
         let mut basis = self.progress.get(|progress| Basis {
             metadata_count: progress.metadata_count,
             topics: progress.subscribed_topics(),
             partition_counts: BTreeMap::new(),
         });
-        let joined = self.send_join(&patient, group, &basis.topics).await?;
+        let joined = self.send_join(&patient_cluster, group, &basis.topics).await?;
         let mut assignments = Vec::new();
         if joined.leader == joined.member_id {
             let subscribers = subscribers_of(&joined)?;
-            let topics: BTreeSet<&String> = subscribers.iter().flat_map(|it| &it.topics).collect_by_insert();
+            let topics: BTreeSet<&String> = subscribers
+                .iter()
+                .flat_map(|subscriber| &subscriber.topics)
+                .collect_by_insert();
             basis.partition_counts = self.partition_counts(topics.into_iter()).await?;
+            // A leader that is told to skip the assignment still needs the counts, for `wait_for_change`.
             if !joined.skip_assignment {
                 assignments = assignments_for(&subscribers, &basis.partition_counts)?;
             }
         }
-        let request = SyncGroupRequest::default()
-            .with_group_id(group.group_id())
-            .with_generation_id(joined.generation_id)
-            .with_member_id(joined.member_id)
-            .with_group_instance_id(group.instance_id.as_deref().map(text))
-            .with_protocol_type(Some(text(PROTOCOL_TYPE)))
-            .with_protocol_name(Some(text(ASSIGNOR)))
-            .with_assignments(assignments);
-        let read = |it: SyncGroupResponse| check(it.error_code, None).map(|()| it.assignment);
-        let partitions = partitions_in(&patient.call(group.route(), |_| request.clone(), read).await?)?;
+        let partitions = send_sync(&patient_cluster, group, &joined, assignments).await?;
         self.progress.update(|progress| {
             progress.membership.epoch = joined.generation_id;
             progress.membership.end_waiting();
@@ -135,7 +136,7 @@ impl Consumer {
 
     async fn send_join(
         &self,
-        patient: &Cluster,
+        patient_cluster: &Cluster,
         group: &GroupSettings,
         topics: &[String],
     ) -> ClusterResult<JoinGroupResponse> {
@@ -152,20 +153,24 @@ impl Consumer {
             .with_group_id(group.group_id())
             .with_session_timeout_ms(group.session_timeout_ms)
             .with_rebalance_timeout_ms(group.rebalance_timeout_ms)
-            .with_member_id(self.progress.get(|it| text(&it.membership.member_id)))
+            .with_member_id(self.progress.get(|progress| text(&progress.membership.member_id)))
             .with_group_instance_id(group.instance_id.as_deref().map(text))
             .with_protocol_type(text(PROTOCOL_TYPE))
             .with_protocols(vec![protocol]);
         let read = |response: JoinGroupResponse| {
+            // The id is kept even if the join has failed, because MEMBER_ID_REQUIRED brings one.
             if !response.member_id.is_empty() {
                 self.progress
-                    .update(|it| it.membership.member_id = response.member_id.to_string());
+                    .update(|progress| progress.membership.member_id = response.member_id.to_string());
             }
             check(response.error_code, None).map(|()| response)
         };
-        patient.call(group.route(), |_| request.clone(), read).await
+        patient_cluster
+            .call(group.route(), |_| request.clone(), read)
+            .await
     }
 
+    /// A topic with an error counts as 0 partitions.
     async fn partition_counts(
         &self,
         topics: impl Iterator<Item = &String>,
@@ -182,21 +187,25 @@ impl Consumer {
 
     /// Returns when the subscribed topics or their partition counts differ from `basis`.
     async fn wait_for_change(&self, mut basis: Basis) -> ClusterResult<()> {
-        // The loop normally waits for new metadata. But a topic with an error, which counts as 0 partitions,
-        // may be only another member's, and then nothing makes this consumer ask again. So then the loop
+        // The loop normally waits for the consumer's next metadata. But a topic that the leader could not
+        // find may be only another member's, and then nothing makes this consumer ask again. So the loop
         // polls.
-        let lacks_topic = basis.partition_counts.values().any(|count| *count == 0);
+        let must_poll = basis.partition_counts.values().any(|count| *count == 0);
         let mut pace = Pace::new();
         loop {
-            let news = |it: &Progress| {
-                (lacks_topic || it.metadata_count > basis.metadata_count)
-                    .then(|| (it.metadata_count, it.subscribed_topics()))
+            let next_state = |progress: &Progress| {
+                if must_poll || progress.metadata_count > basis.metadata_count {
+                    Some((progress.metadata_count, progress.subscribed_topics()))
+                } else {
+                    None
+                }
             };
-            let (metadata_count, topics) = self.progress.found(news).await;
+            let (metadata_count, topics) = self.progress.found(next_state).await;
             basis.metadata_count = metadata_count;
             if topics != basis.topics {
                 return Ok(());
             }
+            // Only the leader has counts to compare.
             if !basis.partition_counts.is_empty() {
                 pace.next_round().await;
                 let counts = unless_transient(self.partition_counts(basis.partition_counts.keys()).await)?;
@@ -243,6 +252,28 @@ impl Consumer {
     }
 }
 
+/// Returns the partitions of this member. Only the leader sends `assignments`.
+async fn send_sync(
+    patient_cluster: &Cluster,
+    group: &GroupSettings,
+    joined: &JoinGroupResponse,
+    assignments: Vec<SyncGroupRequestAssignment>,
+) -> ClusterResult<Vec<TopicPartition>> {
+    let request = SyncGroupRequest::default()
+        .with_group_id(group.group_id())
+        .with_generation_id(joined.generation_id)
+        .with_member_id(joined.member_id.clone())
+        .with_group_instance_id(group.instance_id.as_deref().map(text))
+        .with_protocol_type(Some(text(PROTOCOL_TYPE)))
+        .with_protocol_name(Some(text(ASSIGNOR)))
+        .with_assignments(assignments);
+    let read = |response: SyncGroupResponse| check(response.error_code, None).map(|()| response.assignment);
+    let assignment = patient_cluster
+        .call(group.route(), |_| request.clone(), read)
+        .await?;
+    partitions_in(&assignment)
+}
+
 fn subscribers_of(joined: &JoinGroupResponse) -> ClusterResult<Vec<Subscriber>> {
     let subscribers = joined.members.iter().map(|member| {
         let topics = embedded_protocol::subscribed_topics(&member.metadata);
@@ -260,24 +291,22 @@ fn assignments_for(
     subscribers: &[Subscriber],
     partition_counts: &BTreeMap<String, i32>,
 ) -> ClusterResult<Vec<SyncGroupRequestAssignment>> {
-    let assignments = range::assign(subscribers, partition_counts)
-        .into_iter()
-        .map(|(member_id, topics)| {
-            let topics =
-                topics
-                    .into_iter()
-                    .map(|(topic, range)| consumer_protocol_assignment::TopicPartition {
-                        topic: text(topic),
-                        partitions: range.collect(),
-                    });
-            let assignment = ConsumerProtocolAssignment {
-                assigned_partitions: topics.collect(),
-                user_data: None,
-            };
-            let entry = SyncGroupRequestAssignment::default().with_member_id(text(member_id));
-            Ok(entry.with_assignment(embedded(&assignment)?))
-        });
-    assignments.collect()
+    let mut entries = Vec::new();
+    for (member_id, ranges) in range::assign(subscribers, partition_counts) {
+        let topics = ranges
+            .into_iter()
+            .map(|(topic, range)| consumer_protocol_assignment::TopicPartition {
+                topic: text(topic),
+                partitions: range.collect(),
+            });
+        let assignment = ConsumerProtocolAssignment {
+            assigned_partitions: topics.collect(),
+            user_data: None,
+        };
+        let entry = SyncGroupRequestAssignment::default().with_member_id(text(member_id));
+        entries.push(entry.with_assignment(embedded(&assignment)?));
+    }
+    Ok(entries)
 }
 
 fn partitions_in(assignment: &Bytes) -> ClusterResult<Vec<TopicPartition>> {
@@ -294,6 +323,7 @@ fn partitions_in(assignment: &Bytes) -> ClusterResult<Vec<TopicPartition>> {
     Ok(partitions.collect())
 }
 
+/// Encodes a subscription or an assignment behind its version.
 fn embedded(message: &impl Encodable) -> ClusterResult<Bytes> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(EMBEDDED_VERSION);

@@ -23,6 +23,8 @@ use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::stable_sort::CollectByInsert;
 
+/// A heartbeat with this epoch asks to join.
+const JOIN_EPOCH: i32 = 0;
 /// With this epoch a static member keeps its partitions until its session ends.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
@@ -41,10 +43,11 @@ impl Consumer {
         loop {
             let (request, reported_count) = self
                 .progress
-                .get(|it| (self.heartbeat_of(it, group), news_count(it)));
+                .get(|progress| (self.heartbeat_of(progress, group), news_count(progress)));
             let response = match self.send_heartbeat(group, &request).await {
                 Ok(response) => response,
                 Err(error) => {
+                    // A fatal error ends the loop here. After any other, the member tries again.
                     if must_rejoin(error)? {
                         self.progress.update(begin_again);
                     }
@@ -52,22 +55,27 @@ impl Consumer {
                     continue;
                 }
             };
-            if request.member_epoch == 0 {
+            if request.member_epoch == JOIN_EPOCH {
                 joined = Instant::now();
             }
             let interval = milliseconds(response.heartbeat_interval_ms);
             let pause = self.progress.update(|progress| {
                 receive(progress, response);
-                // A new member without partitions sends its heartbeats sooner for a while. If it still has
-                // none after that, it takes the empty assignment as complete.
-                let has_no_target = progress.membership.target.is_empty();
-                let eager = eager_interval(joined, interval).filter(|_| has_no_target);
-                progress.is_assigned |= has_no_target && eager.is_none() && progress.partitions.is_empty();
-                eager.unwrap_or(interval)
+                if !progress.membership.target.is_empty() {
+                    return interval;
+                }
+                // The target is empty. A member that has just joined still expects partitions, and asks
+                // for them at a shorter interval.
+                if let Some(shorter) = eager_interval(joined, interval) {
+                    return shorter;
+                }
+                // The member expects no more, so its empty assignment counts as complete.
+                progress.is_assigned |= progress.partitions.is_empty();
+                interval
             });
             // A change is reported at once, without waiting for the interval.
-            let _ =
-                tokio::time::timeout(pause, self.progress.until(|it| news_count(it) != reported_count)).await;
+            let has_news = |progress: &Progress| news_count(progress) != reported_count;
+            let _ = tokio::time::timeout(pause, self.progress.until(has_news)).await;
         }
     }
 
@@ -97,11 +105,13 @@ impl Consumer {
         group: &GroupSettings,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> ClusterResult<ConsumerGroupHeartbeatResponse> {
-        let read =
-            |it: ConsumerGroupHeartbeatResponse| check(it.error_code, it.error_message.as_ref()).map(|()| it);
+        let read = |response: ConsumerGroupHeartbeatResponse| {
+            check(response.error_code, response.error_message.as_ref()).map(|()| response)
+        };
         self.cluster.call(group.route(), |_| request.clone(), read).await
     }
 
+    /// Releases the partitions that have left the target, and only then takes over the new ones.
     async fn follow_target(&self, group: &GroupSettings) {
         loop {
             let (seen_count, wanted, revoked) = self.progress.get(|progress| {
@@ -158,7 +168,7 @@ fn receive(progress: &mut Progress, response: ConsumerGroupHeartbeatResponse) {
     if let Some(assignment) = response.assignment {
         let topics = assignment.topic_partitions.iter();
         let target = topics
-            .flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))
+            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
             .collect();
         if membership.target != target {
             membership.target = target;
@@ -167,43 +177,47 @@ fn receive(progress: &mut Progress, response: ConsumerGroupHeartbeatResponse) {
     }
 }
 
-/// Drops all partitions without a commit, and makes the next heartbeat a join. The time of the rebalance
+/// Drops all partitions, commits nothing, and makes the next heartbeat a join. The time of the rebalance
 /// counts from here until `take_over` gets partitions.
 fn begin_again(progress: &mut Progress) {
     progress.lose_partitions();
     let membership = &mut progress.membership;
-    (membership.epoch, membership.target, membership.owned) = (0, BTreeSet::new(), BTreeSet::new());
+    membership.epoch = JOIN_EPOCH;
+    membership.target.clear();
+    membership.owned.clear();
     membership.change_count += 1;
     membership.begin_waiting();
 }
 
-/// The partitions of the target whose topics we know, with their topic ids. What we own keeps its name even
-/// if the last metadata lacks it.
+/// The target names topics by their ids. This returns its partitions by name, each with its topic id, and
+/// leaves out the topics whose names are not known yet.
 fn named_target(progress: &Progress) -> BTreeMap<TopicPartition, Uuid> {
-    let followed = progress
-        .partitions
-        .iter()
-        .map(|(it, followed)| (followed.topic_id, &it.topic));
-    let known = progress.topics.iter().map(|(name, topic)| (topic.id, name));
-    let names: HashMap<Uuid, &Arc<str>> = followed.chain(known).collect();
-    let named =
-        |(id, index): &(Uuid, i32)| Some((TopicPartition::new(Arc::clone(names.get(id)?), *index), *id));
-    progress
-        .membership
-        .target
-        .iter()
-        .filter_map(named)
-        .collect_by_insert()
+    let mut names: HashMap<Uuid, &Arc<str>> = HashMap::new();
+    // A partition that is being read keeps its name, even if the last metadata lacks its topic.
+    for (partition, followed) in &progress.partitions {
+        names.insert(followed.topic_id, &partition.topic);
+    }
+    for (name, topic) in &progress.topics {
+        names.insert(topic.id, name);
+    }
+    let mut named = BTreeMap::new();
+    for &(topic_id, index) in &progress.membership.target {
+        if let Some(&name) = names.get(&topic_id) {
+            named.insert(TopicPartition::new(Arc::clone(name), index), topic_id);
+        }
+    }
+    named
 }
 
-/// Makes `wanted` the owned partitions. It is less than the target while the name of a topic is unknown.
+/// Makes `wanted` the owned partitions. They are only a part of the target while a topic's name is unknown.
 fn take_over(progress: &mut Progress, wanted: BTreeMap<TopicPartition, Uuid>) {
     let owned: BTreeSet<(Uuid, i32)> = wanted
         .iter()
-        .map(|(it, id)| (*id, it.partition))
+        .map(|(partition, id)| (*id, partition.partition))
         .collect_by_insert();
     let is_complete = owned == progress.membership.target;
     progress.needs_metadata |= !is_complete;
+    // Whether an empty assignment is complete is decided in `send_heartbeats`.
     if !owned.is_empty() {
         progress.is_assigned = is_complete;
         progress.membership.end_waiting();

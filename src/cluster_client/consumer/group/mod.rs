@@ -32,16 +32,16 @@ use crate::protocol::messages::offset_commit_request::{
 };
 use crate::protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
 
-/// The last version that names topics.
+/// Later versions name topics by their ids.
 const OFFSET_COMMIT_VERSION: i16 = 9;
 pub(super) const LEAVE_EPOCH: i32 = -1;
 /// A member that cannot say goodbye is removed when its session ends.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of a new member's heartbeats until it has partitions. The coordinator does not hold a
-/// heartbeat back until it has some, so the member has to ask again.
+/// heartbeat back until partitions are assigned, so the member has to ask again.
 const EAGER_INTERVAL: Duration = Duration::from_millis(100);
-/// A new member expects partitions for one interval and this long, because a coordinator may put off the next
-/// assignment for a second.
+/// A new member expects partitions until one heartbeat interval plus this time has passed. The extra time is
+/// needed because a coordinator may put off the next assignment for a second.
 const ASSIGNMENT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -49,7 +49,8 @@ pub(super) struct Membership {
     member_id: String,
     /// The generation or the member epoch. It is 0 outside the group.
     epoch: i32,
-    /// In the consumer protocol, the partitions that we shall have, and those that we have.
+    /// Only the consumer protocol uses these two: the partitions that the coordinator has assigned, and those
+    /// that the member has taken over. Each is a topic id and an index.
     target: BTreeSet<(Uuid, i32)>,
     owned: BTreeSet<(Uuid, i32)>,
     /// Counts the changes of `target` and of `owned`.
@@ -81,10 +82,9 @@ impl Membership {
     }
 
     fn end_waiting(&mut self) {
-        self.waited += self
-            .waiting_since
-            .take()
-            .map_or(Duration::ZERO, |since| since.elapsed());
+        if let Some(since) = self.waiting_since.take() {
+            self.waited += since.elapsed();
+        }
     }
 }
 
@@ -107,7 +107,8 @@ pub(super) fn eager_interval(joined: Instant, interval: Duration) -> Option<Dura
     (joined.elapsed() < interval + ASSIGNMENT_DELAY).then_some(interval.min(EAGER_INTERVAL))
 }
 
-/// Says whether a member must join anew after its heartbeat has failed, or fails if it must give up.
+/// Judges the error of a heartbeat. With `Ok(true)` the member must join anew, and with `Ok(false)` it only
+/// repeats the heartbeat. An error that neither can cure is returned, and the member gives up.
 pub(super) fn must_rejoin(error: ClusterError) -> ClusterResult<bool> {
     match error.code() {
         ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Ok(true),
@@ -122,7 +123,8 @@ impl Consumer {
             return Ok(());
         };
         // The member joins once metadata has arrived, and its subscription names a topic.
-        let knows_topics = |it: &Progress| it.metadata_count > 0 && !it.subscribed_topics().is_empty();
+        let knows_topics =
+            |progress: &Progress| progress.metadata_count > 0 && !progress.subscribed_topics().is_empty();
         self.progress.until(knows_topics).await;
         let result = match group.protocol {
             GroupProtocol::Classic => self.stay_in_classic_group(group).await,
@@ -133,10 +135,15 @@ impl Consumer {
     }
 
     pub(super) async fn leave_group(&self) {
-        let member_id = self.progress.get(|it| it.membership.member_id.clone());
-        let Some(group) = self.settings.group.as_ref().filter(|_| !member_id.is_empty()) else {
+        let member_id = self
+            .progress
+            .get(|progress| progress.membership.member_id.clone());
+        let Some(group) = &self.settings.group else {
             return;
         };
+        if member_id.is_empty() {
+            return;
+        }
         let _ = match group.protocol {
             GroupProtocol::Classic => {
                 timeout(LEAVE_TIMEOUT, self.leave_classic_group(group, &member_id)).await
@@ -150,25 +157,29 @@ impl Consumer {
     /// Returns the result of the last commit. An earlier one that fails is made good by the next.
     pub(super) async fn commit_until_stopped(&self) -> ClusterResult<()> {
         let stopped = || self.progress.until(|progress| progress.is_stopping);
-        let group = self.settings.group.as_ref();
-        let Some((group, interval)) = group.and_then(|group| Some((group, group.commit_interval?))) else {
-            stopped().await;
-            return Ok(());
-        };
-        while timeout(interval, stopped()).await.is_err() {
-            let _ = self.commit(group).await;
+        if let Some(group) = &self.settings.group
+            && let Some(interval) = group.commit_interval
+        {
+            while timeout(interval, stopped()).await.is_err() {
+                let _ = self.commit(group).await;
+            }
+            return self.commit(group).await;
         }
-        self.commit(group).await
+        stopped().await;
+        Ok(())
     }
 
-    /// Gives up the partitions, in the three steps that the header names.
+    /// Gives up the partitions: reads no more of them, waits until what was read is confirmed, and commits.
     async fn release(&self, group: &GroupSettings, partitions: &BTreeSet<TopicPartition>) {
         self.progress.update(|progress| {
             progress.is_assigned = false;
             progress.revoke(partitions);
         });
-        let is_confirmed = |it: &Progress| !it.unconfirmed.keys().any(|it| partitions.contains(it));
-        // The other half of the time that the group gives us is for the commit.
+        let is_confirmed = |progress: &Progress| {
+            let mut unconfirmed = progress.unconfirmed.keys();
+            unconfirmed.all(|partition| !partitions.contains(partition))
+        };
+        // The wait and the commit each get half of the time that the group allows for a rebalance.
         let patience = milliseconds(group.rebalance_timeout_ms) / 2;
         let _ = timeout(patience, self.progress.until(is_confirmed)).await;
         if group.commit_interval.is_some() {
@@ -179,7 +190,9 @@ impl Consumer {
     }
 
     async fn commit(&self, group: &GroupSettings) -> ClusterResult<()> {
+        // One commit runs at a time, so that an older one cannot overwrite a newer one.
         let _turn = self.commit_turn.acquire().await;
+        // All attempts together get only the time of one request.
         let limit = self.cluster.settings().request_timeout;
         let cluster = self.cluster.with_timeouts(limit, limit);
         let mut retry = cluster.retry();
@@ -200,6 +213,7 @@ impl Consumer {
     }
 }
 
+/// The request that commits the confirmed position of each partition, or `None` if no partition has one.
 fn commit_request(progress: &Progress, group: &GroupSettings) -> Option<OffsetCommitRequest> {
     let entries = progress.partitions.iter().filter_map(|(partition, followed)| {
         let position = followed.consumed?;
@@ -228,8 +242,8 @@ fn check_commit(response: OffsetCommitResponse) -> Result<(), ClusterError> {
     let codes = response
         .topics
         .iter()
-        .flat_map(|it| &it.partitions)
-        .map(|it| it.error_code);
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.error_code);
     let mut codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition.code());
     codes.try_for_each(|code| check(code, None))
 }

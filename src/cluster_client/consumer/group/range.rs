@@ -19,7 +19,13 @@ pub(super) fn assign<'a>(
     partition_counts: &BTreeMap<String, i32>,
 ) -> BTreeMap<&'a str, Vec<(&'a str, Range<i32>)>> {
     let mut ordered: Vec<&Subscriber> = subscribers.iter().collect();
-    ordered.stable_sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id, &it.member_id));
+    ordered.stable_sort_by_key(|member| {
+        (
+            member.instance_id.is_none(),
+            &member.instance_id,
+            &member.member_id,
+        )
+    });
     let mut by_topic = BTreeMap::<&str, Vec<&str>>::new();
     let mut assignments = BTreeMap::<&str, Vec<_>>::new();
     for subscriber in ordered {

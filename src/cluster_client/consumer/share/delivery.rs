@@ -31,7 +31,7 @@ pub(super) struct Delivery {
     pub(super) is_read: bool,
     /// The offsets before this one are confirmed.
     confirmed_end: i64,
-    /// True once they have been read to the end, and that has been confirmed.
+    /// True once the records have been read to the end, and that has been confirmed.
     pub(super) is_confirmed: bool,
 }
 
@@ -70,23 +70,21 @@ impl Delivery {
     ) -> ClusterResult<()> {
         let ledger = &mut self.ledger;
         self.is_read = self.fetched.read(&mut |record| {
-            // Acquired offsets that the walk has passed without meeting a record are gaps.
+            // Acquired offsets before this record that are still unread hold no record, so they are gaps.
             ledger.note_until(record.offset, Acknowledgement::Gap);
-            let Some(range) = ledger
-                .unread
-                .front()
-                .filter(|it| it.first_offset <= record.offset)
-            else {
-                // This member has not acquired the record. `Take` only moves the walk past it.
+            let next_range = ledger.unread.front();
+            let Some(range) = next_range.filter(|range| range.first_offset <= record.offset) else {
+                // This member has not acquired the record. `Take` only skips it.
                 return Verdict::Take;
             };
             let verdict = visit(&ConsumerRecord {
                 delivery_count: Some(range.delivery_count),
                 ..*record
             });
+            let after_record = record.offset + 1;
             match verdict {
-                Verdict::Take => ledger.note_until(record.offset + 1, kind_if_taken),
-                Verdict::Reject => ledger.note_until(record.offset + 1, Acknowledgement::Reject),
+                Verdict::Take => ledger.note_until(after_record, kind_if_taken),
+                Verdict::Reject => ledger.note_until(after_record, Acknowledgement::Reject),
                 Verdict::Leave => {}
             }
             verdict
@@ -94,13 +92,18 @@ impl Delivery {
         if !self.is_read {
             return Ok(());
         }
-        ledger.note_until(self.fetched.next_fetch.offset, Acknowledgement::Gap);
-        // Acquired offsets that are still unread lie behind the last whole batch, and may hold records. They
-        // are released, because the broker would never deliver a gap again. A damaged batch is an error only
-        // if there are such offsets.
-        let damage = self.fetched.damage().filter(|_| !ledger.unread.is_empty());
+        let end_of_whole_batches = self.fetched.next_fetch.offset;
+        ledger.note_until(end_of_whole_batches, Acknowledgement::Gap);
+        if ledger.unread.is_empty() {
+            return Ok(());
+        }
+        // The remaining acquired offsets lie behind the last whole batch, and may hold records. They are
+        // released, because the broker would never deliver a gap again.
         ledger.note_until(i64::MAX, Acknowledgement::Release);
-        damage.map_or(Ok(()), Err)
+        match self.fetched.damage() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Confirms all that has been read so far.
@@ -116,13 +119,15 @@ impl Delivery {
             .runs
             .into_iter()
             .filter(|(first, ..)| *first < self.confirmed_end);
+        // The last run may have grown since it was confirmed, so it is cut back.
         let runs = confirmed.map(|(first, last, kind)| (first, last.min(self.confirmed_end - 1), kind));
         (self.fetched.partition.partition, runs.collect())
     }
 }
 
 impl Ledger {
-    /// Says `kind` about all unread offsets before `end`.
+    /// Moves all unread offsets before `end` into runs of this `kind`. The last run grows if they continue
+    /// it.
     fn note_until(&mut self, end: i64, kind: Acknowledgement) {
         while let Some(range) = self.unread.front_mut().filter(|range| range.first_offset < end) {
             let (first, last) = (range.first_offset, range.last_offset.min(end - 1));

@@ -5,9 +5,13 @@
 //! delivery   the acquired records of one partition, and their acknowledgements
 //! ```
 //!
-//! The application *reads* records, and gives a verdict on each: it takes it, rejects it, or leaves it for
-//! the next read. It then *confirms* that they have reached their destination, and only after that are they
-//! acknowledged. A delivery `is_read` when it has been read to its end.
+//! The application *reads* records, and gives a verdict on each: taken, rejected, or left for the next read.
+//! The application then *confirms* that the records have reached their destination, and only confirmed
+//! records are acknowledged. A delivery `is_read` when it has been read to its end.
+//!
+//! Three loops run side by side: for metadata, for heartbeats and for the sessions. They share a
+//! `ShareState` in a `Watched`, whose methods `until` and `found` wait until the state meets a condition. A
+//! `Pace` slows down a loop whose rounds follow each other closely.
 
 mod delivery;
 mod session;
@@ -32,7 +36,10 @@ use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic, check, 
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
-/// A share group gives each member some partitions of its topic, but only those whose state is stored.
+/// A heartbeat with this epoch asks to join.
+const JOIN_EPOCH: i32 = 0;
+/// The user is told this if the topic exists, but the member stays without partitions. A share group assigns
+/// a partition only once its state is stored.
 const NO_PARTITIONS: &str = "the group has not assigned any partition, as when the topic __share_group_state \
     cannot be created or has no leader. `kavka status` says more.";
 
@@ -46,7 +53,7 @@ pub(crate) struct ShareConsumer {
     /// How a record is acknowledged if the application takes it.
     when_taken: Acknowledgement,
     state: Watched<ShareState>,
-    /// If only some records are wanted, the leaders take turns, so that together they acquire no more.
+    /// With a limit on the records, one session fetches at a time, so that together they do not exceed it.
     fetch_turn: Semaphore,
 }
 
@@ -54,7 +61,9 @@ pub(crate) struct ShareConsumer {
 struct ShareState {
     topic: Option<Topic>,
     needs_metadata: bool,
+    /// The topic id and the index of each assigned partition.
     assigned: BTreeSet<(Uuid, i32)>,
+    /// A heartbeat may have been sent, so the member must leave the group at the end.
     has_joined: bool,
     /// Each leader has the partitions of at most one response here.
     deliveries: Vec<Delivery>,
@@ -64,17 +73,53 @@ struct ShareState {
     is_stopping: bool,
 }
 
+/// An assigned partition that has a leader.
+struct LedPartition {
+    leader: i32,
+    topic_id: Uuid,
+    index: i32,
+}
+
+/// What `run_sessions` waits for.
+enum SessionNews {
+    LeaderWithoutSession(i32),
+    Stopping,
+}
+
 impl ShareState {
-    /// The leader, the topic id and the index of each assigned partition that has a leader.
-    fn led_partitions(&self) -> impl Iterator<Item = (i32, Uuid, i32)> {
-        self.assigned.iter().filter_map(|(topic_id, index)| {
-            let topic = self.topic.as_ref().filter(|topic| topic.id == *topic_id)?;
-            Some((
-                topic.partitions.get(usize::try_from(*index).ok()?)?.leader?,
-                *topic_id,
-                *index,
-            ))
+    fn led_partitions(&self) -> impl Iterator<Item = LedPartition> {
+        self.assigned.iter().filter_map(|&(topic_id, index)| {
+            let topic = self.topic.as_ref().filter(|topic| topic.id == topic_id)?;
+            let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
+            Some(LedPartition {
+                leader: partition.leader?,
+                topic_id,
+                index,
+            })
         })
+    }
+
+    fn session_news(&self, leaders_with_session: &BTreeSet<i32>) -> Option<SessionNews> {
+        if self.is_stopping {
+            return Some(SessionNews::Stopping);
+        }
+        let mut leaders = self.led_partitions().map(|partition| partition.leader);
+        let leader = leaders.find(|leader| !leaders_with_session.contains(leader))?;
+        Some(SessionNews::LeaderWithoutSession(leader))
+    }
+
+    /// A response without an assignment leaves the present one in place.
+    fn take_assignment(&mut self, response: &ShareGroupHeartbeatResponse) {
+        let Some(assignment) = &response.assignment else {
+            return;
+        };
+        self.assigned.clear();
+        for topic in &assignment.topic_partitions {
+            for index in &topic.partitions {
+                self.assigned.insert((topic.topic_id, *index));
+            }
+        }
+        self.needs_metadata |= self.lacks_leaders();
     }
 
     fn lacks_leaders(&self) -> bool {
@@ -83,8 +128,9 @@ impl ShareState {
 }
 
 impl ShareConsumer {
-    /// With `record_limit` it acquires no more records than that. A further record would use up one of the
-    /// deliveries that the group allows it, although it is never shown.
+    /// The consumer acquires at most `record_limit` records, because a further record would never be shown
+    /// and yet use up one of its delivery attempts. The limit is ignored if `share.acquire.mode` is set to
+    /// `batch_optimized`.
     pub(crate) fn new(
         cluster: Cluster,
         settings: ConsumerSettings,
@@ -92,9 +138,10 @@ impl ShareConsumer {
         when_taken: Acknowledgement,
         record_limit: Option<u64>,
     ) -> ClusterResult<Self> {
+        let is_batch_optimized = settings.limits_acquired_records == Some(false);
         let state = ShareState {
             needs_metadata: true,
-            records_left: record_limit.filter(|_| settings.limits_acquired_records != Some(false)),
+            records_left: if is_batch_optimized { None } else { record_limit },
             ..ShareState::default()
         };
         Ok(Self {
@@ -112,7 +159,7 @@ impl ShareConsumer {
     async fn keep_metadata_current(&self) -> ClusterResult<()> {
         let (subscription, mut pace) = (Subscription::Topic(self.topic.clone()), Pace::new());
         loop {
-            let needed = self.state.until(|it| it.needs_metadata);
+            let needed = self.state.until(|state| state.needs_metadata);
             let next = next_metadata(&self.cluster, &self.settings, &subscription, needed, &mut pace);
             if let Some(metadata) = next.await? {
                 let topic = subscription
@@ -130,43 +177,41 @@ impl ShareConsumer {
     async fn send_heartbeats(&self) -> ClusterResult<()> {
         self.cluster.make_first_contact().await?;
         self.state.update(|state| state.has_joined = true);
-        let (mut epoch, mut pace, mut joined) = (0, Pace::new(), Instant::now());
+        let (mut epoch, mut pace, mut joined) = (JOIN_EPOCH, Pace::new(), Instant::now());
         let mut unassigned_since = None;
         loop {
             let response = match self.send_heartbeat(epoch).await {
                 Ok(response) => response,
                 Err(error) => {
+                    // An error that neither a retry nor a new join can cure ends the loop here.
                     if must_rejoin(error)? {
-                        epoch = 0;
+                        epoch = JOIN_EPOCH;
                     }
                     pace.next_round().await;
                     continue;
                 }
             };
-            if std::mem::replace(&mut epoch, response.member_epoch) == 0 {
+            if epoch == JOIN_EPOCH {
                 joined = Instant::now();
             }
+            epoch = response.member_epoch;
             let has_no_partitions = self.state.update(|state| {
-                if let Some(assignment) = &response.assignment {
-                    let topics = assignment.topic_partitions.iter();
-                    let partitions =
-                        topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)));
-                    state.assigned = partitions.collect();
-                    state.needs_metadata |= state.lacks_leaders();
-                }
+                state.take_assignment(&response);
                 state.assigned.is_empty()
             });
-            match has_no_partitions && self.state.get(|state| state.topic.is_some()) {
-                true => {
-                    let waited = unassigned_since.get_or_insert_with(Instant::now).elapsed();
-                    self.cluster.note_delay(waited, NO_PARTITIONS);
-                }
-                false => unassigned_since = None,
+            if has_no_partitions && self.state.get(|state| state.topic.is_some()) {
+                let since = *unassigned_since.get_or_insert_with(Instant::now);
+                self.cluster.note_delay(since.elapsed(), NO_PARTITIONS);
+            } else {
+                unassigned_since = None;
             }
             let interval = milliseconds(response.heartbeat_interval_ms);
             // A member that has just joined asks more often until it has partitions.
-            let eager = eager_interval(joined, interval).filter(|_| has_no_partitions);
-            tokio::time::sleep(eager.unwrap_or(interval)).await;
+            let pause = match has_no_partitions {
+                true => eager_interval(joined, interval).unwrap_or(interval),
+                false => interval,
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -177,8 +222,9 @@ impl ShareConsumer {
             .with_member_epoch(epoch)
             .with_rack_id(self.settings.rack.as_deref().map(text))
             .with_subscribed_topic_names(Some(vec![topic_name(&self.topic)]));
-        let read =
-            |it: ShareGroupHeartbeatResponse| check(it.error_code, it.error_message.as_ref()).map(|()| it);
+        let read = |response: ShareGroupHeartbeatResponse| {
+            check(response.error_code, response.error_message.as_ref()).map(|()| response)
+        };
         self.cluster
             .call(self.group.route(), |_| request.clone(), read)
             .await
@@ -189,23 +235,18 @@ impl ShareConsumer {
         let (mut leaders, mut sessions) = (BTreeSet::new(), FuturesUnordered::new());
         let mut result = Ok(());
         loop {
-            // This yields a leader that has no session yet, or `None` after a stop.
-            let news = self.state.found(|state| match state.is_stopping {
-                true => Some(None),
-                false => state
-                    .led_partitions()
-                    .map(|it| it.0)
-                    .find(|it| !leaders.contains(it))
-                    .map(Some),
-            });
-            let leader = tokio::select! {
-                leader = news => leader,
+            let next_news = self.state.found(|state| state.session_news(&leaders));
+            let news = tokio::select! {
+                news = next_news => news,
                 Some(closed) = sessions.next() => {
                     result = result.and(closed);
                     continue;
                 }
             };
-            let Some(leader) = leader else { break };
+            let leader = match news {
+                SessionNews::LeaderWithoutSession(leader) => leader,
+                SessionNews::Stopping => break,
+            };
             leaders.insert(leader);
             sessions.push(Session::new(self, leader).run());
         }
@@ -226,6 +267,7 @@ impl ShareConsumer {
 
 impl RecordSource for ShareConsumer {
     async fn run(&self) -> ClusterResult<()> {
+        // This never ends, so that the sessions can still acknowledge and close after its failure.
         let membership = async {
             if let Err(error) = tokio::try_join!(self.keep_metadata_current(), self.send_heartbeats()) {
                 self.fail(error);
@@ -246,27 +288,35 @@ impl RecordSource for ShareConsumer {
         self.state.update(|state| state.is_stopping = true);
     }
 
+    /// Never returns false, because a share consumer has no end offsets to reach.
     async fn ready(&self) -> ClusterResult<bool> {
         let outcome = |state: &ShareState| match &state.failure {
             Some(failure) => Some(Err(failure.clone())),
-            None => state.deliveries.iter().any(|it| !it.is_read).then_some(Ok(true)),
+            None => state
+                .deliveries
+                .iter()
+                .any(|delivery| !delivery.is_read)
+                .then_some(Ok(true)),
         };
         self.state.found(outcome).await
     }
 
     fn read(&self, mut visit: impl FnMut(&ConsumerRecord<'_>) -> Verdict) {
         self.state.update(|state| {
-            let mut count = |record: &ConsumerRecord<'_>| {
+            let mut visit_and_count = |record: &ConsumerRecord<'_>| {
                 let verdict = visit(record);
-                if let Some(left) = state.records_left.as_mut().filter(|_| verdict != Verdict::Leave) {
+                if verdict != Verdict::Leave
+                    && let Some(left) = &mut state.records_left
+                {
                     *left = left.saturating_sub(1);
                 }
                 verdict
             };
-            for delivery in state.deliveries.iter_mut().filter(|it| !it.is_read) {
-                if let Err(error) = delivery.read(self.when_taken, &mut count) {
+            for delivery in state.deliveries.iter_mut().filter(|delivery| !delivery.is_read) {
+                if let Err(error) = delivery.read(self.when_taken, &mut visit_and_count) {
                     state.failure.get_or_insert(error);
                 }
+                // `visit` has left a record, or the delivery has failed.
                 if !delivery.is_read {
                     break;
                 }

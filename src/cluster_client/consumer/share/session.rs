@@ -31,6 +31,8 @@ use crate::stable_sort::CollectByInsert;
 
 const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;
+/// The epoch that follows `i32::MAX`.
+const WRAPPED_EPOCH: i32 = 1;
 /// With a limit on the records, the sessions fetch in turns. A fetch then waits only this long, so that a
 /// leader without records does not hold up the others.
 const TURN_WAIT_MS: i32 = 50;
@@ -61,34 +63,19 @@ impl<'a> Session<'a> {
     /// Runs until the consumer stops. The error is that of the first acknowledgement that has failed.
     pub(super) async fn run(mut self) -> ClusterResult<()> {
         let (consumer, leader) = (self.consumer, self.leader);
-        let is_confirmed = |state: &ShareState| {
-            state
-                .deliveries
-                .iter()
-                .all(|it| it.leader != leader || it.is_confirmed)
-        };
         let mut acknowledged = Ok(());
         loop {
-            let round = async {
-                let _turn = match consumer.state.get(|state| state.records_left.is_some()) {
-                    true => consumer.fetch_turn.acquire().await.ok(),
-                    false => None,
-                };
-                let fetched = self.fetch().await;
-                consumer.state.until(is_confirmed).await;
-                fetched
-            };
             let fetched = tokio::select! {
                 biased;
                 () = consumer.state.until(|state| state.is_stopping) => break,
-                fetched = round => fetched,
+                fetched = self.fetch_and_wait_for_confirmation() => fetched,
             };
             acknowledged = acknowledged.and(self.acknowledge(self.epoch).await);
             if let Err(error) = fetched {
                 self.recover(error).await;
             }
             let has_work = |state: &ShareState| {
-                let is_leader = state.led_partitions().any(|it| it.0 == leader);
+                let is_leader = state.led_partitions().any(|partition| partition.leader == leader);
                 is_leader && state.records_left != Some(0) && state.failure.is_none()
             };
             consumer
@@ -96,16 +83,43 @@ impl<'a> Session<'a> {
                 .until(|state| state.is_stopping || has_work(state))
                 .await;
         }
-        // The consumer has stopped. Without partitions, the leader has no session to close.
+        acknowledged.and(self.close().await)
+    }
+
+    async fn fetch_and_wait_for_confirmation(&mut self) -> ClusterResult<()> {
+        let (consumer, leader) = (self.consumer, self.leader);
+        // With a limit on the records, one session fetches at a time, so that together they do not exceed the
+        // limit. This session keeps its turn until its records are confirmed.
+        let is_limited = consumer.state.get(|state| state.records_left.is_some());
+        let _turn = match is_limited {
+            true => consumer.fetch_turn.acquire().await.ok(),
+            false => None,
+        };
+        let fetched = self.fetch().await;
+        let is_confirmed = |state: &ShareState| {
+            let mut ours = state
+                .deliveries
+                .iter()
+                .filter(|delivery| delivery.leader == leader);
+            ours.all(|delivery| delivery.is_confirmed)
+        };
+        consumer.state.until(is_confirmed).await;
+        fetched
+    }
+
+    /// Sends the last acknowledgements, in a request that closes the session.
+    async fn close(&mut self) -> ClusterResult<()> {
+        // Without partitions, the leader has no session to close.
         if self.partitions.is_empty() {
-            return acknowledged;
+            return Ok(());
         }
         if self.peer.is_some() {
-            return acknowledged.and(self.acknowledge(CLOSING_EPOCH).await);
+            return self.acknowledge(CLOSING_EPOCH).await;
         }
-        // A fetch was cancelled. The leader would notice the closed connection only when that fetch ends.
+        // The stop has cancelled a fetch, which closed the connection. The leader would notice that only when
+        // the fetch ends, so it is told on a new connection.
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.acknowledge(CLOSING_EPOCH)).await;
-        acknowledged
+        Ok(())
     }
 
     /// After a transient error, asks for new metadata and pauses. Any other error fails the consumer.
@@ -113,7 +127,7 @@ impl<'a> Session<'a> {
         // UNKNOWN_SERVER_ERROR is retried only if a broker sent it. Errors of this client have that code too,
         // but time does not heal them.
         let is_brokers_fault =
-            matches!(&error, ClusterError::Api(it) if it.code == ErrorCode::UnknownServerError);
+            matches!(&error, ClusterError::Api(sent) if sent.code == ErrorCode::UnknownServerError);
         if !is_transient(&error) && !is_brokers_fault {
             return self.consumer.fail(about_topic(error, &self.consumer.topic));
         }
@@ -129,48 +143,64 @@ impl<'a> Session<'a> {
     }
 
     async fn fetch(&mut self) -> ClusterResult<()> {
-        let Some(request) = self.consumer.state.get(|state| self.next_request(state)) else {
+        let Some(request) = self.consumer.state.get(|state| self.begin_fetch(state)) else {
             return Ok(());
         };
         let (cluster, wait_ms) = (&self.consumer.cluster, request.max_wait_ms);
         let response = send_to_broker(cluster, self.leader, &mut self.peer, wait_ms, |_| request).await;
-        let response = response.and_then(|it| check(it.error_code, it.error_message.as_ref()).map(|()| it));
-        let response = self.advance_epoch(response)?;
+        let response = response.and_then(|response| {
+            check(response.error_code, response.error_message.as_ref()).map(|()| response)
+        });
+        self.advance_epoch(response.is_ok());
+        let response = response?;
         self.consumer.state.update(|state| self.receive(state, response))
     }
 
-    /// Returns `None` if there is nothing to fetch. Otherwise it notes the request's partitions as the
-    /// session's.
-    fn next_request(&mut self, state: &ShareState) -> Option<ShareFetchRequest> {
-        let settings = &self.consumer.settings;
-        let led = state.led_partitions().filter(|it| it.0 == self.leader);
-        let wanted: BTreeSet<(Uuid, i32)> = led
-            .map(|(_, topic_id, index)| (topic_id, index))
+    /// Returns the next request, and notes its partitions as the session's. `None` means nothing to fetch.
+    fn begin_fetch(&mut self, state: &ShareState) -> Option<ShareFetchRequest> {
+        let wanted: BTreeSet<(Uuid, i32)> = state
+            .led_partitions()
+            .filter(|partition| partition.leader == self.leader)
+            .map(|partition| (partition.topic_id, partition.index))
             .collect_by_insert();
+        let request = self.fetch_request(state, &wanted)?;
+        self.partitions = wanted;
+        Some(request)
+    }
+
+    fn fetch_request(&self, state: &ShareState, wanted: &BTreeSet<(Uuid, i32)>) -> Option<ShareFetchRequest> {
+        let settings = &self.consumer.settings;
         let left = state
             .records_left
             .map_or(i32::MAX, |left| left.try_into().unwrap_or(i32::MAX));
         let max_records = settings.max_poll_records.min(left);
+        if max_records <= 0 {
+            return None;
+        }
         // The consumer reads one topic, so any partition gives its id.
-        let topic_id = wanted.first().filter(|_| max_records > 0)?.0;
+        let &(topic_id, _) = wanted.first()?;
         let partitions = wanted.iter().map(|(_, partition_index)| FetchPartition {
             partition_index: *partition_index,
             ..Default::default()
         });
         let forgotten = self
             .partitions
-            .difference(&wanted)
+            .difference(wanted)
             .map(|(topic_id, index)| ForgottenTopic {
                 topic_id: *topic_id,
                 partitions: vec![*index],
                 ..Default::default()
             });
         let is_limited = state.records_left.is_some();
-        let request = ShareFetchRequest {
+        let takes_turns = is_limited
+            && state
+                .led_partitions()
+                .any(|partition| partition.leader != self.leader);
+        Some(ShareFetchRequest {
             group_id: Some(self.consumer.group.group_id()),
             member_id: Some(text(&self.consumer.member_id)),
             share_session_epoch: self.epoch,
-            max_wait_ms: match is_limited && state.led_partitions().any(|it| it.0 != self.leader) {
+            max_wait_ms: match takes_turns {
                 true => settings.fetch_max_wait_ms.min(TURN_WAIT_MS),
                 false => settings.fetch_max_wait_ms,
             },
@@ -187,18 +217,17 @@ impl<'a> Session<'a> {
             }],
             forgotten_topics_data: forgotten.collect(),
             ..Default::default()
-        };
-        self.partitions = wanted;
-        Some(request)
+        })
     }
 
     /// Moves the session's epoch on. After a failure of a whole request, the next fetch opens a new session.
-    fn advance_epoch<T>(&mut self, response: ClusterResult<T>) -> ClusterResult<T> {
-        match response {
-            Ok(_) => self.epoch = self.epoch.checked_add(1).unwrap_or(1),
-            Err(_) => (self.epoch, self.partitions) = (OPENING_EPOCH, BTreeSet::new()),
+    fn advance_epoch(&mut self, has_succeeded: bool) {
+        if has_succeeded {
+            self.epoch = self.epoch.checked_add(1).unwrap_or(WRAPPED_EPOCH);
+        } else {
+            self.epoch = OPENING_EPOCH;
+            self.partitions.clear();
         }
-        response
     }
 
     /// The records of the other partitions are delivered even if one has failed.
@@ -209,7 +238,8 @@ impl<'a> Session<'a> {
             if !answer.acquired_records.is_empty() {
                 let partition = TopicPartition::new(self.consumer.topic.as_str(), answer.partition_index);
                 let (bytes, checks_crcs) = (answer.records, self.consumer.settings.checks_crcs);
-                let fetched = Fetched::new(partition, 0..i64::MAX, bytes, checks_crcs)?;
+                let all_offsets = 0..i64::MAX;
+                let fetched = Fetched::new(partition, all_offsets, bytes, checks_crcs)?;
                 state
                     .deliveries
                     .push(Delivery::new(self.leader, fetched, answer.acquired_records));
@@ -218,9 +248,9 @@ impl<'a> Session<'a> {
         result
     }
 
-    /// Takes this leader's deliveries, and acknowledges what is confirmed of them. With `CLOSING_EPOCH` it
-    /// sends a request even if nothing is. After a failure the group delivers the records again.
-    async fn acknowledge(&mut self, epoch: i32) -> ClusterResult<()> {
+    /// Removes this leader's deliveries from the state, and returns the entries for what is confirmed of
+    /// them.
+    fn take_acknowledgements(&self) -> Vec<AcknowledgePartition> {
         let deliveries: Vec<Delivery> = self.consumer.state.update(|state| {
             state
                 .deliveries
@@ -228,43 +258,50 @@ impl<'a> Session<'a> {
                 .collect()
         });
         let acknowledgements = deliveries.into_iter().map(Delivery::into_acknowledgements);
-        let partitions: Vec<_> = acknowledgements
+        acknowledgements
             .filter(|(_, runs)| !runs.is_empty())
             .map(request_entry_of)
-            .collect();
-        let topic = self
-            .partitions
-            .first()
-            .filter(|_| !partitions.is_empty())
-            .map(|it| AcknowledgeTopic {
-                topic_id: it.0,
+            .collect()
+    }
+
+    /// Acknowledges what is confirmed. With `CLOSING_EPOCH` it sends a request even if nothing is confirmed.
+    /// After a failure the group delivers the records again.
+    async fn acknowledge(&mut self, epoch: i32) -> ClusterResult<()> {
+        let partitions = self.take_acknowledgements();
+        let mut topics = Vec::new();
+        // The consumer reads one topic, so any partition of the session gives its id.
+        if !partitions.is_empty()
+            && let Some(&(topic_id, _)) = self.partitions.first()
+        {
+            topics.push(AcknowledgeTopic {
+                topic_id,
                 partitions,
                 ..Default::default()
             });
-        if topic.is_none() && epoch != CLOSING_EPOCH {
+        }
+        let acknowledges_nothing = topics.is_empty();
+        if acknowledges_nothing && epoch != CLOSING_EPOCH {
             return Ok(());
         }
         let request = ShareAcknowledgeRequest {
             group_id: Some(self.consumer.group.group_id()),
             member_id: Some(text(&self.consumer.member_id)),
             share_session_epoch: epoch,
-            topics: topic.into_iter().collect(),
+            topics,
             ..Default::default()
         };
-        let is_empty = request.topics.is_empty();
-        let response = send_to_broker(&self.consumer.cluster, self.leader, &mut self.peer, 0, |_| {
-            request
-        })
-        .await;
-        let response = response.and_then(|it| check(it.error_code, it.error_message.as_ref()).map(|()| it));
-        match self.advance_epoch(response) {
-            // The request only closed the session, so its failure loses no acknowledgement.
-            _ if is_empty => Ok(()),
-            response => {
-                let mut answers = response?.responses.into_iter().flat_map(|topic| topic.partitions);
-                answers.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
-            }
+        let (cluster, wait_ms) = (&self.consumer.cluster, 0);
+        let response = send_to_broker(cluster, self.leader, &mut self.peer, wait_ms, |_| request).await;
+        let response = response.and_then(|response| {
+            check(response.error_code, response.error_message.as_ref()).map(|()| response)
+        });
+        self.advance_epoch(response.is_ok());
+        // The request only closed the session, so its failure loses no acknowledgement.
+        if acknowledges_nothing {
+            return Ok(());
         }
+        let mut answers = response?.responses.into_iter().flat_map(|topic| topic.partitions);
+        answers.try_for_each(|answer| check(answer.error_code, answer.error_message.as_ref()))
     }
 }
 

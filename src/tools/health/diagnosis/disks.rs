@@ -12,9 +12,11 @@ use crate::tools::health::large_topics;
 use crate::tools::health::overview::{Broker, stored_bytes};
 use crate::tools::shell::units::bytes;
 
-/// The balancer keeps disks below the same share.
+/// A disk counts as nearly full when this share of it is used. The balancer keeps disks below it too.
 pub(crate) const DISK_SHARE_MAX: f64 = 0.85;
-/// A disk with this much room is full only because of a setting.
+/// A disk of which less than this share is used has room for the replicas of a full one.
+const ROOMY_SHARE_MAX: f64 = 0.7;
+/// If a broker calls a disk full although this much is free, the cause is a setting or a quota.
 const AMPLE_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -33,7 +35,7 @@ fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
             "The disk {} of broker {id} does not respond.",
             name(path)
         )),
-        TroubleKind::DiskFailed { path, cause } => failed(case, id, path, &format!(": {cause}")),
+        TroubleKind::DiskFailed { path, cause } => failed(case, id, path, Some(cause.as_str())),
         TroubleKind::DamagedRange {
             partition,
             first_offset,
@@ -68,13 +70,14 @@ fn of_description(case: &Case<'_>, id: i32, broker: &Broker) -> Vec<Finding> {
         .flatten()
         .filter(|directory| !reported_paths.contains(&&directory.path));
     let findings = unreported.filter_map(|directory| match directory.error {
-        Some(_) => Some(failed(case, id, &directory.path, "")),
+        Some(_) => Some(failed(case, id, &directory.path, None)),
         None => nearly_full(case, id, directory),
     });
     findings.collect()
 }
 
-fn failed(case: &Case<'_>, id: i32, path: &str, cause: &str) -> Finding {
+fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding {
+    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     let title = format!("The disk {} of broker {id} has failed{cause}.", name(path));
     let drain = format!("--broker {id} {} --execute", flag("log-dir", path));
     Finding::new(
@@ -107,16 +110,12 @@ fn full(case: &Case<'_>, id: i32, path: &str) -> Finding {
     let effect = "It refuses writes, so producers fail unless another replica takes over. Reads go on, and \
                   writes resume by themselves when there is space.";
     let finding = Finding::new(Kind::DiskFull, Level::Trouble, title, effect);
-    let directories = case
+    let log_dirs = case
         .overview
         .brokers
         .get(&id)
         .and_then(|broker| broker.log_dirs.as_ref());
-    match directories
-        .into_iter()
-        .flatten()
-        .find(|directory| directory.path == path)
-    {
+    match log_dirs.and_then(|log_dirs| log_dirs.iter().find(|directory| directory.path == path)) {
         Some(directory) => with_ways_to_space(case, with_limit_of_setting(finding, directory), directory),
         None => finding.step("Enlarge its file system, or delete other files on it."),
     }
@@ -163,7 +162,7 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
         bytes(stored),
         bytes(used)
     ));
-    // Moving or deleting so few records would not help.
+    // If replicas take less than a twentieth of the used space, moving or deleting them would not help.
     if stored < used / 20 {
         return finding;
     }
@@ -172,7 +171,8 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
         .brokers
         .values()
         .flat_map(|broker| broker.log_dirs.iter().flatten());
-    if directories.any(|other| !other.is_cordoned && other.used_share().is_some_and(|share| share < 0.7)) {
+    let has_room = |disk: &LogDir| disk.used_share().is_some_and(|share| share < ROOMY_SHARE_MAX);
+    if directories.any(|other| !other.is_cordoned && has_room(other)) {
         finding = finding
             .step("Or move replicas to the disks that have room:")
             .run(case.command("balance", "--execute"));
@@ -195,14 +195,19 @@ fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -
         .replicas
         .iter()
         .filter(|replica| &*replica.partition.topic == topic);
+    // The advice is a retention of half the size of the topic's largest replica on this disk.
     let limit = replicas.map(|replica| replica.size_bytes).max()? / 2;
-    let (subject, topic) = (
-        format!("{topic}, which takes {} here", bytes(size)),
-        flag("topic", topic),
-    );
-    let set = |key| case.command("configs", &format!("--alter {topic} --add-config {key}={limit}"));
-    // Retention deletes only whole segments.
-    match (retention.is_tiered, limit >= retention.segment_bytes) {
+    let subject = format!("{topic}, which takes {} here", bytes(size));
+    let topic_flag = flag("topic", topic);
+    let set = |key| {
+        case.command(
+            "configs",
+            &format!("--alter {topic_flag} --add-config {key}={limit}"),
+        )
+    };
+    // Retention deletes only whole segments, so it cannot free less than one.
+    let can_retention_help = limit >= retention.segment_bytes;
+    match (retention.is_tiered, can_retention_help) {
         (true, true) => Some((
             format!(
                 "Or keep less of the tiered topic {subject}, on the disks. Only records that are in the \
@@ -224,12 +229,13 @@ fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -
                 "Or, if you can give up ALL its records, delete the topic {subject}. A shorter retention would \
                  not help, because its partitions have too few segments. By default space is free within a minute:"
             ),
-            case.command("topics", &format!("--delete {topic}")),
+            case.command("topics", &format!("--delete {topic_flag}")),
         )),
     }
 }
 
-/// A start has found offsets missing between two segments.
+/// The broker has found, when it started, that offsets are missing between two segments. Here and in
+/// `damaged`, `end_offset` is the first offset after the range.
 fn gap(id: i32, partition: &TopicPartition, first_offset: i64, end_offset: i64) -> Finding {
     let title = format!(
         "Broker {id} lacks the offsets {first_offset} to {} of {partition}.",

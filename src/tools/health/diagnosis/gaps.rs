@@ -1,4 +1,4 @@
-//! Findings about what could not be read or cannot be seen, so that it is not taken for well. Pure.
+//! Findings about what could not be read or cannot be seen, so that silence is not taken for health. Pure.
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
@@ -33,6 +33,9 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 
 fn unread(case: &Case<'_>) -> Option<Finding> {
     let unread = &case.overview.unread;
+    if unread.is_empty() {
+        return None;
+    }
     let effect = "There may be trouble in these parts.";
     let mut finding = Finding::new(
         Kind::Unread,
@@ -48,11 +51,12 @@ fn unread(case: &Case<'_>) -> Option<Finding> {
             .step("List the rest:")
             .run(case.command("status", "--all"));
     }
-    (!unread.is_empty()).then_some(finding)
+    Some(finding)
 }
 
 fn unseen(case: &Case<'_>) -> Option<Finding> {
-    // A broker that describes its disks to this user would report too, if it knew how.
+    // A kavka broker sends a report of its troubles to each user who may describe its disks. So a broker that
+    // describes its disks but sends no report is Apache Kafka, or an older kavka.
     let brokers = case.overview.brokers.iter();
     let mute = Vec::from_iter(
         brokers

@@ -42,10 +42,13 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
             .iter()
             .filter(|position| position.committed < position.log_start),
     );
-    let missed = outside
+    if outside.is_empty() {
+        return None;
+    }
+    let gaps = outside
         .iter()
         .map(|position| position.log_start.saturating_sub(position.committed));
-    let missed = usize::try_from(missed.reduce(i64::saturating_add)?).unwrap_or(usize::MAX);
+    let missed = usize::try_from(gaps.fold(0, i64::saturating_add)).unwrap_or(usize::MAX);
     let title = format!(
         "The group {} has an offset that is older than all records of {}.",
         name(&group.group_id),
@@ -89,7 +92,8 @@ fn partitions(positions: &[&Position]) -> String {
     listed(positions.iter().map(|position| &position.partition))
 }
 
-/// It names each partition, so that the group keeps its place in all others.
+/// The command that resets the group in `positions`. It names each of these partitions, so that the group
+/// keeps its place in all others.
 fn reset(case: &Case<'_>, group: &GroupLag, positions: &[&Position], target: &str) -> String {
     let (tool, topic_flag) = match group.is_streams_group {
         true => ("streams-groups", "input-topic"),

@@ -23,36 +23,39 @@ const TOPICS: [(&str, &str); 4] = [
 ];
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
-    let running = case
-        .overview
+    let overview = case.overview;
+    let running = overview
         .brokers
         .keys()
-        .filter(|id| case.overview.is_running(**id))
+        .filter(|id| overview.is_running(**id))
         .count();
-    let open = case
-        .overview
+    let taking_replicas = overview
         .brokers
         .values()
         .filter(|broker| broker.takes_replicas())
         .count();
-    let findings =
-        TOPICS
-            .into_iter()
-            .filter_map(|(topic, dependants)| match case.overview.metadata.topic(topic) {
-                Ok(found) => {
-                    let replicas = found
-                        .partitions
-                        .iter()
-                        .map(|partition| partition.replicas.len())
-                        .min()?;
-                    (replicas < SAFE_REPLICAS && open >= SAFE_REPLICAS)
-                        .then(|| underprotected(case, topic, dependants, replicas))
-                }
-                Err(_) => missing(case, topic, dependants, running),
-            });
-    findings.collect()
+    let mut findings = Vec::new();
+    for (topic, dependants) in TOPICS {
+        let Ok(found) = overview.metadata.topic(topic) else {
+            findings.extend(missing(case, topic, dependants, running));
+            continue;
+        };
+        let fewest_replicas = found
+            .partitions
+            .iter()
+            .map(|partition| partition.replicas.len())
+            .min();
+        if let Some(replicas) = fewest_replicas
+            && replicas < SAFE_REPLICAS
+            && taking_replicas >= SAFE_REPLICAS
+        {
+            findings.push(underprotected(case, topic, dependants, replicas));
+        }
+    }
+    findings
 }
 
+/// A topic that does not exist is a finding only if a node reports that it cannot be created.
 fn missing(case: &Case<'_>, wanted: &str, dependants: &str, running: usize) -> Option<Finding> {
     let (settings, cause, age_ms) = case.reported().find_map(|reported| match reported.kind {
         TroubleKind::InternalTopicMissing {
@@ -65,6 +68,8 @@ fn missing(case: &Case<'_>, wanted: &str, dependants: &str, running: usize) -> O
     let title = format!("The topic {wanted} cannot be created.");
     let effect = format!("Without it, {dependants} do not work, and their clients wait.");
     let finding = Finding::new(Kind::InternalTopicMissing, Level::Trouble, title, effect).since(age_ms);
+    // `settings` are the configs that ask for more replicas than there are brokers, with their values. There
+    // are none if the cause is another.
     let Some(needed) = settings.iter().map(|(_, value)| *value).max() else {
         return Some(finding.step(format!("Remove the cause: {cause}.")));
     };

@@ -1,6 +1,6 @@
 //! Findings about replicas, leaders and disks that are spread unevenly. Pure.
 //!
-//! The margins are far wider than those of `kavka balance`, so that a balance ends a finding.
+//! The margins are far wider than those of `kavka balance`, so that running it makes a finding go away.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +9,21 @@ use super::finding::{Finding, Kind, Level};
 use super::wording::{name, partitions_are};
 use crate::cluster_client::Partition;
 use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::tools::health::overview::{Broker, BrokerState, Part, stored_bytes};
+use crate::tools::health::overview::{Broker, BrokerState, Overview, Part, stored_bytes};
 use crate::tools::shell::units::bytes;
 
 /// A difference of this many partitions is not worth a word, however small the cluster.
 const COUNT_MARGIN: usize = 4;
-/// Nor are the disks of a broker that holds less than this.
+/// Two brokers may also differ by this much of the mean count.
+const MARGIN_PERCENT_OF_MEAN: usize = 20;
+/// Up to this share of all partitions may be led by another replica than the preferred one.
+const DISPLACED_PERCENT_MAX: usize = 10;
+/// The disks of a broker that holds less than this are not compared.
 const BYTES_MIN: u64 = 64 << 20;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let overview = case.overview;
-    // While brokers are away or partitions are catching up or moving, nothing should be even.
-    let is_settled = overview.has_read(Part::Partitions)
-        && overview
-            .brokers
-            .values()
-            .all(|broker| broker.state == BrokerState::Running && broker.log_dirs.is_some())
-        && overview
-            .partitions
-            .as_ref()
-            .is_some_and(|partitions| partitions.in_trouble.is_empty());
-    if !is_settled {
+    if !is_settled(overview) {
         return Vec::new();
     }
     let partitions = Vec::from_iter(
@@ -45,20 +39,27 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     {
         *preferred.entry(*id).or_default() += 1;
     }
-    let of_brokers = uneven(case, Kind::LopsidedReplicas, "replicas", &|_, broker| {
-        broker.replicas
-    })
-    .or_else(|| {
-        uneven(case, Kind::LopsidedLeaders, "preferred leaders", &|id, _| {
-            preferred.get(&id).copied().unwrap_or(0)
-        })
-    })
-    .or_else(|| displaced_leaders(case, &partitions));
-    let of_disks = overview
-        .brokers
-        .iter()
-        .filter_map(|(id, broker)| uneven_disks(case, *id, broker));
-    of_brokers.into_iter().chain(of_disks).collect()
+    let replicas_of = |_: i32, broker: &Broker| broker.replicas;
+    let preferred_of = |id: i32, _: &Broker| preferred.get(&id).copied().unwrap_or(0);
+    // At most one finding compares the brokers: the first of these three that applies.
+    let of_brokers = uneven(case, Kind::LopsidedReplicas, "replicas", &replicas_of)
+        .or_else(|| uneven(case, Kind::LopsidedLeaders, "preferred leaders", &preferred_of))
+        .or_else(|| displaced_leaders(case, &partitions));
+    let mut findings = Vec::from_iter(of_brokers);
+    for (id, broker) in &overview.brokers {
+        findings.extend(uneven_disks(case, *id, broker));
+    }
+    findings
+}
+
+/// While brokers are down, or partitions are catching up or moving, an even spread cannot be expected.
+fn is_settled(overview: &Overview) -> bool {
+    let is_up = |broker: &Broker| broker.state == BrokerState::Running && broker.log_dirs.is_some();
+    let are_partitions_well = overview
+        .partitions
+        .as_ref()
+        .is_some_and(|all| all.in_trouble.is_empty());
+    overview.has_read(Part::Partitions) && overview.brokers.values().all(is_up) && are_partitions_well
 }
 
 fn with_balance(case: &Case<'_>, finding: Finding) -> Finding {
@@ -77,15 +78,16 @@ fn uneven(
     what: &str,
     count_of: &dyn Fn(i32, &Broker) -> usize,
 ) -> Option<Finding> {
-    let open = Vec::from_iter(
+    let compared = Vec::from_iter(
         case.overview
             .brokers
             .iter()
             .filter(|(_, broker)| broker.takes_replicas()),
     );
+    // Each entry is a count and the id of its broker, so `min` and `max` compare the counts first.
     let mut by_rack_size = BTreeMap::<usize, Vec<(usize, i32)>>::new();
-    for (id, broker) in &open {
-        let rack_size = open
+    for (id, broker) in &compared {
+        let rack_size = compared
             .iter()
             .filter(|(_, other)| rack_of(other) == rack_of(broker))
             .count();
@@ -97,18 +99,16 @@ fn uneven(
     by_rack_size.values().find_map(|counts| {
         let ((fewest, emptiest), (most, fullest)) = (counts.iter().min()?, counts.iter().max()?);
         let mean = counts.iter().map(|(count, _)| count).sum::<usize>() / counts.len();
-        (most - fewest > COUNT_MARGIN.max(mean / 5)).then(|| {
-            let title = format!("Broker {fullest} has {most} {what}, but broker {emptiest} has {fewest}.");
-            with_balance(
-                case,
-                Finding::new(
-                    kind,
-                    Level::Advice,
-                    title,
-                    "The busiest broker limits what the cluster can do.",
-                ),
-            )
-        })
+        let margin = COUNT_MARGIN.max(mean * MARGIN_PERCENT_OF_MEAN / 100);
+        if most - fewest <= margin {
+            return None;
+        }
+        let title = format!("Broker {fullest} has {most} {what}, but broker {emptiest} has {fewest}.");
+        let effect = "The busiest broker limits what the cluster can do.";
+        Some(with_balance(
+            case,
+            Finding::new(kind, Level::Advice, title, effect),
+        ))
     })
 }
 
@@ -121,7 +121,8 @@ fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Findi
         .iter()
         .filter(|partition| partition.leader.as_ref() != partition.replicas.first())
         .count();
-    (displaced >= COUNT_MARGIN && displaced > partitions.len() / 10).then(|| {
+    let tolerated = partitions.len() * DISPLACED_PERCENT_MAX / 100;
+    (displaced >= COUNT_MARGIN && displaced > tolerated).then(|| {
         let title = format!(
             "{} not led by their preferred replica.",
             partitions_are(displaced)
@@ -140,7 +141,8 @@ fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Findi
     })
 }
 
-/// A disk's fair share of its broker's bytes goes by its capacity.
+/// A disk's fair share of its broker's bytes goes by its capacity. A disk is a finding if it holds so much
+/// beyond that share that more than a fifth of the broker's bytes could be moved off it.
 fn uneven_disks(case: &Case<'_>, id: i32, broker: &Broker) -> Option<Finding> {
     let usable = broker.log_dirs.iter().flatten();
     let disks = Vec::from_iter(usable.filter(|disk| disk.error.is_none() && !disk.is_cordoned));
@@ -154,8 +156,10 @@ fn uneven_disks(case: &Case<'_>, id: i32, broker: &Broker) -> Option<Finding> {
         return None;
     }
     let fullest = disks.iter().find(|disk| {
-        let excess = stored_bytes(disk) as f64 - all_bytes as f64 * capacity(disk) / all_capacity;
-        // One large replica may be the whole cause, and moving it would only make another disk the fullest.
+        let fair_share = all_bytes as f64 * capacity(disk) / all_capacity;
+        let excess = stored_bytes(disk) as f64 - fair_share;
+        // A replica that is larger than the excess does not count as movable, because moving it would only
+        // make another disk the fullest.
         let movable = disk
             .replicas
             .iter()

@@ -45,7 +45,7 @@ pub(crate) struct Circumstances {
     pub(crate) patience_ms: i64,
 }
 
-/// A cause comes before what may follow from it.
+/// All findings, in the order of their kinds, in which a cause comes before what may follow from it.
 pub(crate) fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
     let case = Case {
         overview,
@@ -71,10 +71,12 @@ pub(crate) fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Find
 }
 
 pub(crate) fn worst_level(findings: &[Finding]) -> Option<Level> {
+    // The worst level sorts first.
     findings.iter().map(|finding| finding.level).min()
 }
 
-/// For each kind, the findings to show and the number of those that are left out.
+/// For each kind, the findings to show and the number of those that are left out. `findings` must be sorted
+/// by kind, as [`of`] returns them.
 pub(crate) fn by_kind(findings: &[Finding], shows_all: bool) -> impl Iterator<Item = (&[Finding], usize)> {
     let shown_max = if shows_all {
         usize::MAX
@@ -126,13 +128,14 @@ impl<'a> Case<'a> {
         age_ms.is_some_and(|age_ms| age_ms >= self.circumstances.patience_ms)
     }
 
-    /// A command line for this cluster. Each name in `arguments` must have passed through `flag`.
+    /// A command line for this cluster. The caller must have quoted each name in `arguments` for a shell.
     fn command(&self, tool: &str, arguments: &str) -> String {
         let connection = self.circumstances.connection.iter().map(String::as_str);
         Vec::from_iter(["kavka", tool].into_iter().chain(connection).chain([arguments])).join(" ")
     }
 
-    /// The same for a tool that takes partitions in a JSON file. `arguments` ends with that file's flag.
+    /// Like [`Self::command`], for a tool that takes partitions in a JSON file. The command line pipes that
+    /// file in, so `arguments` must end with the file's flag.
     fn command_with_partitions(
         &self,
         tool: &str,

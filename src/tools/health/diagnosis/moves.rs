@@ -1,4 +1,6 @@
 //! Findings about moves that do not end, and about the throttles and cordons that moves leave behind. Pure.
+//!
+//! A *move* is the reassignment of a partition. A *cordon* keeps new replicas off a log directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,9 +69,14 @@ pub(super) fn cancellation(case: &Case<'_>, partitions: &[&TopicPartition]) -> O
     let overview = case.overview;
     let entries = partitions.iter().filter_map(|partition| {
         let Reassignment { replicas, adding, .. } = overview.moves.as_ref()?.get(*partition)?;
+        let isr = &overview.metadata.partition(partition).ok()?.isr;
         // If only new replicas are in sync, going back to the old ones would lose records.
-        let mut isr = overview.metadata.partition(partition).ok()?.isr.iter();
-        isr.find(|id| !adding.contains(id) && overview.is_running(**id))?;
+        let is_old_replica_in_sync = isr
+            .iter()
+            .any(|id| !adding.contains(id) && overview.is_running(*id));
+        if !is_old_replica_in_sync {
+            return None;
+        }
         Some(json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": replicas }))
     });
     let entries = Vec::from_iter(entries.take(CANCELLED_MAX));
@@ -93,7 +100,9 @@ fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
                 .iter()
                 .filter(|id| !case.overview.is_running(**id)),
         );
-        partitions.extend((!targets.is_empty()).then_some(partition));
+        if !targets.is_empty() {
+            partitions.push(partition);
+        }
         absent.extend(targets);
     }
     if partitions.is_empty() {
@@ -123,22 +132,25 @@ fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
             oldest_ms = oldest_ms.max(reported.age_ms);
         }
     }
+    // There is no age if no move is overdue.
+    let oldest_ms = oldest_ms?;
     let partitions = Vec::from_iter(partitions);
     let finding = stuck(
         &partitions,
         &format!("has not ended, and {behind} records are left to copy"),
     )
-    .since(Some(oldest_ms?));
-    let finding = match throttle_removals(case) {
-        removals if removals.is_empty() => finding.step(
-            "Wait while that number falls. If it does not, look at the log, the disk and the network of the \
-             brokers that receive.",
-        ),
-        removals => {
-            let step = "Wait while that number falls. If it does not, the throttle is too low. Remove it:";
-            removals.into_iter().fold(finding.step(step), Finding::run)
-        }
+    .since(Some(oldest_ms));
+    let removals = throttle_removals(case);
+    let step = if removals.is_empty() {
+        "Wait while that number falls. If it does not, look at the log, the disk and the network of the \
+         brokers that receive."
+    } else {
+        "Wait while that number falls. If it does not, the throttle is too low. Remove it:"
     };
+    let mut finding = finding.step(step);
+    for command in removals {
+        finding = finding.run(command);
+    }
     Some(with_cancellation(case, finding, &partitions))
 }
 
@@ -164,7 +176,10 @@ fn throttle_removals(case: &Case<'_>) -> Vec<String> {
 }
 
 fn forgotten_throttle(case: &Case<'_>) -> Option<Finding> {
-    let removals = Some(throttle_removals(case)).filter(|removals| !removals.is_empty())?;
+    let removals = throttle_removals(case);
+    if removals.is_empty() {
+        return None;
+    }
     let effect =
         "A replica that it covers catches up slowly after a restart, and may never return to the ISR.";
     let finding = Finding::new(
@@ -173,10 +188,11 @@ fn forgotten_throttle(case: &Case<'_>) -> Option<Finding> {
         "Replication is throttled, although no move is copying records.",
         effect,
     );
-    Some(removals.into_iter().fold(
-        finding.step("Unless you want to keep the throttle, remove it:"),
-        Finding::run,
-    ))
+    let mut finding = finding.step("Unless you want to keep the throttle, remove it:");
+    for command in removals {
+        finding = finding.run(command);
+    }
+    Some(finding)
 }
 
 fn lift_cordon(case: &Case<'_>, id: i32) -> String {

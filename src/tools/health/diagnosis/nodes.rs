@@ -9,25 +9,32 @@ use crate::common::node_report::TroubleKind;
 use crate::tools::health::overview::{Broker, BrokerState, Part, Voter};
 use crate::tools::shell::units::counted;
 
+/// A broker that has fetched the metadata log less than this long ago is taken to be alive.
+const RECENT_FETCH_MS: i64 = 1000;
+
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(case.overview.is_quorum_lost.then(|| no_quorum(case)));
+    let mut findings = Vec::new();
+    if case.overview.is_quorum_lost {
+        findings.push(no_quorum(case));
+    }
     for (id, broker) in &case.overview.brokers {
         findings.extend(match broker.state {
             BrokerState::Running => None,
             BrokerState::Silent => Some(silent_broker(case, *id, broker)),
+            // A fenced broker that has sent its report still runs.
             BrokerState::Fenced if broker.report.is_some() => Some(fenced_broker(case, *id, broker)),
             BrokerState::Fenced | BrokerState::Missing => Some(down_broker(case, *id, broker)),
         });
     }
     let voters = case.overview.voters.as_deref().unwrap_or_default();
     let silent = Vec::from_iter(voters.iter().filter(|voter| voter.is_silent()));
-    // The voters that follow, beyond the majority that the quorum needs.
-    let to_spare = (voters.len() - silent.len()).saturating_sub(voters.len() / 2 + 1);
+    let (following, majority) = (voters.len() - silent.len(), voters.len() / 2 + 1);
+    let to_spare = following.saturating_sub(majority);
     findings.extend(silent.iter().map(|voter| silent_voter(case, voter, to_spare)));
     findings
 }
 
-/// The controllers that `node`, or else any node, says it cannot reach, and for how long.
+/// The controllers that `node` says it cannot reach, and for how long. With `None`, any node's word counts.
 fn controllers_out_of_reach(case: &Case<'_>, node: Option<i32>) -> Option<(String, Option<i64>)> {
     let mut reported = case
         .reported()
@@ -36,7 +43,7 @@ fn controllers_out_of_reach(case: &Case<'_>, node: Option<i32>) -> Option<(Strin
         let TroubleKind::NoQuorum { voters } = reported.kind else {
             return None;
         };
-        // A node that knows only its bootstrap servers has no ids for them.
+        // A node that knows only its bootstrap servers has no ids for them, and reports negative ones.
         let voters = voters.iter().map(|(id, address)| match id {
             0.. => format!("{id} at {address}"),
             _ => address.clone(),
@@ -89,7 +96,7 @@ fn silent_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     );
     // Each broker fetches the metadata log, so the quorum's leader knows whether the process is alive.
     match case.overview.last_fetches_ms_ago.get(&id) {
-        Some(..1000) => finding.step(unreachable),
+        Some(age_ms) if *age_ms < RECENT_FETCH_MS => finding.step(unreachable),
         age_ms => finding.since(age_ms.copied()).step(format!(
             "Start it if it has stopped, and restart it if it hangs. If it runs, see whether this machine \
              reaches {address}."
@@ -132,9 +139,15 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     )
     .since(case.overview.last_fetches_ms_ago.get(&id).copied())
     .step("Start it again, and it catches up by itself. If it does not start, its log says why.");
+    // Each way to replace the broker needs an active controller.
     if case.overview.is_quorum_lost {
         return finding;
     }
+    with_way_to_replace(case, finding, id, broker)
+}
+
+/// Adds the next thing to do if the broker is gone for good.
+fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Broker) -> Finding {
     let moves = case.overview.moves.iter().flatten();
     let coming = moves.filter(|(_, reassignment)| reassignment.adding.contains(&id));
     if let Some(command) = cancellation(case, &Vec::from_iter(coming.map(|(partition, _)| partition))) {
@@ -148,13 +161,14 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
         .partitions
         .iter()
         .flat_map(|partitions| &partitions.in_trouble);
-    let own = Vec::from_iter(
+    // These are the replica sets of the broker's partitions that are in trouble.
+    let own_sets = Vec::from_iter(
         partitions
             .map(|(_, set)| set)
             .filter(|set| set.members.contains(&id)),
     );
-    let most_replicas = own.iter().map(|set| set.members.len()).max().unwrap_or(0);
-    let open = case
+    let most_replicas = own_sets.iter().map(|set| set.members.len()).max().unwrap_or(0);
+    let usable_brokers = case
         .overview
         .brokers
         .values()
@@ -164,21 +178,20 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
         finding
             .step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
             .run(case.command("cluster", &format!("unregister --id {id}")))
-    } else if most_replicas > open {
+    } else if most_replicas > usable_brokers {
         let step = format!(
             "If it is gone for good, start another broker in its place first, because some partitions need \
              {most_replicas} brokers that run and are not cordoned. Then move its replicas there:"
         );
         finding.step(step).run(drain)
     } else {
-        let limit = match own.iter().any(|set| set.leader.is_none()) {
-            true => " This cannot bring back a partition that is offline",
-            false => "",
+        let step = if own_sets.iter().any(|set| set.leader.is_none()) {
+            "If it is gone for good, move its replicas to the other brokers. This cannot bring back a \
+             partition that is offline:"
+        } else {
+            "If it is gone for good, move its replicas to the other brokers:"
         };
-        let step = format!("If it is gone for good, move its replicas to the other brokers.{limit}");
-        finding
-            .step(format!("{}:", step.trim_end_matches('.')))
-            .run(drain)
+        finding.step(step).run(drain)
     }
 }
 
@@ -214,7 +227,7 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
         .map_or(String::new(), |address| format!(" Its address is {address}."));
     let finding = finding.step(format!("Start it before you restart any other node.{place}"));
     match voter.directory_id.is_nil() {
-        // The voters of a static quorum cannot change.
+        // Only a static quorum has no directory ids, and its voters cannot be removed.
         true => finding,
         false => finding
             .step("If it is gone for good, remove it from the quorum:")

@@ -14,20 +14,21 @@ use crate::tools::health::overview::Trouble;
 const COMMANDS_MAX: usize = 5;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
-    let with = |wanted: Trouble| {
+    // This gives `None` if no partition has the trouble.
+    let sets_with = |wanted: Trouble| {
         let all = case
             .overview
             .partitions
             .iter()
             .flat_map(|partitions| &partitions.in_trouble);
         let sets = Vec::from_iter(all.filter(|(trouble, _)| *trouble == wanted).map(|(_, set)| set));
-        Some(sets).filter(|sets| !sets.is_empty())
+        if sets.is_empty() { None } else { Some(sets) }
     };
     let findings = [
         awaits_replicas(case),
-        with(Trouble::Offline).map(|sets| offline(case, &sets)),
-        with(Trouble::UnderMinIsr).map(|sets| under_min_isr(case, &sets)),
-        with(Trouble::UnderReplicated).map(|sets| under_replicated(case, &sets)),
+        sets_with(Trouble::Offline).map(|sets| offline(case, &sets)),
+        sets_with(Trouble::UnderMinIsr).map(|sets| under_min_isr(case, &sets)),
+        sets_with(Trouble::UnderReplicated).map(|sets| under_replicated(case, &sets)),
     ];
     findings.into_iter().flatten().collect()
 }
@@ -50,26 +51,19 @@ fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
         "No leader is elected for {}, because the last copy of acknowledged records may be there.",
         listed(&partitions)
     );
-    let finding = Finding::new(Kind::AwaitsReplicas, Level::Trouble, title, effect)
+    let mut finding = Finding::new(Kind::AwaitsReplicas, Level::Trouble, title, effect)
         .since(oldest_ms)
         .step(format!("Start {awaited} with all disks. Then no record is lost."))
         .step(
             "Only if that is impossible, elect the best replica that runs. This LOSES the records \
                that it lacks:",
         );
-    Some(
-        partitions
-            .iter()
-            .take(COMMANDS_MAX)
-            .fold(finding, |finding, partition| {
-                let topic = flag("topic", &partition.topic);
-                let election = format!(
-                    "--election-type unclean {topic} --partition {}",
-                    partition.partition
-                );
-                finding.run(case.command("leader-election", &election))
-            }),
-    )
+    for partition in partitions.iter().take(COMMANDS_MAX) {
+        let (topic, index) = (flag("topic", &partition.topic), partition.partition);
+        let election = format!("--election-type unclean {topic} --partition {index}");
+        finding = finding.run(case.command("leader-election", &election));
+    }
+    Some(finding)
 }
 
 fn names(sets: &[&ReplicaSet]) -> String {
@@ -137,27 +131,24 @@ fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
         Finding::new(Kind::UnderMinIsr, Level::Trouble, title, effect),
         sets,
     );
+    // A topic's min ISR must go down to its smallest ISR, but it cannot be less than 1.
     let mut smallest_isrs = BTreeMap::<&str, usize>::new();
     for set in sets {
         if let Some(partition) = &set.partition {
             let smallest = smallest_isrs.entry(&partition.topic).or_insert(usize::MAX);
-            *smallest = set.in_sync.len().clamp(1, *smallest);
+            *smallest = set.in_sync.len().min(*smallest).max(1);
         }
     }
-    let finding =
+    let mut finding =
         finding.step("If writing matters more than safety, accept fewer copies, and undo that afterwards:");
-    smallest_isrs
-        .into_iter()
-        .take(COMMANDS_MAX)
-        .fold(finding, |finding, (topic, smallest)| {
-            finding.run(case.command(
-                "configs",
-                &format!(
-                    "--alter {} --add-config {MIN_ISR}={smallest}",
-                    flag("topic", topic)
-                ),
-            ))
-        })
+    for (topic, smallest) in smallest_isrs.into_iter().take(COMMANDS_MAX) {
+        let change = format!(
+            "--alter {} --add-config {MIN_ISR}={smallest}",
+            flag("topic", topic)
+        );
+        finding = finding.run(case.command("configs", &change));
+    }
+    finding
 }
 
 fn under_replicated(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {

@@ -1,4 +1,6 @@
 //! Findings about share groups that give up records, or cannot write their dead letters. Pure.
+//!
+//! A *dead letter* is a record that a share group has given up. It goes to the group's dead-letter topic.
 
 use std::collections::BTreeSet;
 
@@ -34,30 +36,37 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 }
 
 fn unfit_topics(case: &Case<'_>) -> Vec<Finding> {
-    // Each broker reports each such group, and a group whose letters wait already has a finding.
-    let mut named = BTreeSet::new();
+    // Each group gets only one finding, although all brokers report it. A group whose letters wait already
+    // has its finding from `letters_wait`.
+    let mut named = BTreeSet::<&String>::new();
     named.extend(case.reported().filter_map(|reported| match reported.kind {
         TroubleKind::DeadLettersWait { group, .. } => Some(group),
         _ => None,
     }));
-    let findings = case.reported().filter_map(|reported| match reported.kind {
-        TroubleKind::DeadLetterTopicUnfit {
+    let mut findings = Vec::new();
+    for reported in case.reported() {
+        let TroubleKind::DeadLetterTopicUnfit {
             group,
             topic,
             obstacle,
-        } if named.insert(group) => {
-            let title = format!(
-                "The share group {} could not write dead letters to {}.",
-                name(group),
-                name(topic)
-            );
-            let effect = "Soon after it rejects a record, it would get no more records of that partition.";
-            let finding = Finding::new(Kind::DeadLetterTopicUnfit, Level::Advice, title, effect);
-            Some(with_ways_to_letters(case, finding, group, topic, obstacle))
+        } = reported.kind
+        else {
+            continue;
+        };
+        let is_first_mention = named.insert(group);
+        if !is_first_mention {
+            continue;
         }
-        _ => None,
-    });
-    findings.collect()
+        let title = format!(
+            "The share group {} could not write dead letters to {}.",
+            name(group),
+            name(topic)
+        );
+        let effect = "Soon after it rejects a record, it would get no more records of that partition.";
+        let finding = Finding::new(Kind::DeadLetterTopicUnfit, Level::Advice, title, effect);
+        findings.push(with_ways_to_letters(case, finding, group, topic, obstacle));
+    }
+    findings
 }
 
 fn create_topic(case: &Case<'_>, topic: &str) -> String {
@@ -78,18 +87,21 @@ fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) ->
     );
     let effect =
         "They reached the delivery limit, so no member has done them. The broker's log has their offsets.";
-    let letters = format!("dlq.{topic}");
+    let letter_topic = format!("dlq.{topic}");
     let change = format!(
         "--alter {} {}",
         flag("group", group),
-        flag("add-config", &format!("{TOPIC_KEY}={letters},{WITH_RECORDS}"))
+        flag(
+            "add-config",
+            &format!("{TOPIC_KEY}={letter_topic},{WITH_RECORDS}")
+        )
     );
     Finding::new(Kind::ShareGivesUp, Level::Advice, title, effect)
         .step(
             "Find out why the members fail. To keep such records from now on, give the group a \
                dead-letter topic:",
         )
-        .run(create_topic(case, &letters))
+        .run(create_topic(case, &letter_topic))
         .run(case.command("configs", &change))
 }
 

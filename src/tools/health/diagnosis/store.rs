@@ -55,6 +55,7 @@ fn fails(id: i32, request: StoreRequest, cause: &str) -> Finding {
     )
 }
 
+/// `end_offset` is the first offset after the lost ones.
 fn lost_object(
     case: &Case<'_>,
     partition: &TopicPartition,
@@ -98,18 +99,21 @@ fn lags(case: &Case<'_>) -> Option<Finding> {
             oldest_ms = oldest_ms.max(reported.age_ms);
         }
     }
+    // There is no age if no copy is overdue.
+    let oldest_ms = oldest_ms?;
     let title = format!(
         "{} of {} wait to be copied to the store.",
         bytes(waiting),
         listed(&partitions)
     );
     let effect = "Clients do not notice, but the disks keep these records beyond their local retention.";
-    let finding = Finding::new(Kind::StoreLags, Level::Advice, title, effect).since(Some(oldest_ms?));
-    let finding = finding
+    let finding = Finding::new(Kind::StoreLags, Level::Advice, title, effect).since(Some(oldest_ms));
+    let mut finding = finding
         .step("If the store does not fail and no segment is damaged, look at the network to the store.")
         .step("If copies are throttled, lift that limit:");
-    Some(brokers.into_iter().fold(finding, |finding, id| {
+    for id in brokers {
         let change = format!("--alter --broker {id} --add-config {COPY_RATE_KEY}={}", i64::MAX);
-        finding.run(case.command("configs", &change))
-    }))
+        finding = finding.run(case.command("configs", &change));
+    }
+    Some(finding)
 }

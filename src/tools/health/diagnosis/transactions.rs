@@ -15,6 +15,7 @@ type Readers<'a> = HashMap<&'a TopicPartition, Vec<(&'a GroupLag, i64)>>;
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let readers = readers_of_open_partitions(case);
     let mut findings = Vec::new();
+    // A transaction may be open in several partitions. These are its parts, which get one finding together.
     let mut old = BTreeMap::<_, Vec<&OpenTransaction>>::new();
     for open in &case.overview.transactions {
         let age_ms = |time_ms: Option<i64>| time_ms.map(|time_ms| open.now_ms.saturating_sub(time_ms));
@@ -38,10 +39,10 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         }
     }
     for ((started_ms, id, timeout_ms), parts) in old {
-        let now_ms = parts.iter().map(|open| open.now_ms).max();
-        let age_ms = now_ms
-            .zip(started_ms)
-            .map(|(now_ms, started_ms)| now_ms.saturating_sub(started_ms));
+        let age_ms = match (parts.iter().map(|open| open.now_ms).max(), started_ms) {
+            (Some(now_ms), Some(started_ms)) => Some(now_ms.saturating_sub(started_ms)),
+            _ => None,
+        };
         findings.push(very_old(case, id, timeout_ms, &parts, &readers).since(age_ms));
     }
     findings
@@ -65,11 +66,13 @@ fn effect(parts: &[&OpenTransaction], readers: &Readers<'_>) -> (String, bool) {
     let (mut groups, mut is_group_waiting) = (BTreeSet::new(), false);
     for open in parts {
         let readers = readers.get(&open.partition).into_iter().flatten();
-        // A group that has passed the transaction reads uncommitted records.
+        // A group that has passed the transaction's first offset reads uncommitted records, and is not
+        // blocked.
         for (group, committed) in readers.filter(|(_, committed)| *committed <= open.first_offset) {
             groups.insert(name(&group.group_id));
-            // The marker of the previous transaction may lie between the group's offset and this one.
-            is_group_waiting |= committed.saturating_add(1) >= open.first_offset && group.state != "Empty";
+            // A group that waits may be one offset short, where the previous transaction has its marker.
+            let has_reached_it = committed.saturating_add(1) >= open.first_offset;
+            is_group_waiting |= has_reached_it && group.state != "Empty";
         }
     }
     let places = listed(
@@ -98,14 +101,10 @@ fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Fi
         open.partition.partition,
         open.first_offset
     );
-    Finding::new(
-        Kind::HangingTransaction,
-        Level::Trouble,
-        title,
-        effect(&[open], readers).0,
-    )
-    .step("No coordinator knows it, so nothing will end it. Abort it; consumers then skip its records:")
-    .run(case.command("transactions", &abort))
+    let (effect, _) = effect(&[open], readers);
+    Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
+        .step("No coordinator knows it, so nothing will end it. Abort it; consumers then skip its records:")
+        .run(case.command("transactions", &abort))
 }
 
 fn doubtful(open: &OpenTransaction, reason: &str, readers: &Readers<'_>) -> Finding {
@@ -113,13 +112,8 @@ fn doubtful(open: &OpenTransaction, reason: &str, readers: &Readers<'_>) -> Find
         "A transaction of the producer {} seems to be stuck in {}.",
         open.producer_id, open.partition
     );
-    Finding::new(
-        Kind::OldTransaction,
-        Level::Advice,
-        title,
-        effect(&[open], readers).0,
-    )
-    .step(format!(
+    let (effect, _) = effect(&[open], readers);
+    Finding::new(Kind::OldTransaction, Level::Advice, title, effect).step(format!(
         "Its last record has an old timestamp. Whether it hangs cannot be told, because {reason}. Ask again \
          when that has changed, and do not abort it before."
     ))

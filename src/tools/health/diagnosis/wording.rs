@@ -28,10 +28,16 @@ pub(super) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 fn list_of(mut items: Vec<String>) -> String {
-    let last = match items.len() {
-        ..=1 => return items.concat(),
-        count if count > NAMES_LISTED_MAX + 1 => format!("{} more", items.drain(NAMES_LISTED_MAX..).len()),
-        _ => items.pop().unwrap_or_default(),
+    if items.len() <= 1 {
+        return items.concat();
+    }
+    // One item beyond the limit is still named, because "1 more" would take its place anyway.
+    let last = if items.len() > NAMES_LISTED_MAX + 1 {
+        let left_out = items.len() - NAMES_LISTED_MAX;
+        items.truncate(NAMES_LISTED_MAX);
+        format!("{left_out} more")
+    } else {
+        items.pop().unwrap_or_default()
     };
     format!("{} and {last}", items.join(", "))
 }

@@ -1,4 +1,7 @@
 //! `--execute` starts the moves of a plan, and `--cancel` takes them back.
+//!
+//! A plan has two kinds of moves: reassignments of partitions to other brokers, and moves of replicas between
+//! the log directories of one broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -25,7 +28,11 @@ const OTHER_MOVES: &str = "Cannot execute because there is an existing partition
 const THROTTLE_WARNING: &str = "Warning: You must run --verify periodically, until the reassignment \
     completes, to ensure the throttle is removed.";
 
+/// The new brokers of each partition. `None` cancels the partition's reassignment.
+type Targets = BTreeMap<TopicPartition, Option<Vec<i32>>>;
+
 pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult {
+    // A negative rate means no throttle.
     let rate = |flag| {
         call.flags
             .number::<i64>(flag)
@@ -40,11 +47,9 @@ pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> Tool
     }
     let proposed = plan.assignment();
     let (current, log_dirs) = present_places(call, cluster, plan, &proposed).await?;
-    print_rollback_plan(
-        call,
-        &placement::before_moves(call, &current, &under_way),
-        &log_dirs,
-    );
+    // A rollback must lead to where the partitions were before the reassignments that are under way.
+    let rollback = placement::before_moves(call, &current, &under_way);
+    print_rollback_plan(call, &rollback, &log_dirs);
     if broker_rate.is_some() || log_dir_rate.is_some() {
         say!(call, "{THROTTLE_WARNING}");
     }
@@ -58,16 +63,17 @@ pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> Tool
         throttles::limit_log_dir_moves(cluster, plan, rate).await?;
         say!(call, "The replica-alter-dir throttle limit was set to {rate} B/s");
     }
-    let targets = proposed
+    start_reassignments(call, cluster, proposed).await?;
+    move_between_log_dirs(call, cluster, plan.log_dirs.clone(), timeout).await
+}
+
+async fn start_reassignments(call: &Call, cluster: &Cluster, proposed: Assignment) -> ToolResult {
+    let targets: Targets = proposed
         .into_iter()
-        .map(|(it, brokers)| (it, Some(brokers)))
+        .map(|(partition, brokers)| (partition, Some(brokers)))
         .collect();
-    let failures = reassign(
-        cluster,
-        &targets,
-        !call.flags.has("disallow-replication-factor-change"),
-    )
-    .await;
+    let allows_replication_factor_change = !call.flags.has("disallow-replication-factor-change");
+    let failures = reassign(cluster, &targets, allows_replication_factor_change).await;
     if !failures.is_empty() {
         return Err(refusal(
             call,
@@ -79,7 +85,7 @@ pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> Tool
         call,
         "Successfully started partition reassignment{ending} for {names}"
     );
-    move_between_log_dirs(call, cluster, plan.log_dirs.clone(), timeout).await
+    Ok(())
 }
 
 /// Checks that the plan's brokers and partitions exist, and returns where those partitions are now.
@@ -90,7 +96,7 @@ async fn present_places(
     proposed: &Assignment,
 ) -> ToolResult<(Assignment, LogDirs)> {
     let running = cluster.nodes().await?;
-    // Java's order decides which of several unknown brokers is reported.
+    // Java's order decides which of several unknown brokers is reported: the first in a `HashSet`.
     for id in as_java_set(plan.brokers().collect()) {
         if running.iter().all(|node| node.id != id) {
             fail!("Unknown broker id {id}");
@@ -132,24 +138,48 @@ fn print_rollback_plan(call: &Call, current: &Assignment, log_dirs: &LogDirs) {
 
 pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult {
     let timeout = timeout(call)?;
+    let cancelled = cancel_reassignments(call, cluster, plan).await?;
+    let ways_back = cancel_log_dir_moves(call, cluster, plan, timeout).await?;
+    if !call.flags.has("preserve-throttles") {
+        throttles::clear(call, cluster, plan).await?;
+    }
+    if call.out.is_json() {
+        let partitions = cancelled
+            .keys()
+            .map(|partition| json!({"topic": &*partition.topic, "partition": partition.partition}));
+        let replicas = ways_back.keys().map(|Replica { broker, partition }| {
+            json!({"topic": &*partition.topic, "partition": partition.partition, "broker": broker})
+        });
+        call.out.json(&json!({
+            "partitions": partitions.collect::<Vec<_>>(),
+            "log_dir_moves": replicas.collect::<Vec<_>>(),
+        }));
+    }
+    Ok(())
+}
+
+/// Cancels the reassignments of the plan's partitions that are under way, and returns those partitions.
+async fn cancel_reassignments(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult<Targets> {
     let planned: BTreeSet<&TopicPartition> = plan
         .entries
         .iter()
         .map(|(partition, _)| partition)
         .collect_by_insert();
     let mut under_way = cluster.list_reassignments().await?;
-    under_way.retain(|partition, it| {
-        let is_moving = !it.adding.is_empty() || !it.removing.is_empty();
+    under_way.retain(|partition, reassignment| {
+        let is_moving = !reassignment.adding.is_empty() || !reassignment.removing.is_empty();
         planned.contains(partition) && is_moving
     });
-    let targets: BTreeMap<_, _> = under_way
+    let targets: Targets = under_way
         .into_keys()
         .map(|partition| (partition, None))
         .collect_by_insert();
     if targets.is_empty() {
         say!(call, "None of the specified partition reassignments are active.");
     } else {
-        let failures = reassign(cluster, &targets, true).await;
+        // Only `--execute` takes `--disallow-replication-factor-change`.
+        let allows_replication_factor_change = true;
+        let failures = reassign(cluster, &targets, allows_replication_factor_change).await;
         if !failures.is_empty() {
             let (ending, lines) = (plural(failures.len()), failures.join("\n"));
             return Err(refusal(
@@ -163,7 +193,16 @@ pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
             "Successfully cancelled partition reassignment{ending} for: {names}"
         );
     }
-    // A move between log directories is cancelled by a move to where the replica is.
+    Ok(targets)
+}
+
+/// A move between log directories is cancelled by a move to where the replica is. Returns these moves back.
+async fn cancel_log_dir_moves(
+    call: &Call,
+    cluster: &Cluster,
+    plan: &Plan,
+    timeout: Duration,
+) -> ToolResult<LogDirs> {
     let locations = placement::locate(call, cluster, plan.log_dirs.keys())
         .await?
         .into_iter();
@@ -177,25 +216,7 @@ pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
             .print("None of the specified partition moves are active.");
     }
     move_between_log_dirs(call, cluster, ways_back.clone(), timeout).await?;
-    if !call.flags.has("preserve-throttles") {
-        throttles::clear(call, cluster, plan).await?;
-    }
-    if call.out.is_json() {
-        let partitions = targets
-            .keys()
-            .map(|it| json!({"topic": &*it.topic, "partition": it.partition}));
-        let replicas = ways_back.keys().map(
-            |Replica {
-                 broker,
-                 partition: it,
-             }| { json!({"topic": &*it.topic, "partition": it.partition, "broker": broker}) },
-        );
-        call.out.json(&json!({
-            "partitions": partitions.collect::<Vec<_>>(),
-            "log_dir_moves": replicas.collect::<Vec<_>>(),
-        }));
-    }
-    Ok(())
+    Ok(ways_back)
 }
 
 fn timeout(call: &Call) -> ToolResult<Duration> {
@@ -203,11 +224,10 @@ fn timeout(call: &Call) -> ToolResult<Duration> {
     Ok(Duration::from_millis(milliseconds.try_into().unwrap_or(0)))
 }
 
-/// A target of `None` cancels the partition's reassignment. Returns a line for each partition that has
-/// failed.
+/// Returns a line for each partition that has failed.
 async fn reassign(
     cluster: &Cluster,
-    targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    targets: &Targets,
     allows_replication_factor_change: bool,
 ) -> Vec<String> {
     let line = |partition: &TopicPartition, error: &ClusterError| format!("{partition}: {error}");
@@ -215,8 +235,10 @@ async fn reassign(
         Ok(results) => {
             // This waits briefly until all nodes have the change.
             cluster.settle().await;
-            let failure = |(it, result): (_, &ClusterResult<()>)| Some(line(it, result.as_ref().err()?));
-            results.iter().filter_map(failure).collect()
+            results
+                .iter()
+                .filter_map(|(partition, result)| Some(line(partition, result.as_ref().err()?)))
+                .collect()
         }
         Err(error) => targets.keys().map(|partition| line(partition, &error)).collect(),
     }
@@ -277,16 +299,21 @@ async fn request_moves(cluster: &Cluster, targets: &LogDirs) -> BTreeMap<Replica
     let requests = by_broker
         .iter()
         .map(|(broker, targets)| cluster.move_to_log_dirs(*broker, targets));
+    let answers = join_all(requests).await;
     let mut results = BTreeMap::new();
-    for ((broker, targets), answer) in by_broker.iter().zip(join_all(requests).await) {
-        let failed = |error: ClusterError| {
-            targets
-                .keys()
-                .map(|it| (it.clone(), Err(error.clone())))
-                .collect()
-        };
-        let answers = answer.unwrap_or_else(failed).into_iter();
-        results.extend(answers.map(|(partition, result)| (Replica::new(&partition, *broker), result)));
+    for ((broker, targets), answer) in by_broker.iter().zip(answers) {
+        match answer {
+            Ok(by_partition) => {
+                for (partition, result) in by_partition {
+                    results.insert(Replica::new(&partition, *broker), result);
+                }
+            }
+            Err(error) => {
+                for partition in targets.keys() {
+                    results.insert(Replica::new(partition, *broker), Err(error.clone()));
+                }
+            }
+        }
     }
     results
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::placement;
 use super::plan::{self, Assignment, LogDirs};
+use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, Node};
 use crate::common::TopicPartition;
 use crate::common::placement::{UsableBroker, place};
@@ -26,17 +27,9 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
     }
     let file = JsonFile::read(path, &call.out)?;
     let topics = topics(call, &file)?;
-    // Kafka's tool does not ask for the moves, so a plan needs neither the right to see them nor a quorum.
-    let under_way = cluster
-        .with_timeouts(MOVES_TIMEOUT, MOVES_TIMEOUT)
-        .list_reassignments()
-        .await
-        .unwrap_or_else(|error| {
-            call.out.note(&format!(
-                "Warning: The plan does not know of moves that are under way: {error}"
-            ));
-            BTreeMap::new()
-        });
+    let under_way = moves_under_way_or_warn(call, cluster).await;
+    // A moving partition lists both its old and its new brokers. The current assignment is printed as it was
+    // before the moves, to serve as a rollback plan. The proposal starts from the one after the moves.
     let listed = placement::assignment_of(cluster, topics).await?;
     let current = placement::before_moves(call, &listed, &under_way);
     let running = cluster.nodes().await?;
@@ -46,7 +39,8 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
             "Warning: Broker {id} is not running, so it gets no replicas."
         ));
     }
-    let brokers = usable_brokers(&running, &ids, !call.flags.has("disable-rack-aware"))?;
+    let uses_racks = !call.flags.has("disable-rack-aware");
+    let brokers = usable_brokers(&running, &ids, uses_racks)?;
     let settled = placement::after_moves(&listed, &under_way);
     let proposed = propose(&settled, &brokers, &mut fastrand::Rng::new())?;
     if call.out.is_json() {
@@ -64,6 +58,21 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
     say!(call, "Proposed partition reassignment configuration");
     say!(call, "{}", plan::to_text(&proposed, &LogDirs::new()));
     Ok(())
+}
+
+/// Kafka's tool does not ask for the moves, so a plan must need neither the right to see them nor a quorum.
+/// A failure therefore gives only a warning and no moves.
+async fn moves_under_way_or_warn(call: &Call, cluster: &Cluster) -> BTreeMap<TopicPartition, Reassignment> {
+    let impatient = cluster.with_timeouts(MOVES_TIMEOUT, MOVES_TIMEOUT);
+    match impatient.list_reassignments().await {
+        Ok(under_way) => under_way,
+        Err(error) => {
+            call.out.warn(&format!(
+                "The plan does not know of moves that are under way: {error}"
+            ));
+            BTreeMap::new()
+        }
+    }
 }
 
 fn topics<'a>(call: &Call, file: &'a JsonFile) -> ToolResult<BTreeSet<&'a str>> {
@@ -89,7 +98,11 @@ fn usable_brokers(running: &[Node], ids: &[i32], uses_racks: bool) -> ToolResult
     let brokers: Vec<UsableBroker> = chosen
         .map(|node| UsableBroker {
             id: node.id,
-            rack: node.rack.as_deref().filter(|_| uses_racks).map(Into::into),
+            rack: if uses_racks {
+                node.rack.as_deref().map(Into::into)
+            } else {
+                None
+            },
             fenced: false,
         })
         .collect();
@@ -108,23 +121,22 @@ fn propose(
     brokers: &[UsableBroker],
     random: &mut fastrand::Rng,
 ) -> ToolResult<Assignment> {
-    // Java's order decides the replication factor of a topic whose partitions differ in it: the first counts.
+    // The partitions of a topic may differ in their replication factor. As in Kafka's tool, the whole topic
+    // then gets the factor of the partition that comes first in a Java `HashMap`.
     let mut partitions: Vec<_> = current.iter().collect();
     sort_by_partition_hash(&mut partitions, |(partition, _)| partition);
     let mut topics = BTreeMap::new();
     for (partition, replicas) in partitions {
-        let (count, _) = topics.entry(&partition.topic).or_insert((0, replicas.len()));
+        let (count, _factor) = topics.entry(&partition.topic).or_insert((0, replicas.len()));
         *count += 1;
     }
     let mut proposed = Assignment::new();
     for (topic, (count, factor)) in topics {
         let factor = i16::try_from(factor).unwrap_or(i16::MAX);
         let placed = place(brokers, count, factor, random).map_err(ToolError::Failed)?;
-        proposed.extend(
-            (0..)
-                .map(|index| TopicPartition::new(topic.clone(), index))
-                .zip(placed),
-        );
+        for (index, replicas) in (0..).zip(placed) {
+            proposed.insert(TopicPartition::new(topic.clone(), index), replicas);
+        }
     }
     Ok(proposed)
 }

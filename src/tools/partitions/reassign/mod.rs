@@ -155,6 +155,7 @@ async fn act(call: &Call, action: &str) -> ToolResult {
 /// message goes to stderr as well.
 fn refusal(call: &Call, message: &str) -> ToolError {
     let error = call.out.last_problem("", &ToolError::Failed(message.to_owned()));
+    // `last_problem` has printed to stdout, and returns `Failed` if stderr should get the message too.
     if let ToolError::Failed(cause) = error {
         call.out.note(&cause);
     }

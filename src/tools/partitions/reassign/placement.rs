@@ -19,14 +19,19 @@ pub(super) async fn assignment_of(cluster: &Cluster, topics: BTreeSet<&str>) -> 
     let (metadata, mut assignment) = (cluster.metadata(Some(&topics)).await?, Assignment::new());
     for name in topics {
         let topic = metadata.topic(name).map_err(|error| naming_topic(error, name))?;
-        let partitions = topic.partitions.iter();
-        assignment.extend(partitions.map(|it| (TopicPartition::new(name, it.index), it.replicas.clone())));
+        for partition in &topic.partitions {
+            assignment.insert(
+                TopicPartition::new(name, partition.index),
+                partition.replicas.clone(),
+            );
+        }
     }
     Ok(assignment)
 }
 
 /// The replica list of a moving partition holds both its old and its new brokers. This returns `current` as
-/// it was before the moves that are `under_way`, and says so, because a rollback plan is made of it.
+/// it was before the moves that are `under_way`, because a rollback plan is made of it. It warns if one of
+/// the partitions is moving.
 pub(super) fn before_moves(
     call: &Call,
     current: &Assignment,
@@ -56,6 +61,7 @@ pub(super) fn after_moves(
     without(current, under_way, |moving| &moving.removing)
 }
 
+/// Returns `current` without the brokers that `left_out` picks from the move of each partition.
 fn without(
     current: &Assignment,
     under_way: &BTreeMap<TopicPartition, Reassignment>,
@@ -64,7 +70,8 @@ fn without(
     let mut assignment = current.clone();
     for (partition, moving) in under_way {
         if let Some(brokers) = assignment.get_mut(partition) {
-            // The move may have ended since it was listed, so its own list is taken.
+            // If the move has ended since it was listed, `current` no longer has the old brokers. The
+            // move's own list has both the old and the new ones.
             brokers.clone_from(&moving.replicas);
             brokers.retain(|id| !left_out(moving).contains(id));
         }
@@ -72,7 +79,7 @@ fn without(
     assignment
 }
 
-/// A broker's refusal does not say which of a file's topics it means.
+/// Adds the topic's name to an error, because a broker does not say which of a file's topics it refuses.
 pub(super) fn naming_topic(error: ClusterError, name: &str) -> ClusterError {
     let message = match error.code() {
         ErrorCode::UnknownTopicOrPartition => format!("Topic {name} not found."),

@@ -54,15 +54,19 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Returns the plan, and a warning about the first field whose name seems mistyped.
     /// Kafka's tool takes a missing field for an empty one, so a mistyped name only gets a warning.
     fn of(file: &JsonFile) -> ToolResult<(Self, Option<String>)> {
-        let (root, mut plan, mut warning) = (file.root_of_version_1()?, Self::default(), None);
+        let root = file.root_of_version_1()?;
+        let (mut plan, mut warning) = (Self::default(), None::<String>);
         let list = match root.field("partitions") {
             Ok(list) => list,
             Err(missing) => return Ok((plan, Some(missing.to_string()))),
         };
         list.each(|entry| {
-            if let (None, Some(key)) = (&warning, entry.similar_key("log_dirs")) {
+            if warning.is_none()
+                && let Some(key) = entry.similar_key("log_dirs")
+            {
                 let ignored = entry.error(&format!("has \"{key}\", which is ignored. Write \"log_dirs\""));
                 warning = Some(ignored.to_string());
             }
@@ -115,7 +119,10 @@ impl Plan {
             );
         }
         let faults = self.entries.iter().filter_map(|(partition, brokers)| {
-            let repeated = Some(duplicates(brokers)).filter(|repeated| !repeated.is_empty())?;
+            let repeated = duplicates(brokers);
+            if repeated.is_empty() {
+                return None;
+            }
             Some(format!(
                 "{partition} contains multiple entries for {}",
                 joined(repeated, ",")
@@ -129,24 +136,24 @@ impl Plan {
     }
 }
 
-/// The keys are in the order of Kafka's tool.
+/// The JSON is written by hand, so that its keys are in the order of Kafka's tool.
 pub(super) fn to_text(assignment: &Assignment, log_dirs: &LogDirs) -> String {
-    let entries = assignment.iter().map(|(it, brokers)| {
+    let entries = assignment.iter().map(|(partition, brokers)| {
         format!(
             r#"{{"topic":{},"partition":{},"replicas":{},"log_dirs":{}}}"#,
-            json!(&*it.topic),
-            it.partition,
+            json!(&*partition.topic),
+            partition.partition,
             json!(brokers),
-            paths(it, brokers, log_dirs)
+            paths(partition, brokers, log_dirs)
         )
     });
     format!(r#"{{"version":1,"partitions":[{}]}}"#, joined(entries, ","))
 }
 
 pub(super) fn to_json(assignment: &Assignment, log_dirs: &LogDirs) -> Value {
-    let entries = assignment.iter().map(|(it, brokers)| {
-        let paths = paths(it, brokers, log_dirs);
-        json!({"topic": &*it.topic, "partition": it.partition, "replicas": brokers, "log_dirs": paths})
+    let entries = assignment.iter().map(|(partition, brokers)| {
+        let (index, paths) = (partition.partition, paths(partition, brokers, log_dirs));
+        json!({"topic": &*partition.topic, "partition": index, "replicas": brokers, "log_dirs": paths})
     });
     json!({"version": 1, "partitions": entries.collect::<Vec<_>>()})
 }

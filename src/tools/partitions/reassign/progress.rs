@@ -52,13 +52,13 @@ struct LogDirProgress<'a> {
 pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     let under_way = cluster.list_reassignments().await?;
     if call.out.is_json() {
-        let entries = under_way.iter().map(|(partition, it)| {
+        let entries = under_way.iter().map(|(partition, moving)| {
             json!({
                 "topic": &*partition.topic,
                 "partition": partition.partition,
-                "replicas": it.replicas,
-                "adding": it.adding,
-                "removing": it.removing,
+                "replicas": moving.replicas,
+                "adding": moving.adding,
+                "removing": moving.removing,
             })
         });
         call.out
@@ -69,50 +69,49 @@ pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
         true => say!(call, "No partition reassignments found."),
         false => say!(call, "Current partition reassignments:"),
     }
-    for (partition, it) in &under_way {
+    for (partition, moving) in &under_way {
         let part = |label: &str, brokers: &[i32]| match brokers {
             [] => String::new(),
             _ => format!(" {label}: {}.", joined(brokers, ",")),
         };
-        let (adding, removing) = (part("adding", &it.adding), part("removing", &it.removing));
+        let (adding, removing) = (part("adding", &moving.adding), part("removing", &moving.removing));
         say!(
             call,
             "{partition}: replicas: {}.{adding}{removing}",
-            joined(&it.replicas, ",")
+            joined(&moving.replicas, ",")
         );
     }
     Ok(())
 }
 
+/// Prints the progress of the plan. Once nothing moves any more, this also clears the plan's throttles.
 pub(super) async fn verify(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult {
     let under_way = cluster.list_reassignments().await?;
     let partitions = partition_progress(cluster, plan, &under_way).await?;
     if !call.out.is_json() {
         say!(call, "Status of partition reassignment:");
-        partitions.iter().for_each(|it| call.out.line(&it.text()));
+        for progress in &partitions {
+            call.out.line(&progress.text());
+        }
     }
-    let mut locations = placement::locate(call, cluster, plan.log_dirs.keys()).await?;
-    let moves = plan.log_dirs.iter().map(|(replica, target)| LogDirProgress {
-        replica,
-        location: locations.remove(replica).unwrap_or_default(),
-        target,
-    });
-    let moves: Vec<LogDirProgress<'_>> = moves.collect();
+    let moves = log_dir_progress(call, cluster, plan).await?;
     if !call.out.is_json() {
         call.out
             .line(&joined(moves.iter().map(LogDirProgress::text), "\n"));
     }
-    // A broker has one throttle rate for all moves, so it stays as long as any partition moves, of whichever
-    // plan.
-    let has_ended = |it: &LogDirProgress<'_>| matches!(it.state(), State::Completed | State::Elsewhere);
-    let clears = under_way.is_empty() && moves.iter().all(has_ended) && !call.flags.has("preserve-throttles");
+    // A broker has one throttle rate for all moves, so the rate stays while any partition moves, even one of
+    // another plan. The rate also stays while a replica is `Missing`, since its move cannot be seen.
+    let has_ended =
+        |progress: &LogDirProgress<'_>| matches!(progress.state(), State::Completed | State::Elsewhere);
+    let nothing_moves = under_way.is_empty() && moves.iter().all(has_ended);
+    let clears = nothing_moves && !call.flags.has("preserve-throttles");
     if clears {
         throttles::clear(call, cluster, plan).await?;
     }
     if call.out.is_json() {
         let mut states = partitions
             .iter()
-            .map(|it| it.state)
+            .map(|progress| progress.state)
             .chain(moves.iter().map(LogDirProgress::state));
         call.out.json(&json!({
             "is_completed": states.all(|state| state == State::Completed),
@@ -124,23 +123,46 @@ pub(super) async fn verify(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
     Ok(())
 }
 
+async fn log_dir_progress<'a>(
+    call: &Call,
+    cluster: &Cluster,
+    plan: &'a Plan,
+) -> ToolResult<Vec<LogDirProgress<'a>>> {
+    let mut locations = placement::locate(call, cluster, plan.log_dirs.keys()).await?;
+    let moves = plan.log_dirs.iter().map(|(replica, target)| LogDirProgress {
+        replica,
+        location: locations.remove(replica).unwrap_or_default(),
+        target,
+    });
+    Ok(moves.collect())
+}
+
 async fn partition_progress(
     cluster: &Cluster,
     plan: &Plan,
     under_way: &BTreeMap<TopicPartition, Reassignment>,
 ) -> ToolResult<Vec<PartitionProgress>> {
-    // A broker that has not yet heard of the end of a move would show the old replicas.
-    if plan.entries.iter().any(|(it, _)| !under_way.contains_key(it)) {
+    // A broker that has not yet heard of the end of a move would show the old replicas. So if a move may
+    // have ended, `settle` waits until the brokers have the newest metadata.
+    if plan
+        .entries
+        .iter()
+        .any(|(partition, _)| !under_way.contains_key(partition))
+    {
         cluster.settle().await;
     }
-    let topics: BTreeSet<&str> = plan.entries.iter().map(|(it, _)| &*it.topic).collect_by_insert();
+    let topics: BTreeSet<&str> = plan
+        .entries
+        .iter()
+        .map(|(partition, _)| &*partition.topic)
+        .collect_by_insert();
     let metadata = cluster.metadata(Some(&Vec::from_iter(topics))).await?;
     let mut progress = Vec::new();
     for (partition, target) in plan.assignment() {
         let (state, current) = match (under_way.get(&partition), metadata.partition(&partition)) {
-            (Some(it), _) => (State::InProgress, it.replicas.clone()),
-            (None, Ok(it)) if it.replicas == target => (State::Completed, target.clone()),
-            (None, Ok(it)) => (State::Elsewhere, it.replicas.clone()),
+            (Some(moving), _) => (State::InProgress, moving.replicas.clone()),
+            (None, Ok(listed)) if listed.replicas == target => (State::Completed, target.clone()),
+            (None, Ok(listed)) => (State::Elsewhere, listed.replicas.clone()),
             (None, Err(error)) if error.code() == ErrorCode::UnknownTopicOrPartition => {
                 (State::Elsewhere, Vec::new())
             }

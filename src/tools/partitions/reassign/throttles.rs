@@ -14,7 +14,7 @@ use crate::tools::partitions::as_java_set;
 use crate::tools::shell::java_style::{distinct, joined, sort_as_java_hash_map};
 use crate::tools::shell::{Call, ToolResult};
 
-/// The replicas that send and receive copies, as the configs of their topic name them.
+/// The replicas that send and receive copies, each as `PARTITION:BROKER`, as in a topic's configs.
 #[derive(Debug, Default)]
 struct ThrottledReplicas {
     sources: BTreeSet<String>,
@@ -37,17 +37,17 @@ impl<'a> Throttled<'a> {
         proposed: &Assignment,
     ) -> Self {
         let mut throttled = Self::default();
-        for (partition, it) in under_way {
-            let sources: Vec<i32> = it
-                .replicas
-                .iter()
-                .copied()
-                .filter(|id| !it.adding.contains(id))
-                .collect();
-            throttled.add(partition, &sources, proposed.get(partition).unwrap_or(&it.adding));
+        for (partition, moving) in under_way {
+            let replicas = moving.replicas.iter().copied();
+            let sources: Vec<i32> = replicas.filter(|id| !moving.adding.contains(id)).collect();
+            // If the plan names this partition too, its brokers replace those of the move.
+            let targets = proposed.get(partition).unwrap_or(&moving.adding);
+            throttled.add(partition, &sources, targets);
         }
-        for (partition, sources) in current.iter().filter(|(it, _)| !under_way.contains_key(it)) {
-            throttled.add(partition, sources, proposed.get(partition).unwrap_or(sources));
+        for (partition, sources) in current {
+            if !under_way.contains_key(partition) {
+                throttled.add(partition, sources, proposed.get(partition).unwrap_or(sources));
+            }
         }
         throttled
     }
@@ -63,10 +63,10 @@ impl<'a> Throttled<'a> {
     }
 
     pub(super) async fn limit_to(&self, cluster: &Cluster, rate: i64) -> ClusterResult<()> {
-        let topics = self.topics.iter().map(|(name, it)| {
+        let topics = self.topics.iter().map(|(name, throttled)| {
             let lists = [
-                (LEADER_REPLICAS, &it.sources),
-                (FOLLOWER_REPLICAS, &it.destinations),
+                (LEADER_REPLICAS, &throttled.sources),
+                (FOLLOWER_REPLICAS, &throttled.destinations),
             ];
             let changes = lists.map(|(key, replicas)| set(key, joined(replicas, ",")));
             (ConfigResource::topic(name), changes.to_vec())

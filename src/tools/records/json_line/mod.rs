@@ -2,7 +2,8 @@
 //!
 //! A line that nobody has changed gives the same bytes again. Encoding cannot promise that, because Avro,
 //! Protobuf and JSON each have several spellings of one value. So beside `data`, a decoded key or value keeps
-//! its bytes in `base64`, with a `checksum` of the rest. The bytes count for as long as that is right.
+//! its bytes in `base64`, with a `checksum` of the decoded form. If the checksum still fits when the line is
+//! read, those bytes are used. Otherwise somebody has edited the line, and `data` is encoded anew.
 
 mod reading;
 mod writing;
@@ -27,14 +28,15 @@ fn checksum_of(members: [Option<&str>; 4]) -> String {
         } else {
             &content
         };
-        // UTF-8 never has these bytes, so they also part the tokens.
+        // Each token begins with a byte for its kind, from 0xfc to 0xff. UTF-8 never has these bytes, so they
+        // also separate the tokens.
         spelled.push(u8::MAX - token.kind as u8);
         spelled.extend_from_slice(content.as_bytes());
     }
     format!("{:016x}", XxHash3_64::oneshot(&spelled))
 }
 
-/// It tells whether the key of a line is still that of its partition.
+/// This checksum shows whether the key of a line was edited. If so, the line's partition no longer applies.
 fn key_checksum_of(key: Option<&[u8]>) -> u32 {
     crc32c::crc32c(key.unwrap_or_default())
 }

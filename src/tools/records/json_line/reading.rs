@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::{checksum_of, key_checksum_of};
+use crate::record::NO_TIMESTAMP;
 use crate::registry::SchemaId;
 use crate::tools::records::json_text::tokens;
 use crate::tools::records::{Catalog, Draft, EncodeError, Encoding, Format, Part};
@@ -52,15 +53,18 @@ pub(crate) enum LineError {
 struct Line<'a> {
     topic: Option<String>,
     partition: Option<usize>,
+    /// `None` if the key is absent, and `Some(None)` if it is null.
     #[serde(default, deserialize_with = "present")]
     timestamp: Option<Option<i64>>,
     #[serde(default, borrow)]
     headers: Vec<LineHeader<'a>>,
     key: Option<&'a RawValue>,
+    /// `None` only if the key is absent, which is refused. A tombstone needs an explicit null.
     #[serde(default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
     #[serde(default)]
     deserialized: bool,
+    /// A line with this key is no record. It says which records the export has left out.
     incomplete: Option<String>,
     #[serde(default, rename = "offset")]
     _offset: IgnoredAny,
@@ -70,6 +74,7 @@ struct Line<'a> {
     _leader_epoch: IgnoredAny,
     #[serde(default, rename = "delivery_count")]
     _delivery_count: IgnoredAny,
+    /// This is printed only for a record whose transaction is not known to be committed.
     transaction: Option<String>,
     key_checksum: Option<u32>,
 }
@@ -82,6 +87,8 @@ struct LineHeader<'a> {
     value: Option<&'a RawValue>,
 }
 
+/// A key, a value or a part of a header that is written as an object. `base64` has its original bytes, and
+/// `checksum` shows whether the decoded form beside them has been edited since.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LineField<'a> {
@@ -90,10 +97,13 @@ struct LineField<'a> {
     message: Option<&'a RawValue>,
     #[serde(default, borrow, deserialize_with = "present")]
     data: Option<&'a RawValue>,
+    /// In place of `data`, for decoded JSON that cannot be encoded again.
     view: Option<&'a RawValue>,
+    /// The problem that decoding has met.
     error: Option<IgnoredAny>,
     base64: Option<String>,
     checksum: Option<String>,
+    /// The whole numbers of `data` that a double may round, as they were printed.
     #[serde(default)]
     large_numbers: Vec<String>,
 }
@@ -111,6 +121,7 @@ pub(crate) struct LineRecord {
     pub(crate) timestamp_ms: Option<i64>,
 }
 
+/// What a field stands for: bytes that are sent as they are, or a text that has yet to be encoded.
 enum Content {
     Bytes(Option<Vec<u8>>),
     Text(String, Encoding),
@@ -118,22 +129,19 @@ enum Content {
 
 pub(crate) fn read(line: &str, catalog: &mut Catalog) -> Result<LineRecord, LineError> {
     let line: Line<'_> = serde_json::from_str(line)?;
-    match (line.incomplete, line.deserialized, line.value) {
-        (Some(gaps), ..) => return Err(LineError::Incomplete(gaps)),
-        (_, true, _) => return Err(LineError::Deserialized),
-        (.., None) => return Err(LineError::Field("value")),
-        _ if line.transaction.is_some() => return Err(LineError::NotCommitted),
-        _ => {}
+    if let Some(gaps) = line.incomplete {
+        return Err(LineError::Incomplete(gaps));
+    }
+    if line.deserialized {
+        return Err(LineError::Deserialized);
+    }
+    if line.value.is_none() {
+        return Err(LineError::Field("value"));
+    }
+    if line.transaction.is_some() {
+        return Err(LineError::NotCommitted);
     }
     let mut draft = Draft::default();
-    let header_bytes = |field| match content_of("header", field)? {
-        Content::Bytes(bytes) => Ok(bytes),
-        Content::Text(text, Encoding::Plain(format)) => format
-            .encode(&text)
-            .map(Some)
-            .map_err(|error| LineError::Encode("header", error)),
-        Content::Text(..) => Err(LineError::Field("header")),
-    };
     for header in line.headers {
         let name = header_bytes(Some(header.key))?.ok_or(LineError::Field("header"))?;
         draft.headers.push((name, header_bytes(header.value)?));
@@ -150,14 +158,34 @@ pub(crate) fn read(line: &str, catalog: &mut Catalog) -> Result<LineRecord, Line
     let has_same_key = line
         .key_checksum
         .is_none_or(|checksum| checksum == key_checksum_of(key));
+    let source = match (line.topic, line.partition) {
+        (Some(topic), Some(partition)) if has_same_key => Some((topic, partition)),
+        _ => None,
+    };
     Ok(LineRecord {
         draft,
-        source: line.topic.zip(line.partition).filter(|_| has_same_key),
-        // A record without a time is printed with null, and has -1.
-        timestamp_ms: line.timestamp.map(|time| time.unwrap_or(-1).max(-1)),
+        source,
+        // A record without a timestamp is printed with null. A negative number means the same.
+        timestamp_ms: line
+            .timestamp
+            .map(|time| time.unwrap_or(NO_TIMESTAMP).max(NO_TIMESTAMP)),
     })
 }
 
+/// The name or the value of a header. It may have a format, but no schema.
+fn header_bytes(field: Option<&RawValue>) -> Result<Option<Vec<u8>>, LineError> {
+    match content_of("header", field)? {
+        Content::Bytes(bytes) => Ok(bytes),
+        Content::Text(text, Encoding::Plain(format)) => format
+            .encode(&text)
+            .map(Some)
+            .map_err(|error| LineError::Encode("header", error)),
+        Content::Text(..) => Err(LineError::Field("header")),
+    }
+}
+
+/// A string stands for its own bytes. An object stands for the bytes in its `base64`, unless its decoded form
+/// was edited. Its `data` is then encoded anew.
 fn content_of(name: &'static str, field: Option<&RawValue>) -> Result<Content, LineError> {
     let json = field.map_or("null", RawValue::get);
     if !json.starts_with('{') {
@@ -165,7 +193,7 @@ fn content_of(name: &'static str, field: Option<&RawValue>) -> Result<Content, L
         return Ok(Content::Bytes(text.map(String::into_bytes)));
     }
     let field: LineField<'_> = serde_json::from_str(json).map_err(|error| LineError::Members(name, error))?;
-    let members = [
+    let [format, schema, message, data] = [
         field.format,
         field.schema,
         field.message,
@@ -173,39 +201,48 @@ fn content_of(name: &'static str, field: Option<&RawValue>) -> Result<Content, L
     ]
     .map(|json| json.map(RawValue::get));
     let is_unchanged = match &field.checksum {
-        Some(checksum) => *checksum == checksum_of(members),
-        None => members[3].is_none(),
+        Some(checksum) => *checksum == checksum_of([format, schema, message, data]),
+        // Without a checksum, nothing shows that `data` still matches `base64`.
+        None => data.is_none(),
     };
-    if let Some(base64) = field.base64.filter(|_| is_unchanged) {
+    if is_unchanged && let Some(base64) = field.base64 {
         let bytes = BASE64_STANDARD
             .decode(base64)
             .map_err(|_| LineError::Base64(name))?;
         return Ok(Content::Bytes(Some(bytes)));
     }
-    check_rounding(members[3].unwrap_or_default(), &field.large_numbers)?;
+    check_rounding(data.unwrap_or_default(), &field.large_numbers)?;
     if field.view.is_some() || field.error.is_some() {
         return Err(LineError::ViewChanged(name));
     }
-    let [format, schema, message, _] = members.map(|json| json.map(|json| json.trim_matches('"')));
-    let content = members[3].and_then(|data| match schema {
-        Some(id) => {
-            let encoding = Encoding::Schema(SchemaId::parse(id)?, message.map(str::to_owned));
-            Some(Content::Text(data.to_owned(), encoding))
-        }
-        None => {
-            let format = Format::named(format?)?;
-            // Only in the format JSON do the quotes of a string belong to it.
-            let text = serde_json::from_str(data).ok().filter(|_| format != Format::Json);
-            Some(Content::Text(
-                text.unwrap_or_else(|| data.to_owned()),
-                Encoding::Plain(format),
-            ))
-        }
-    });
+    let content = data.and_then(|data| text_to_encode(data, format, schema, message));
     content.ok_or(LineError::Field(name))
 }
 
-/// Fails if `data` has lost one of its large numbers, and has another that is the same as a double.
+/// Each parameter is the JSON of the `LineField` member of that name. Returns `None` if neither a valid
+/// schema nor a valid format is named.
+fn text_to_encode(
+    data: &str,
+    format: Option<&str>,
+    schema: Option<&str>,
+    message: Option<&str>,
+) -> Option<Content> {
+    if let Some(schema) = schema {
+        let id = SchemaId::parse(schema.trim_matches('"'))?;
+        let message = message.map(|name| name.trim_matches('"').to_owned());
+        return Some(Content::Text(data.to_owned(), Encoding::Schema(id, message)));
+    }
+    let format = Format::named(format?.trim_matches('"'))?;
+    // Only in the format JSON do the quotes of a string belong to it.
+    let text = match serde_json::from_str::<String>(data) {
+        Ok(unquoted) if format != Format::Json => unquoted,
+        _ => data.to_owned(),
+    };
+    Some(Content::Text(text, Encoding::Plain(format)))
+}
+
+/// Fails if `data` has lost one of its large numbers, and has another that is the same as a double. For
+/// example, 9007199254740993 is gone and 9007199254740992 is there.
 fn check_rounding(data: &str, large_numbers: &[String]) -> Result<(), LineError> {
     let double_of = |text: &str| text.parse().ok().map(f64::to_bits);
     let words: HashSet<&str> = tokens(data).map(|token| token.text).collect();
@@ -215,11 +252,12 @@ fn check_rounding(data: &str, large_numbers: &[String]) -> Result<(), LineError>
     let lost: HashMap<u64, &String> = lost
         .filter_map(|number| Some((double_of(number)?, number)))
         .collect();
-    match words
-        .into_iter()
-        .find_map(|word| Some((lost.get(&double_of(word)?)?, word)))
-    {
-        Some((number, rounded)) => Err(LineError::Rounded((*number).clone(), rounded.to_owned())),
-        None => Ok(()),
+    for word in words {
+        if let Some(double) = double_of(word)
+            && let Some(number) = lost.get(&double)
+        {
+            return Err(LineError::Rounded((*number).clone(), word.to_owned()));
+        }
     }
+    Ok(())
 }

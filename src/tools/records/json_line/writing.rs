@@ -12,6 +12,7 @@ use crate::tools::records::{Decoded, Decoder, Form, Format, Part, hex};
 
 /// A program that keeps numbers as doubles rounds a whole number beyond this.
 const EXACT_MAX: u128 = 1 << 53;
+/// A key or a value repeats at most this many of its numbers in `large_numbers`.
 const LARGE_NUMBERS_MAX: usize = 1000;
 
 /// `is_deserialized` is true if one of Kafka's deserializers has replaced bytes of the record by its text.
@@ -21,7 +22,7 @@ pub(crate) fn write(
     is_deserialized: bool,
     out: &mut Vec<u8>,
 ) -> io::Result<()> {
-    let optional = |number: i64| serde_json::Value::from(Some(number).filter(|number| *number >= 0));
+    let null_if_negative = |number: i64| serde_json::Value::from(Some(number).filter(|number| *number >= 0));
     write!(out, "{{\"topic\":")?;
     serde_json::to_writer(&mut *out, &*record.partition.topic)?;
     write!(
@@ -29,9 +30,13 @@ pub(crate) fn write(
         ",\"partition\":{},\"offset\":{}",
         record.partition.partition, record.offset
     )?;
-    write!(out, ",\"timestamp\":{}", optional(record.timestamp))?;
+    write!(out, ",\"timestamp\":{}", null_if_negative(record.timestamp))?;
     write!(out, ",\"timestamp_type\":\"{}\"", record.timestamp_type)?;
-    write!(out, ",\"leader_epoch\":{}", optional(record.leader_epoch.into()))?;
+    write!(
+        out,
+        ",\"leader_epoch\":{}",
+        null_if_negative(record.leader_epoch.into())
+    )?;
     if let Some(count) = record.delivery_count {
         write!(out, ",\"delivery_count\":{count}")?;
     }
@@ -41,6 +46,24 @@ pub(crate) fn write(
     if is_deserialized {
         write!(out, ",\"deserialized\":true")?;
     }
+    write_headers(record, out)?;
+    for part in Part::BOTH {
+        write!(out, ",\"{}\":", part.name())?;
+        match decoder.decode(record, part) {
+            Some(decoded) => write_decoded(&decoded, out)?,
+            None => write_bytes(None, out)?,
+        }
+    }
+    // `key_checksum` tells the reader whether the key was edited. A consumer that prints both key and value
+    // as text omits it, so that its lines keep the shape that scripts know.
+    let decodes = decoder.formats != [Format::Text; 2];
+    if decodes {
+        write!(out, ",\"key_checksum\":{}", key_checksum_of(record.fields.key))?;
+    }
+    writeln!(out, "}}")
+}
+
+fn write_headers(record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> io::Result<()> {
     write!(out, ",\"headers\":[")?;
     for (index, (key, value)) in record.fields.headers().enumerate() {
         write!(out, "{}{{\"key\":", if index > 0 { "," } else { "" })?;
@@ -49,19 +72,7 @@ pub(crate) fn write(
         write_bytes(value, out)?;
         out.push(b'}');
     }
-    out.push(b']');
-    for part in Part::BOTH {
-        write!(out, ",\"{}\":", part.name())?;
-        match decoder.decode(record, part) {
-            Some(decoded) => write_decoded(&decoded, out)?,
-            None => write_bytes(None, out)?,
-        }
-    }
-    // The lines of a consumer that does not decode stay as they were released.
-    if decoder.formats != [Format::Text; 2] {
-        write!(out, ",\"key_checksum\":{}", key_checksum_of(record.fields.key))?;
-    }
-    writeln!(out, "}}")
+    write!(out, "]")
 }
 
 /// Bytes that are not UTF-8 become an object, so that nobody takes their Base64 for their text.
@@ -73,10 +84,12 @@ fn write_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) -> io::Result<()> {
     }
 }
 
+/// Writes an object with both the decoded form and the original bytes. By the `checksum`, the reader can tell
+/// whether somebody has edited the decoded form. Bytes with nothing to decode are written plainly.
 fn write_decoded(decoded: &Decoded<'_>, out: &mut Vec<u8>) -> io::Result<()> {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let json = decoded.any_json().map(on_one_line);
-    // What has no format cannot be encoded, so its JSON is only a view.
+    // A `format` names the way to encode `json` again. The forms in the last arm have no such way.
     let (format, json) = match decoded.form {
         Form::Bytes if decoded.format == Format::Hex => {
             (Some("hex".into()), Some(quoted(&hex(decoded.bytes))))
@@ -94,6 +107,7 @@ fn write_decoded(decoded: &Decoded<'_>, out: &mut Vec<u8>) -> io::Result<()> {
     });
     let checksum = checksum_of([&format, &schema, &message, &json].map(Option::as_deref));
     let large_numbers = json.as_deref().and_then(large_numbers_of);
+    // Without a format, the JSON cannot be encoded again, so it is only a view.
     let name_of_json = if format.is_some() { "data" } else { "view" };
     let members = [
         ("format", format),
@@ -105,6 +119,11 @@ fn write_decoded(decoded: &Decoded<'_>, out: &mut Vec<u8>) -> io::Result<()> {
         ("checksum", Some(quoted(&checksum))),
         ("large_numbers", large_numbers),
     ];
+    write_object(members, out)
+}
+
+/// Each member is a name with its JSON. Those without JSON are left out, but at least one must have it.
+fn write_object<const N: usize>(members: [(&str, Option<String>); N], out: &mut Vec<u8>) -> io::Result<()> {
     let present = members
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)));
@@ -114,7 +133,8 @@ fn write_decoded(decoded: &Decoded<'_>, out: &mut Vec<u8>) -> io::Result<()> {
     write!(out, "}}")
 }
 
-/// These numbers are repeated as strings, so that the reader notices if jq has rounded one.
+/// The whole numbers of `json` beyond `EXACT_MAX`, as an array of strings. jq leaves strings alone, so the
+/// reader notices if it has rounded one of the numbers.
 fn large_numbers_of(json: &str) -> Option<String> {
     let is_large = |text: &&str| {
         text.parse::<i128>()
