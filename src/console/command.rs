@@ -78,22 +78,29 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let mut signals = StopSignals::listen()?;
-    let mut port = port(call)?;
-    let registry_url = call.flags.text("schema-registry")?;
-    let registry = registry_url.map(|url| RegistryClient::remote(url, &BTreeMap::new(), None));
-    let schemas = registry.transpose()?.map(SchemaSource::Named);
+    let mut port = bind_port(call)?;
+    let schemas = match call.flags.text("schema-registry")? {
+        Some(url) => Some(SchemaSource::Named(RegistryClient::remote(
+            url,
+            &BTreeMap::new(),
+            None,
+        )?)),
+        None => None,
+    };
     let mut properties = call.client_properties()?;
     properties.set_if_absent("client.id", CLIENT_ID);
     let (entrance, client) = entrance(call, properties, port.site.is_local())?;
-    // A console that other machines can reach always has a login here, hence `true`. So only TLS can be
-    // missing.
-    if let Err(error) = port.site.check_exposure(true)
+    // A console that other machines can reach needs a login and TLS. `entrance` has given every such console
+    // a password or a token, so the check can only fail for the lack of TLS.
+    let has_login = true;
+    if let Err(error) = port.site.check_exposure(has_login)
         && !call.flags.has("allow-insecure")
     {
         misuse!("At this address, {error}. Give --tls-certificate and --tls-key, or --allow-insecure.");
     }
     match &entrance {
         Entrance::Token(token) => {
+            // The secret path keeps the session's cookie from other programs on this machine.
             port.site.hide_pages_below(&secret()?[..PATH_CHARS]);
             say!(call, "The console is at {}?token={token}", port.site.url());
         }
@@ -114,7 +121,7 @@ async fn run(call: &Call) -> ToolResult {
     }
 }
 
-fn port(call: &Call) -> ToolResult<Port> {
+fn bind_port(call: &Call) -> ToolResult<Port> {
     let given = call.flags.text("listen")?;
     let Some(mut address) = ListenAddress::parse(given.unwrap_or(DEFAULT_ADDRESS)) else {
         misuse!("--listen takes HOST:PORT, or :PORT for every interface.");
@@ -143,11 +150,7 @@ fn port(call: &Call) -> ToolResult<Port> {
 }
 
 fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
-    let Some((chain, key)) = call
-        .flags
-        .text("tls-certificate")?
-        .zip(call.flags.text("tls-key")?)
-    else {
+    let (Some(chain), Some(key)) = (call.flags.text("tls-certificate")?, call.flags.text("tls-key")?) else {
         return Ok(None);
     };
     let properties = BTreeMap::from([
@@ -172,12 +175,11 @@ fn entrance(
     let protocol = SecurityProtocol::from_name(properties.text(PROTOCOL).unwrap_or("PLAINTEXT"));
     let mechanism = PASSWORD_MECHANISMS
         .into_iter()
-        .find(|it| properties.text("sasl.mechanism") == Some(it));
-    let has_own_login = system_property("java.security.auth.login.config").is_some()
-        || properties
-            .0
-            .keys()
-            .any(|key| key.ends_with("sasl.jaas.config") || key.contains("ssl.keystore."));
+        .find(|name| properties.text("sasl.mechanism") == Some(name));
+    let Properties(values) = &properties;
+    let is_credential = |key: &String| key.ends_with("sasl.jaas.config") || key.contains("ssl.keystore.");
+    let has_own_login =
+        system_property("java.security.auth.login.config").is_some() || values.keys().any(is_credential);
     // With a password mechanism but no login of its own, the client is built without SASL, and each user's
     // login is added later. Any other console that is not open demands a secret token.
     let entrance = match (protocol, mechanism) {

@@ -1,6 +1,6 @@
 //! Leads a request that comes from the console's own site through the login to its page.
 //!
-//! Only a few pages are made at a time, and only a few large forms are read. A *turn* is a permit for one.
+//! Only a few pages are made at a time, and only a few large forms are read. Each needs a semaphore's permit.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -27,7 +27,7 @@ use crate::io::clock::Clock;
 use crate::security::sasl::secrets_are_equal;
 use crate::telemetry::log_limiter::LogLimiter;
 
-/// It includes the wait for a turn, and is below the time that the HTTP server gives a response.
+/// The time for a page, with the wait for its permits. The HTTP server gives a response more time than this.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 const QUERY_FIELDS_MAX: usize = 128;
 /// For logins and logouts. Anybody can send a login, so its limits are tight.
@@ -46,7 +46,9 @@ const LARGE_FORM: FormLimits = FormLimits {
 const LOGGED_CHARS_MAX: usize = 300;
 /// A hidden field with a secret of the session, which a form on another site cannot know.
 pub(super) const FORM_TOKEN: &str = "form-token";
+/// The field of a query with the number of a notice: a sentence that a change has left for the next page.
 const NOTICE: &str = "notice";
+const OVERVIEW_PATH: &str = "";
 /// Limits the log lines about changes to 100 in 10 seconds.
 static CHANGES: LogLimiter = LogLimiter::new(100, 10_000);
 
@@ -56,9 +58,10 @@ struct FormLimits {
     time: Duration,
 }
 
-/// What the action that has led to this page wants to tell the user.
-fn notice_in(query: &Fields, session: &Session) -> Option<String> {
-    session.take_notice(query.number(NOTICE).ok()??)
+/// Takes the notice that the query names out of the session, so that it is shown only once.
+fn take_notice(query: &Fields, session: &Session) -> Option<String> {
+    let number = query.number(NOTICE).ok().flatten()?;
+    session.take_notice(number)
 }
 
 fn is_from_elsewhere(request: &Request) -> bool {
@@ -67,8 +70,7 @@ fn is_from_elsewhere(request: &Request) -> bool {
 }
 
 impl Console {
-    /// First finds the session, or answers with a login. Then it lets the route make its reply, and puts the
-    /// frame around a page. `wanted` is where the browser goes after a login.
+    /// Finds the session, or answers with a login. With a session, the route makes the reply.
     pub(super) async fn respond(
         self: Rc<Self>,
         browser: Browser,
@@ -90,22 +92,32 @@ impl Console {
             return self.log_in(browser, &query, request).await;
         }
         let route = pages::find(&name, is_post);
-        let here = link_of(route.map_or("", |route| route.path), &query, &[NOTICE, "token"]);
-        // After a login, only a page can be opened again. A form's action leads to the overview instead.
-        let wanted = if is_post { Link::to("") } else { here.clone() };
-        if let Some(token) = query
-            .exact("token")
-            .filter(|_| matches!(self.entrance, Entrance::Token(_)))
+        let path = route.map_or(OVERVIEW_PATH, |route| route.path);
+        // Links are built from `here`, and must repeat neither a notice nor the secret token of a login.
+        let here = link_without(path, &query, &[NOTICE, "token"]);
+        // The browser goes to `wanted` after a login. A POST cannot be repeated, so it leads to the overview.
+        let wanted = if is_post {
+            Link::to(OVERVIEW_PATH)
+        } else {
+            here.clone()
+        };
+        if matches!(self.entrance, Entrance::Token(_))
+            && let Some(token) = query.exact("token")
         {
             return match entrance::log_in_with_token(&self, token, browser) {
                 Ok(cookie) => responses::redirect(&wanted.below(&self.site.path()), Some(&cookie)),
-                Err(problem) => self.login_page(&wanted, &Fields::default(), Some(&problem), false),
+                Err(problem) => self.login_page_after(&problem, &wanted, &Fields::default()),
             };
         }
         let Some(session) = entrance::session_of(&self, request.headers(), browser) else {
-            return self.login_page(&wanted, &Fields::default(), None, is_from_elsewhere(&request));
+            return self.login_page(&LoginPage {
+                wanted: &wanted,
+                sent: &Fields::default(),
+                failure: None,
+                comes_from_elsewhere: is_from_elsewhere(&request),
+            });
         };
-        let notice = notice_in(&query, &session);
+        let notice = take_notice(&query, &session);
         let visit = Visit {
             cluster: self.sessions.cluster_of(&session, self.monotonic_ms()),
             console: self.clone(),
@@ -122,33 +134,50 @@ impl Console {
             return self.log_out(&session, request).await;
         }
         let outcome = match route {
-            Some(route) => self.visit(route, visit, request).await,
+            Some(route) => self.run_route(route, visit, request).await,
             None => Err(Problem::not_found("The console has no page at this address.")),
         };
         let section = route.map_or(Section::None, |route| route.section);
+        self.response_of(outcome, section, is_post, &session, notice, &wanted)
+    }
+
+    /// A page, and also a problem, is shown in the frame with the navigation, in which `section` is marked.
+    /// `wanted` is needed only if the user must log in again.
+    fn response_of(
+        &self,
+        outcome: ConsoleResult,
+        section: Section,
+        is_post: bool,
+        session: &Rc<Session>,
+        notice: Option<String>,
+        wanted: &Link,
+    ) -> Response {
         let page = match outcome {
             Ok(Reply::Page(page)) => page,
             Ok(Reply::Fragment(markup)) => return responses::html(StatusCode::OK, markup),
             Ok(Reply::Download(name, bytes)) => return responses::download(&name, bytes.into()),
             Ok(Reply::Stream(name, body)) => return responses::download(&name, body),
             Ok(Reply::Done(link, text)) => {
-                return responses::redirect(&link.with(NOTICE, session.leave_notice(text)).to_string(), None);
+                let number = session.leave_notice(text);
+                return responses::redirect(&link.with(NOTICE, number).to_string(), None);
             }
             Err(problem) if problem.kind == ProblemKind::LoggedOut && session.user.is_some() => {
-                self.sessions.end(&session);
+                self.sessions.end(session);
                 let problem = Problem::new(problem.kind, "The brokers no longer accept your login.");
-                return self.login_page(&wanted, &Fields::default(), Some(&problem), false);
+                return self.login_page_after(&problem, wanted, &Fields::default());
             }
             Err(problem) => Page::of_problem(problem, section, is_post),
         };
-        self.framed(page, section, &session, notice)
+        self.framed(page, section, session, notice)
     }
 
     fn framed(&self, page: Page, section: Section, session: &Session, notice: Option<String>) -> Response {
+        // The frame needs the token for its form to log out. A console without a login has no such form.
+        let has_login = self.shared_session.is_none();
         let frame = Frame {
             section,
             user: session.user.as_deref(),
-            form_token: self.shared_session.is_none().then_some(&session.form_token),
+            form_token: has_login.then_some(&session.form_token),
             is_read_only: self.is_read_only,
             has_schemas: self.schemas.is_some(),
             notice,
@@ -157,50 +186,54 @@ impl Console {
     }
 
     /// Reads the form and runs the route, within the limits on pages and on large forms at a time.
-    async fn visit(&self, route: &'static Route, mut visit: Visit, request: Request) -> ConsoleResult {
+    async fn run_route(&self, route: &'static Route, mut visit: Visit, request: Request) -> ConsoleResult {
         if route.effect != Effect::Shows && self.is_read_only {
             return Err(Problem::denied("This console is read-only."));
         }
         let deadline = Instant::now() + PAGE_TIMEOUT;
         let late = || Problem::unavailable("The console is busy, or the cluster is slow. Try again.");
-        let mut turn_at_form = None;
+        let mut form_permit = None;
         if route.effect == Effect::Changes {
-            let announced = request.body().size_hint().upper();
-            if announced.is_none_or(|bytes| bytes > SMALL_FORM.bytes as u64) {
-                let turn = timeout_at(deadline, self.large_forms.clone().acquire_owned()).await;
-                turn_at_form = Some(turn.map_err(|_| late())?);
+            let announced_bytes = request.body().size_hint().upper();
+            let may_be_large = announced_bytes.is_none_or(|bytes| bytes > SMALL_FORM.bytes as u64);
+            if may_be_large {
+                let permit = timeout_at(deadline, self.large_forms.clone().acquire_owned()).await;
+                form_permit = Some(permit.map_err(|_| late())?);
             }
             visit.form = form_of_session(request, &visit.session, &LARGE_FORM).await?;
         }
-        let turn = timeout_at(deadline, self.pages.clone().acquire_owned()).await;
-        let turns = (turn.map_err(|_| late())?, turn_at_form);
-        // The brokers go on with a request whose browser has left, so the page keeps its turn until it ends.
-        let showing = spawn_local(async move {
+        let page_permit = timeout_at(deadline, self.pages.clone().acquire_owned()).await;
+        let permits = (page_permit.map_err(|_| late())?, form_permit);
+        // This future is dropped if the browser leaves, but the brokers go on with what they were asked. So
+        // the route runs in a task of its own, which keeps the permits until it ends.
+        let task = spawn_local(async move {
             let outcome = timeout_at(deadline, show(route, &visit)).await;
             if route.effect == Effect::Changes && CHANGES.admits_now() {
                 log_change(&visit, outcome.as_ref().ok());
             }
             visit.cluster.close_spare_connections();
-            drop(turns);
-            outcome.ok()
+            drop(permits);
+            outcome
         });
-        match showing.await.ok().flatten() {
-            None if route.effect == Effect::Changes => Err(Problem::unavailable(
+        match task.await {
+            Ok(Ok(outcome)) => outcome,
+            // In the other cases, the deadline has passed or the task has panicked.
+            _ if route.effect == Effect::Changes => Err(Problem::unavailable(
                 "No answer came in time. The change may have been made, so look before you try again.",
             )),
-            outcome => outcome.ok_or_else(late)?,
+            _ => Err(late()),
         }
     }
 
     async fn log_in(&self, browser: Browser, query: &Fields, request: Request) -> Response {
-        let page = query.exact("to").and_then(|name| pages::find(name, false));
-        let wanted = Link::to(page.map_or("", |route| route.path));
-        // The first pair is the name of the page, and the others are its own.
+        // The query is `to=PAGE`, followed by the query of that page.
+        let route = query.exact("to").and_then(|name| pages::find(name, false));
+        let wanted = Link::to(route.map_or(OVERVIEW_PATH, |route| route.path));
         let wanted = wanted.with_all(query.pairs().iter().skip(1).cloned());
         let form = form_of(request, &SMALL_FORM).await.unwrap_or_default();
         match entrance::log_in_with_password(self, &form, browser).await {
             Ok(cookie) => responses::redirect(&wanted.to_string(), Some(&cookie)),
-            Err(problem) => self.login_page(&wanted, &form, Some(&problem), false),
+            Err(problem) => self.login_page_after(&problem, &wanted, &form),
         }
     }
 
@@ -209,30 +242,32 @@ impl Console {
             return (refusal.status(), refusal.message).into_response();
         }
         self.sessions.end(session);
-        responses::redirect("./", Some(&self.site.cookie("", 0)))
+        let expired_cookie = self.site.cookie("", 0);
+        responses::redirect("./", Some(&expired_cookie))
     }
 
-    /// `sent` is the form of a failed attempt. `elsewhere` is true if a link on another site has led here.
-    fn login_page(
-        &self,
-        wanted: &Link,
-        sent: &Fields,
-        failure: Option<&Problem>,
-        elsewhere: bool,
-    ) -> Response {
-        let page = LoginPage {
+    /// `sent` is the form of the attempt that has failed.
+    fn login_page_after(&self, failure: &Problem, wanted: &Link, sent: &Fields) -> Response {
+        self.login_page(&LoginPage {
             wanted,
             sent,
-            failure,
-            comes_from_elsewhere: elsewhere,
-        };
-        let status = failure.map_or(StatusCode::UNAUTHORIZED, Problem::status);
-        // The porch is the frame of a page before the login. With `false` it does not reload itself.
-        responses::html(status, layout::porch("Log in", page.of(&self.entrance), false))
+            failure: Some(failure),
+            comes_from_elsewhere: false,
+        })
+    }
+
+    fn login_page(&self, page: &LoginPage<'_>) -> Response {
+        let status = page.failure.map_or(StatusCode::UNAUTHORIZED, Problem::status);
+        // The porch is the frame without navigation, for a page before the login.
+        let reloads_itself = false;
+        responses::html(
+            status,
+            layout::porch("Log in", page.of(&self.entrance), reloads_itself),
+        )
     }
 }
 
-fn link_of(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
+fn link_without(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
     let kept = query
         .pairs()
         .iter()
@@ -241,7 +276,8 @@ fn link_of(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
 }
 
 async fn show(route: &Route, visit: &Visit) -> ConsoleResult {
-    // This notices a login that is no longer valid, which a page would take for a part that is missing.
+    // A page shows a failed request as a missing part, and goes on. So a login that the brokers no longer
+    // accept must fail here, before the page begins.
     visit.cluster.make_first_contact().await?;
     addresses::check_acls(&visit.console, &visit.session, &visit.cluster, visit.browser).await?;
     (route.handle)(visit).await
@@ -276,13 +312,14 @@ async fn form_of(request: Request, limits: &FormLimits) -> ConsoleResult<Fields>
     Fields::read(&body.map_err(too_large)?, limits.fields)
 }
 
+/// Reads a form, which must have the session's [`FORM_TOKEN`].
 async fn form_of_session(request: Request, session: &Session, limits: &FormLimits) -> ConsoleResult<Fields> {
     let form = form_of(request, limits).await?;
     let token = form.exact(FORM_TOKEN).unwrap_or_default();
-    match secrets_are_equal(token.as_bytes(), session.form_token.as_bytes()) {
-        true => Ok(form),
-        false => Err(Problem::denied(
+    if !secrets_are_equal(token.as_bytes(), session.form_token.as_bytes()) {
+        return Err(Problem::denied(
             "This form is from an earlier session. Load its page again.",
-        )),
+        ));
     }
+    Ok(form)
 }

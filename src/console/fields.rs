@@ -4,17 +4,22 @@ use std::str::FromStr;
 
 use super::reply::Problem;
 
-/// It has no `Debug`, because it may hold a password.
+/// Pairs of a name and a value. The type has no `Debug`, because a value may be a password.
 #[derive(Clone, Default)]
 pub(super) struct Fields(Vec<(String, String)>);
 
 impl Fields {
-    /// An empty field takes fifty times more memory than its two bytes, so fields have a limit of their own.
+    /// A limit on the bytes is not enough: an empty field is sent in two bytes, but takes about fifty in
+    /// memory. So the number of fields is limited too.
     pub(super) fn read(encoded: &[u8], fields_max: usize) -> Result<Self, Problem> {
         let mut all = form_urlencoded::parse(encoded).into_owned();
         let fields = Self(all.by_ref().take(fields_max).collect());
-        let too_many = || Problem::invalid(format!("This request may have at most {fields_max} fields."));
-        all.next().map_or(Ok(fields), |_| Err(too_many()))
+        match all.next() {
+            Some(_) => Err(Problem::invalid(format!(
+                "This request may have at most {fields_max} fields."
+            ))),
+            None => Ok(fields),
+        }
     }
 
     #[cfg(test)]
@@ -50,13 +55,16 @@ impl Fields {
 
     /// A whole number. It may have the commas with which the pages show it.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
-        let parse = |text: &str| {
-            let invalid = || format!("\"{text}\" is not a whole number that the field \"{name}\" can take.");
-            let is_grouped = text.split(',').skip(1).all(|group| group.len() == 3);
-            let number = text.replace(',', "").parse().ok().filter(|_| is_grouped);
-            number.ok_or_else(|| Problem::invalid(invalid()))
+        let Some(text) = self.text(name) else {
+            return Ok(None);
         };
-        self.text(name).map(parse).transpose()
+        let is_grouped_by_three = text.split(',').skip(1).all(|group| group.len() == 3);
+        match text.replace(',', "").parse::<T>() {
+            Ok(number) if is_grouped_by_three => Ok(Some(number)),
+            _ => Err(Problem::invalid(format!(
+                "\"{text}\" is not a whole number that the field \"{name}\" can take."
+            ))),
+        }
     }
 }
 

@@ -8,7 +8,8 @@ use crate::common::node_view::ClientTotals;
 pub(super) type Point = (i64, f64);
 
 pub(super) const TRAFFIC_INTERVAL_MS: i64 = 10_000;
-/// An open page samples more often than this, so a longer pause is a time in which it was closed.
+/// A graph does not join two samples that are further apart than this. An open page samples more often, so
+/// a longer pause means that the page was closed.
 pub(super) const SAMPLE_STEP_MAX_MS: i64 = 60_000;
 const SPAN_MS: i64 = 3_600_000;
 const POINTS_MAX: usize = 360;
@@ -16,7 +17,7 @@ const SERIES_MAX: usize = 16;
 /// A page that is loaded again at once adds nothing that a graph could show.
 const SAMPLE_INTERVAL_MIN_MS: i64 = 2000;
 
-/// What clients did on this broker in one interval. The rates are those of a second.
+/// What clients did on this broker in one interval. The bytes are those of an average second.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Traffic {
     pub(super) end_ms: i64,
@@ -28,13 +29,16 @@ pub(super) struct Traffic {
 
 #[derive(Debug, Default)]
 pub(super) struct TrafficHistory {
+    /// The time of the last call of `add`, and the broker's counters then.
     last: Option<(i64, ClientTotals)>,
     pub(super) intervals: VecDeque<Traffic>,
 }
 
 impl TrafficHistory {
     pub(super) fn add(&mut self, now_ms: i64, totals: ClientTotals) {
-        if let Some((began_ms, before)) = self.last.take().filter(|(began_ms, _)| *began_ms < now_ms) {
+        if let Some((began_ms, before)) = self.last.take()
+            && began_ms < now_ms
+        {
             let rate = |now: f64, before: f64| (now - before) * 1000.0 / (now_ms - began_ms) as f64;
             let quantile = |share| {
                 totals
@@ -58,7 +62,7 @@ impl TrafficHistory {
 /// What the pages of one session have sampled. No other session sees it, for its user may have other rights.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
-    /// The series that was added to last comes last.
+    /// Each series with its name. The one that has been unused for longest comes first.
     series: Vec<(String, Vec<Point>)>,
 }
 
@@ -66,13 +70,13 @@ impl Samples {
     /// Adds a point to the series `name`, and returns its points of the last hour. A new series may push out
     /// the one that has been unused for longest.
     pub(super) fn add(&mut self, name: &str, point: Point) -> Vec<Point> {
-        let known = self.series.iter().position(|(each, _)| each == name);
-        let mut points = known.map(|index| self.series.remove(index).1).unwrap_or_default();
-        points.retain(|(time_ms, _)| (0..SPAN_MS).contains(&(point.0 - time_ms)));
-        if points
+        let (now_ms, _) = point;
+        let mut points = self.take_series(name);
+        points.retain(|(time_ms, _)| (0..SPAN_MS).contains(&(now_ms - time_ms)));
+        let is_due = points
             .last()
-            .is_none_or(|(time_ms, _)| point.0 - time_ms >= SAMPLE_INTERVAL_MIN_MS)
-        {
+            .is_none_or(|(time_ms, _)| now_ms - time_ms >= SAMPLE_INTERVAL_MIN_MS);
+        if is_due {
             points.push(point);
         }
         points.drain(..points.len().saturating_sub(POINTS_MAX));
@@ -82,19 +86,28 @@ impl Samples {
         self.series.push((name.to_owned(), points.clone()));
         points
     }
+
+    fn take_series(&mut self, name: &str) -> Vec<Point> {
+        let Some(index) = self.series.iter().position(|(each, _)| each == name) else {
+            return Vec::new();
+        };
+        let (_, points) = self.series.remove(index);
+        points
+    }
 }
 
 /// Turns the samples of a count into its growth in a second. A count that has shrunk gives no point.
 pub(super) fn rates(counts: &[Point]) -> Vec<Point> {
-    let pairs = counts.iter().zip(counts.iter().skip(1));
-    let grown = pairs.filter(|(before, after)| after.1 >= before.1 && after.0 > before.0);
-    let rate = |(before, after): (&Point, &Point)| {
-        (
-            after.0,
-            (after.1 - before.1) * 1000.0 / (after.0 - before.0) as f64,
-        )
-    };
-    grown.map(rate).collect()
+    let mut rates = Vec::new();
+    for (&(before_ms, before), &(after_ms, after)) in counts.iter().zip(counts.iter().skip(1)) {
+        if after >= before && after_ms > before_ms {
+            rates.push((
+                after_ms,
+                (after - before) * 1000.0 / (after_ms - before_ms) as f64,
+            ));
+        }
+    }
+    rates
 }
 
 #[cfg(test)]

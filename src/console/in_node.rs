@@ -1,6 +1,6 @@
 //! The console that a node serves: its `kavka.console.` settings, its thread, and its way to the brokers.
 //!
-//! It never uses the node's own login or certificate. It is a client of one listener, like any other.
+//! The console is a client of one listener, like any other. It never uses the node's login or certificate.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -55,61 +55,35 @@ pub(crate) struct NodeConsole {
 }
 
 impl NodeConsole {
-    /// Returns `None` if the node is to have no console. With `is_default`, which a start without a file
-    /// sets, a broker that lacks `kavka.console.listener` gets one at the default address, and a failure to
-    /// open that one is only logged.
+    /// Returns `None` if the node is to have no console. `is_default` is true if the node was started without
+    /// a config file. A broker that lacks `kavka.console.listener` then gets a console at the default
+    /// address, and a failure to open that one is only logged.
     pub(crate) fn open(config: &KafkaConfig, is_default: bool) -> Result<Option<Self>, ConsoleError> {
         refuse_misspelled_keys(config)?;
         match config.original(LISTENER).map(str::trim) {
             Some("") => Ok(None),
             Some(address) => Self::at(config, address).map(Some),
-            None if is_default && config.is_broker() => {
-                let without = |error: &_| tracing::info!("The node runs without its console: {error}");
-                Ok(Self::at(config, DEFAULT_ADDRESS).inspect_err(without).ok())
-            }
+            None if is_default && config.is_broker() => match Self::at(config, DEFAULT_ADDRESS) {
+                Ok(console) => Ok(Some(console)),
+                Err(error) => {
+                    tracing::info!("The node runs without its console: {error}");
+                    Ok(None)
+                }
+            },
             None => Ok(None),
         }
     }
 
-    fn at(config: &KafkaConfig, text: &str) -> Result<Self, ConsoleError> {
-        let malformed = || ConfigError::invalid(LISTENER, text, "expected host:port or https://host:port");
-        let address = ListenAddress::parse(text).ok_or_else(malformed)?;
-        let cannot_bind = |source| ConsoleError::Port {
-            address: text.to_owned(),
-            source,
-        };
-        let listener = metrics::bind(&address.host_and_port).map_err(cannot_bind)?;
-        let own_store = format!("{TLS_PREFIX}ssl.keystore.");
-        if !address.uses_tls
-            && config
-                .file_properties()
-                .keys()
-                .any(|key| key.starts_with(&own_store))
-        {
-            tracing::warn!("{own_store}* is not used, because {LISTENER} does not begin with https://.");
-        }
-        let tls = address.uses_tls.then(|| tls_of_port(config)).transpose()?;
-        let advertised = config
-            .advertised_broker_listeners
-            .iter()
-            .map(|it| it.host.clone());
-        let proxy_url = config.original(PROXY_URL).filter(|url| !url.trim().is_empty());
-        let settings = SiteSettings {
-            address,
-            own_names: advertised.chain([super::machine_name()]).collect(),
-            more_names: config.get(HOST_NAMES)?,
-            proxy_url: proxy_url.map(str::to_owned),
-        };
-        let site = Site::new(settings, listener.local_addr().map_err(cannot_bind)?);
-        let site = site
-            .map_err(|error| ConfigError::invalid(PROXY_URL, proxy_url.unwrap_or(""), error.to_string()))?;
-        let (endpoint, entrance) = broker_listener(config, site.is_local())?;
-        // A console that other machines can use needs TLS and a login. `Entrance::Open` has no login.
-        if let Err(error) = site.check_exposure(!matches!(entrance, Entrance::Open)) {
+    fn at(config: &KafkaConfig, address: &str) -> Result<Self, ConsoleError> {
+        let port = bind_port(config, address)?;
+        let (endpoint, entrance) = broker_listener(config, port.site.is_local())?;
+        // A console that other machines can use needs TLS and a login.
+        let has_login = !matches!(entrance, Entrance::Open);
+        if let Err(error) = port.site.check_exposure(has_login) {
             refuse_unless_insecure_is_allowed(config, &error)?;
         }
         Ok(Self {
-            port: Port { listener, tls, site },
+            port,
             listener_name: endpoint.listener_name.clone(),
             entrance,
             connector: connector(config, endpoint)?,
@@ -133,14 +107,17 @@ impl NodeConsole {
         let url = self.port.site.url();
         let backend = async move {
             let Ok(observation) = observed.await else {
+                // The node has dropped the observer without calling it, so the pages never begin to work.
                 return std::future::pending().await;
             };
             let mut client = ClientSettings::without_bootstrap(self.connector, CALL_TIMEOUT);
             let endpoints = observation
                 .advertised()
                 .iter()
-                .filter(|it| it.listener_name == self.listener_name);
-            client.bootstrap = endpoints.map(|it| Address::new(&it.host, it.port)).collect();
+                .filter(|endpoint| endpoint.listener_name == self.listener_name);
+            client.bootstrap = endpoints
+                .map(|endpoint| Address::new(&endpoint.host, endpoint.port))
+                .collect();
             Backend {
                 entrance: self.entrance,
                 client,
@@ -169,7 +146,50 @@ impl NodeConsole {
     }
 }
 
-/// Other unknown keys only get a warning. A misspelled one of these could leave the console writable.
+/// `text` is the address as the operator has written it.
+fn bind_port(config: &KafkaConfig, text: &str) -> Result<Port, ConsoleError> {
+    let malformed = || ConfigError::invalid(LISTENER, text, "expected host:port or https://host:port");
+    let address = ListenAddress::parse(text).ok_or_else(malformed)?;
+    let cannot_bind = |source| ConsoleError::Port {
+        address: text.to_owned(),
+        source,
+    };
+    let listener = metrics::bind(&address.host_and_port).map_err(cannot_bind)?;
+    let tls = if address.uses_tls {
+        Some(tls_of_port(config)?)
+    } else {
+        warn_of_unused_key_store(config);
+        None
+    };
+    let advertised_hosts = config
+        .advertised_broker_listeners
+        .iter()
+        .map(|endpoint| endpoint.host.clone());
+    let proxy_url = config.original(PROXY_URL).filter(|url| !url.trim().is_empty());
+    let settings = SiteSettings {
+        address,
+        own_names: advertised_hosts.chain([super::machine_name()]).collect(),
+        more_names: config.get(HOST_NAMES)?,
+        proxy_url: proxy_url.map(str::to_owned),
+    };
+    let site = Site::new(settings, listener.local_addr().map_err(cannot_bind)?)
+        .map_err(|error| ConfigError::invalid(PROXY_URL, proxy_url.unwrap_or(""), error.to_string()))?;
+    Ok(Port { listener, tls, site })
+}
+
+fn warn_of_unused_key_store(config: &KafkaConfig) {
+    let own_store = format!("{TLS_PREFIX}ssl.keystore.");
+    if config
+        .file_properties()
+        .keys()
+        .any(|key| key.starts_with(&own_store))
+    {
+        tracing::warn!("{own_store}* is not used, because {LISTENER} does not begin with https://.");
+    }
+}
+
+/// Refuses an unknown key that begins with `kavka.console.`. Other unknown keys only get a warning, but a
+/// misspelled `kavka.console.read.only` would leave the console writable.
 fn refuse_misspelled_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
     let known = [
         LISTENER,
@@ -205,32 +225,32 @@ fn refuse_unless_insecure_is_allowed(config: &KafkaConfig, error: &SiteError) ->
 /// The listener through which the console reaches the brokers, and how its users log in there. `is_local`
 /// says that only this machine can use the console.
 fn broker_listener(config: &KafkaConfig, is_local: bool) -> Result<(&Endpoint, Entrance), ConfigError> {
-    let is_advertised = |it: &&Endpoint| {
-        config
-            .advertised_broker_listeners
-            .iter()
-            .any(|each| each.listener_name == it.listener_name)
+    if !config.is_broker() {
+        return Err(ConfigError::rule(format!(
+            "{LISTENER} is set, but only a broker serves the console."
+        )));
+    }
+    let is_advertised = |endpoint: &&Endpoint| {
+        let mut advertised = config.advertised_broker_listeners.iter();
+        advertised.any(|each| each.listener_name == endpoint.listener_name)
     };
     let mut endpoints = Vec::from_iter(config.broker_listeners().filter(is_advertised));
-    let names = Vec::from_iter(endpoints.iter().map(|it| it.listener_name.as_str())).join(", ");
-    match config
-        .original(BROKER_LISTENER)
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-    {
-        _ if !config.is_broker() => {
-            return Err(ConfigError::rule(format!(
-                "{LISTENER} is set, but only a broker serves the console."
-            )));
-        }
-        Some(name) => endpoints.retain(|it| it.listener_name.eq_ignore_ascii_case(name)),
-        // A guess could lead other machines to a listener that a firewall keeps from them.
-        None if endpoints.len() > 1 && !is_local => endpoints.clear(),
-        None => {}
-    }
-    let mut refusal = ConfigError::rule(format!(
+    let names = Vec::from_iter(endpoints.iter().map(|endpoint| endpoint.listener_name.as_str())).join(", ");
+    let must_name_one = ConfigError::rule(format!(
         "{BROKER_LISTENER} must name the listener through which the console reaches the brokers, one of {names}."
     ));
+    let named = config
+        .original(BROKER_LISTENER)
+        .map(str::trim)
+        .unwrap_or_default();
+    if !named.is_empty() {
+        endpoints.retain(|endpoint| endpoint.listener_name.eq_ignore_ascii_case(named));
+    } else if endpoints.len() > 1 && !is_local {
+        // A guess could lead other machines to a listener that a firewall keeps from them.
+        return Err(must_name_one);
+    }
+    // The first listener that the console can use is taken. If there is none, the last refusal is reported.
+    let mut refusal = must_name_one;
     for endpoint in endpoints {
         match entrance_of(config, endpoint) {
             Ok(entrance) => return Ok((endpoint, entrance)),
@@ -249,25 +269,29 @@ fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, Co
         )))
     };
     let offered = web_port::password_mechanisms(config, endpoint)?;
-    match protocol.uses_sasl() {
-        _ if web_port::requires_certificate(config, endpoint) => {
-            refuse("it requires a certificate, and the console never shows the node's")
-        }
-        true if offered.is_empty() => refuse("it offers neither PLAIN nor SCRAM"),
-        true => Ok(Entrance::Password(offered)),
-        false if authorizer_config::is_enabled(config) => {
-            refuse("there is an authorizer, but it has no SASL")
-        }
-        false => Ok(Entrance::Open),
+    if web_port::requires_certificate(config, endpoint) {
+        return refuse("it requires a certificate, and the console never shows the node's");
     }
+    if protocol.uses_sasl() {
+        if offered.is_empty() {
+            return refuse("it offers neither PLAIN nor SCRAM");
+        }
+        return Ok(Entrance::Password(offered));
+    }
+    // Without SASL the console cannot log in as its user, so the ACLs of that user could not apply.
+    if authorizer_config::is_enabled(config) {
+        return refuse("there is an authorizer, but it has no SASL");
+    }
+    Ok(Entrance::Open)
 }
 
 fn connector(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Connector, ConfigError> {
     let tls = web_port::tls_to(config, endpoint, TLS_NAME)?;
-    Ok(tls.into_iter().fold(
-        Connector::new(super::CLIENT_ID, CALL_TIMEOUT),
-        Connector::with_tls,
-    ))
+    let connector = Connector::new(super::CLIENT_ID, CALL_TIMEOUT);
+    Ok(match tls {
+        Some(tls) => connector.with_tls(tls),
+        None => connector,
+    })
 }
 
 fn named_registry(config: &KafkaConfig) -> Result<Option<RegistryClient>, ConfigError> {
@@ -280,10 +304,7 @@ fn named_registry(config: &KafkaConfig) -> Result<Option<RegistryClient>, Config
 
 fn tls_of_port(config: &KafkaConfig) -> Result<TlsSource, ConfigError> {
     let properties = web_port::ssl_keys(config, TLS_NAME);
-    if !["ssl.keystore.location", "ssl.keystore.key"]
-        .iter()
-        .any(|key| properties.contains_key(*key))
-    {
+    if !properties.contains_key("ssl.keystore.location") && !properties.contains_key("ssl.keystore.key") {
         return Err(ConfigError::rule(format!(
             "{LISTENER} asks for https, but neither {TLS_PREFIX}ssl.keystore.location nor ssl.keystore.location is set."
         )));
@@ -313,7 +334,10 @@ mod in_node_test {
     /// The name of the chosen listener, or the refusal.
     fn choice(is_local: bool, settings: &[(&str, &str)]) -> String {
         let config = KafkaConfig::development_with(&[&TWO_LISTENERS, settings].concat()).unwrap();
-        broker_listener(&config, is_local).map_or_else(|it| it.to_string(), |it| it.0.listener_name.clone())
+        match broker_listener(&config, is_local) {
+            Ok((endpoint, _)) => endpoint.listener_name.clone(),
+            Err(refusal) => refusal.to_string(),
+        }
     }
 
     #[test]

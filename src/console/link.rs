@@ -14,12 +14,15 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// The overview has the empty path.
     pub(super) fn to(path: &'static str) -> Self {
         Self {
             path,
             query: Vec::new(),
         }
+    }
+
+    pub(super) fn overview() -> Self {
+        Self::to("")
     }
 
     pub(super) fn topic(name: &str) -> Self {

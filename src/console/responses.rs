@@ -5,6 +5,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use maud::Markup;
 
+/// The security headers of every response.
 const GUARDS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -69,10 +70,8 @@ pub(super) fn redirect(address: &str, cookie: Option<&str>) -> Response {
 }
 
 pub(super) fn download(name: &str, body: Body) -> Response {
-    let name = name.replace(
-        |letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter),
-        "_",
-    );
+    let is_safe = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    let name = name.replace(|letter: char| !is_safe(letter), "_");
     let disposition = format!("attachment; filename=\"{name}\"");
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),

@@ -33,7 +33,7 @@ use crate::registry::OwnRegistry;
 use crate::registry::client::RegistryClient;
 use crate::security::acl::Authorizer;
 
-/// A page is opened when brokers are gone, so it must not wait for them as long as a tool does.
+/// People open the console when brokers are down, so a page waits for them less long than a command does.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// This and the next four limit what runs at a time. Heavy work is a search or a plan, for example.
 const PAGES_MAX: usize = 8;
@@ -41,7 +41,7 @@ const HEAVY_WORK_MAX: usize = 2;
 const EXPORTS_MAX: usize = 2;
 const LOGINS_MAX: usize = 2;
 const LARGE_FORMS_MAX: usize = 2;
-/// A browser that does not read keeps its response in memory.
+/// A response stays in memory until its browser has read it, so only a few large ones may exist at a time.
 const LARGE_RESPONSES_MAX: usize = 4;
 const LARGE_RESPONSE_BYTES: u64 = 1 << 20;
 const WAITING_REQUESTS_MAX: usize = 64;
@@ -96,52 +96,68 @@ pub(super) struct Console {
     pub(super) clock: SystemClock,
 }
 
+/// A request on its way to the console's thread, with the way back for its response.
+type WaitingRequest = (Request, oneshot::Sender<Response>);
+
 /// Serves until it is dropped. Until `backend` is ready, each page says that the node is starting.
 pub(super) async fn serve(port: Port, backend: impl Future<Output = Backend>) -> io::Result<()> {
-    // The HTTP server wants futures that may change threads, which those of the pages need not be.
-    let (sender, mut requests) = mpsc::channel::<(Request, oneshot::Sender<Response>)>(WAITING_REQUESTS_MAX);
-    let large_responses = Arc::new(Semaphore::new(LARGE_RESPONSES_MAX));
-    let hand_over = move |request: Request| async move {
-        let (answer, response) = oneshot::channel();
-        let _ = sender.send((request, answer)).await;
-        // `guarded` adds the security headers.
-        responses::guarded(match response.await {
-            Ok(response) => counted_if_large(response, large_responses).await,
-            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-        })
-    };
-    let routes = Router::new().fallback(hand_over);
+    let (sender, mut requests) = mpsc::channel::<WaitingRequest>(WAITING_REQUESTS_MAX);
+    let routes = routes_into(sender);
     let _http = HttpServer::start_for_browsers(port.listener, port.tls, routes, &Handle::current())?;
-    let (site, console) = (Rc::new(port.site), Rc::new(OnceCell::new()));
-    let receive = async {
-        while let Some((request, mut answer)) = requests.recv().await {
-            let (site, console) = (site.clone(), console.get().cloned());
-            spawn_local(async move {
-                tokio::select! {
-                    response = respond(&site, console, request) => drop(answer.send(response)),
-                    () = answer.closed() => {}
-                }
-            });
-        }
-        Ok(())
-    };
-    let keep_house = async {
+    let site = Rc::new(port.site);
+    let console = OnceCell::<Rc<Console>>::new();
+    let start_and_keep_house = async {
         let ready = Rc::new(Console::new(Site::clone(&site), backend.await)?);
-        console.get_or_init(|| ready).keep_house().await
+        let console = console.get_or_init(|| ready);
+        console.keep_house().await
     };
     let both = async {
         tokio::select! {
-            result = receive => result,
-            result = keep_house => result,
+            () = answer_requests(&mut requests, &site, &console) => Ok(()),
+            result = start_and_keep_house => result,
         }
     };
     LocalSet::new().run_until(both).await
 }
 
-/// The body of a large response. It has its place until the last byte is written.
+/// The HTTP server needs futures that are `Send`, and those of the pages are not. So its only route passes
+/// each request through this channel, and waits for the response.
+fn routes_into(sender: mpsc::Sender<WaitingRequest>) -> Router {
+    let large_responses = Arc::new(Semaphore::new(LARGE_RESPONSES_MAX));
+    let hand_over = move |request: Request| async move {
+        let (answer, response) = oneshot::channel();
+        let _ = sender.send((request, answer)).await;
+        let response = match response.await {
+            Ok(response) => counted_if_large(response, large_responses).await,
+            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        };
+        // This adds the security headers.
+        responses::guarded(response)
+    };
+    Router::new().fallback(hand_over)
+}
+
+/// Starts a task for each request. The task gives up when nobody waits for its response any more.
+async fn answer_requests(
+    requests: &mut mpsc::Receiver<WaitingRequest>,
+    site: &Rc<Site>,
+    console: &OnceCell<Rc<Console>>,
+) {
+    while let Some((request, mut answer)) = requests.recv().await {
+        let (site, console) = (Rc::clone(site), console.get().cloned());
+        spawn_local(async move {
+            tokio::select! {
+                response = respond(&site, console, request) => drop(answer.send(response)),
+                () = answer.closed() => {}
+            }
+        });
+    }
+}
+
+/// The body of a large response. It holds its permit until the last byte is written.
 struct CountedBody {
     bytes: Bytes,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for CountedBody {
@@ -150,19 +166,20 @@ impl AsRef<[u8]> for CountedBody {
     }
 }
 
-/// A large response takes one of `places`, and is refused if none is free.
-async fn counted_if_large(response: Response, places: Arc<Semaphore>) -> Response {
+/// A large response takes one of the `permits`, and is refused if none is free.
+async fn counted_if_large(response: Response, permits: Arc<Semaphore>) -> Response {
     if response.body().size_hint().lower() <= LARGE_RESPONSE_BYTES {
         return response;
     }
     let (head, body) = response.into_parts();
     match (
-        places.try_acquire_owned(),
+        permits.try_acquire_owned(),
         axum::body::to_bytes(body, usize::MAX).await,
     ) {
-        (Ok(_place), Ok(bytes)) => {
-            Response::from_parts(head, Body::from(Bytes::from_owner(CountedBody { bytes, _place })))
-        }
+        (Ok(_permit), Ok(bytes)) => Response::from_parts(
+            head,
+            Body::from(Bytes::from_owner(CountedBody { bytes, _permit })),
+        ),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "The console is busy. Try again.").into_response(),
     }
 }
@@ -180,16 +197,20 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
     if let Some(asset) = responses::asset(name) {
         return asset;
     }
-    // Links are relative, so they work only if the console's own path ends with its slash.
-    if site.path().strip_suffix('/') == Some(path) && pages::find(name, false).is_none() {
+    // Links are relative, so they work only if the console's own path ends with its slash. `/console` is
+    // thus redirected to `/console/`, unless it is also the name of a page.
+    let lacks_final_slash = site.path().strip_suffix('/') == Some(path);
+    let is_post = false;
+    if lacks_final_slash && pages::find(name, is_post).is_none() {
         return responses::redirect(&site.path(), None);
     }
     let Some(console) = console else {
-        // The porch is the frame of a page before the login. With `true` it reloads itself.
+        // The porch is the frame of a page without navigation.
+        let reloads_itself = true;
         let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
         return responses::html(
             StatusCode::SERVICE_UNAVAILABLE,
-            layout::porch("One moment", text, true),
+            layout::porch("One moment", text, reloads_itself),
         );
     };
     match addresses::check_connection_limits(&console, browser) {
@@ -201,14 +222,18 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
 impl Console {
     fn new(site: Site, backend: Backend) -> io::Result<Self> {
         let mut client = backend.client;
-        (client.call_timeout, client.request_timeout) = (CALL_TIMEOUT, CALL_TIMEOUT);
-        (client.first_contact_timeout, client.on_slow_contact) = (CALL_TIMEOUT, None);
+        client.call_timeout = CALL_TIMEOUT;
+        client.request_timeout = CALL_TIMEOUT;
+        client.first_contact_timeout = CALL_TIMEOUT;
+        // A command tells the person at its terminal about slow requests. The requests of pages do not.
+        client.on_slow_contact = None;
         client.delay_reporter = None;
-        let is_open = matches!(backend.entrance, Entrance::Open);
-        // It has no user and no browser, and begins at the time 0.
-        let shared_session = is_open
-            .then(|| Session::new(None, None, client.clone(), 0))
-            .transpose()?;
+        let shared_session = if matches!(backend.entrance, Entrance::Open) {
+            let (user, browser, began_ms) = (None, None, 0);
+            Some(Session::new(user, browser, client.clone(), began_ms)?)
+        } else {
+            None
+        };
         Ok(Self {
             site,
             entrance: backend.entrance,
@@ -244,9 +269,9 @@ impl Console {
                     .add(self.clock.now_ms(), node.observation.totals());
             }
             self.sessions.tidy(self.monotonic_ms());
-            self.shared_session
-                .iter()
-                .for_each(|it| it.drop_old_client(self.monotonic_ms()));
+            if let Some(session) = &self.shared_session {
+                session.drop_old_client(self.monotonic_ms());
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -11,9 +12,13 @@ use super::history::Point;
 use super::link::Link;
 use super::reply::{ConsoleResult, Problem};
 use super::server::Console;
-use super::view::table::Table;
+use super::view::table::{Table, TableColumn};
 use crate::cluster_client::Cluster;
 use crate::io::http::ConnectionPulse;
+
+/// A broker that has just died is still named as the leader. A page gives up on it after this time, and does
+/// not wait for its successor.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Visit {
     pub(super) console: Rc<Console>,
@@ -21,14 +26,16 @@ pub(super) struct Visit {
     pub(super) browser: Browser,
     /// The other end of the connection, which is the browser or a proxy.
     pub(super) peer: IpAddr,
+    /// A long response uses it to keep its connection open.
     pub(super) pulse: Option<ConnectionPulse>,
-    /// It is logged in as the user. A call gives up after a few seconds.
+    /// A Kafka client that is logged in as the user. Its calls give up after a few seconds.
     pub(super) cluster: Cluster,
     /// The address that was asked for.
     pub(super) here: Link,
-    /// It names the subject of a page, and also of a form: a browser changes line ends in a form's fields.
+    /// The parameters of the URL. They name the topic or group that a page is about. They do so for a POST
+    /// too, because a browser would change the line ends of a name in a form's field.
     pub(super) query: Fields,
-    /// It is empty unless this is a POST.
+    /// The fields in the body of a POST. Other requests have none.
     pub(super) form: Fields,
     pub(super) now_ms: i64,
 }
@@ -39,8 +46,13 @@ impl Visit {
         !self.console.is_read_only
     }
 
-    /// A table with these [columns](Table::of), in the order and at the page that the address chooses.
-    pub(super) fn table<const N: usize>(&self, columns: [&'static str; N]) -> Table<N> {
+    /// The user's Kafka client with [`SHORT_TIMEOUT`], so that a dead broker does not hold up the page.
+    pub(super) fn cluster_with_short_timeouts(&self) -> Cluster {
+        self.cluster.with_timeouts(SHORT_TIMEOUT, SHORT_TIMEOUT)
+    }
+
+    /// A table with these columns, in the order and at the page that the address chooses.
+    pub(super) fn table<const N: usize>(&self, columns: [TableColumn; N]) -> Table<N> {
         Table::of(&self.here, &self.query, columns)
     }
 
@@ -52,7 +64,7 @@ impl Visit {
             .add(series, (self.now_ms, value))
     }
 
-    /// Waits for a turn at work that takes much time or memory, such as a search or a plan.
+    /// Waits for a permit for work that takes much time or memory, such as a search of records.
     pub(super) async fn turn_at_heavy_work(&self) -> ConsoleResult<OwnedSemaphorePermit> {
         let turn = self.console.heavy_work.clone().acquire_owned().await;
         turn.map_err(|_| Problem::unavailable("The console is stopping."))

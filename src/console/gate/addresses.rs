@@ -5,17 +5,21 @@
 //!
 //! A console either runs inside a node (`console.node`), whose ACLs and limits it can see, or on its own.
 
+use std::net::IpAddr;
+
 use super::{Browser, Entrance, Session};
 use crate::cluster_client::Cluster;
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::server::Console;
 use crate::protocol::ErrorCode;
 use crate::security::Principal;
+use crate::security::acl::AclFilter;
 use crate::security::acl::relay::{could_be_evaded, filters_of_principal};
 
 const REMEDY: &str = "Use the tools from your machine, or run `kavka console` there.";
 
-/// A limit of 0 is how Kafka keeps addresses out altogether. Outside of a node, the limits are not known.
+/// Refuses a browser whose address the node may keep out altogether, by a limit of 0 connections. A console
+/// on its own does not know the limits, and refuses nobody.
 pub(crate) fn check_connection_limits(console: &Console, browser: Browser) -> ConsoleResult<()> {
     let address = match browser {
         Browser::OnThisMachine => return Ok(()),
@@ -31,17 +35,20 @@ pub(crate) fn check_connection_limits(console: &Console, browser: Browser) -> Co
     }
 }
 
+/// Refuses a browser whose user could have more permissions from the console's address than from its own.
 pub(crate) async fn check_acls(
     console: &Console,
     session: &Session,
     cluster: &Cluster,
     browser: Browser,
 ) -> ConsoleResult<()> {
+    // A console with a token acts with the login of the person who started it. Whoever has the token is that
+    // person, or was given it by them.
+    if matches!(console.entrance, Entrance::Token(_)) {
+        return Ok(());
+    }
     let address = match browser {
         Browser::OnThisMachine => return Ok(()),
-        // A console with a token acts with the login of the person who started it. Whoever has the token is
-        // that person, or was given it by them.
-        _ if matches!(console.entrance, Entrance::Token(_)) => return Ok(()),
         Browser::At(address) => Some(address),
         Browser::BehindProxy => None,
     };
@@ -51,24 +58,7 @@ pub(crate) async fn check_acls(
         .map_or_else(Principal::anonymous, Principal::user);
     let principal = format!("{}:{}", user.principal_type, user.name);
     for filter in filters_of_principal(&principal) {
-        let depends_on_address = match &console.node {
-            Some(node) if node.authorizer.as_ref().is_some_and(|it| it.is_super_user(&user)) => false,
-            Some(node) => node
-                .observation
-                .has_acl(filter, &|acl| could_be_evaded(acl, address)),
-            None => match cluster.describe_acls(filter).await {
-                Ok(acls) => acls.iter().any(|acl| could_be_evaded(acl, address)),
-                Err(error) if error.code() == ErrorCode::SecurityDisabled => false,
-                Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => {
-                    return Err(Problem::denied(format!(
-                        "Your user may not describe ACLs, which needs Describe on the cluster. So this console \
-                         cannot tell whether its address would give you permissions that yours does not. {REMEDY}"
-                    )));
-                }
-                Err(error) => return Err(error.into()),
-            },
-        };
-        if depends_on_address {
+        if has_evadable_acl(console, cluster, &user, filter, address).await? {
             return Err(Problem::denied(format!(
                 "An ACL of your user names a host, and the brokers would see the address of the console instead \
                  of yours. {REMEDY}"
@@ -76,4 +66,36 @@ pub(crate) async fn check_acls(
         }
     }
     Ok(())
+}
+
+/// True if an ACL that matches `filter` could be evaded. `address` is the browser's, if it is known.
+async fn has_evadable_acl(
+    console: &Console,
+    cluster: &Cluster,
+    user: &Principal,
+    filter: AclFilter<'_>,
+    address: Option<IpAddr>,
+) -> ConsoleResult<bool> {
+    if let Some(node) = &console.node {
+        // No ACL applies to a super user.
+        if node
+            .authorizer
+            .as_ref()
+            .is_some_and(|authorizer| authorizer.is_super_user(user))
+        {
+            return Ok(false);
+        }
+        return Ok(node
+            .observation
+            .has_acl(filter, &|acl| could_be_evaded(acl, address)));
+    }
+    match cluster.describe_acls(filter).await {
+        Ok(acls) => Ok(acls.iter().any(|acl| could_be_evaded(acl, address))),
+        Err(error) if error.code() == ErrorCode::SecurityDisabled => Ok(false),
+        Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => Err(Problem::denied(format!(
+            "Your user may not describe ACLs, which needs Describe on the cluster. So this console \
+             cannot tell whether its address would give you permissions that yours does not. {REMEDY}"
+        ))),
+        Err(error) => Err(error.into()),
+    }
 }

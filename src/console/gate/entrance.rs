@@ -17,8 +17,10 @@ use crate::console::view::{Tone, forms, widgets};
 use crate::security::sasl::{SaslClient, secrets_are_equal};
 use crate::telemetry::log_limiter::LogLimiter;
 
-/// A browser has more than one cookie of a name only if another program on the host has set them.
+/// At most this many cookies with the console's name are tried. A browser has more than one only if another
+/// program on the host has set them.
 const COOKIES_MAX: usize = 4;
+/// Limits the log lines about refused logins to 10 in 10 seconds.
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
 
 /// How a browser gets a session. "The client" is the console's own Kafka client.
@@ -48,10 +50,10 @@ pub(crate) fn session_of(console: &Console, headers: &HeaderMap, browser: Browse
 /// Returns the cookie of the new session.
 pub(crate) fn log_in_with_token(console: &Console, given: &str, browser: Browser) -> ConsoleResult<String> {
     match &console.entrance {
-        Entrance::Token(token) if secrets_are_equal(token.as_bytes(), given.as_bytes()) => Ok(begin(
-            console,
-            new_session(console, None, browser, console.client.clone())?,
-        )),
+        Entrance::Token(token) if secrets_are_equal(token.as_bytes(), given.as_bytes()) => {
+            let session = new_session(console, None, browser, console.client.clone())?;
+            Ok(add_session(console, session))
+        }
         _ => Err(Problem::new(
             ProblemKind::LoggedOut,
             "This token is not the one of this console.",
@@ -83,22 +85,20 @@ pub(crate) async fn log_in_with_password(
     settings.connector = settings.connector.with_sasl(Some(login));
     let session = new_session(console, Some(user.to_owned()), browser, settings)?;
     // Only a few logins are tried at the brokers at a time.
-    let _turn = console.logins.acquire().await;
+    let _permit = console.logins.acquire().await;
     let cluster = console.sessions.cluster_of(&session, console.monotonic_ms());
     match cluster.make_first_contact().await {
-        Ok(()) => Ok(begin(console, session)),
+        Ok(()) => Ok(add_session(console, session)),
         Err(ClusterError::Login(_, LoginFailure::Refused)) => {
-            // The broker's own line names the address of the console.
+            // The broker logs the refusal too, but with the console's address. This line has the browser's.
             if REFUSALS.admits_now() {
                 tracing::info!(%browser, "the brokers refused a login to the console");
             }
-            Err(Problem::new(
-                ProblemKind::LoggedOut,
-                match offered.len() {
-                    1 => "The brokers refused this name or password.",
-                    _ => "The brokers refused this name or password. Your user may have another mechanism.",
-                },
-            ))
+            let message = match offered.len() {
+                1 => "The brokers refused this name or password.",
+                _ => "The brokers refused this name or password. Your user may have another mechanism.",
+            };
+            Err(Problem::new(ProblemKind::LoggedOut, message))
         }
         Err(error) => Err(Problem::unavailable(format!(
             "The console cannot log in to the brokers: {error}"
@@ -116,7 +116,8 @@ fn new_session(
         .map_err(|error| Problem::unavailable(error.to_string()))
 }
 
-fn begin(console: &Console, session: Session) -> String {
+/// Returns the cookie by which the session is found from now on.
+fn add_session(console: &Console, session: Session) -> String {
     let cookie = console.site.cookie(&session.cookie, LIFETIME_MS / 1000);
     console.sessions.add(Rc::new(session));
     cookie
@@ -125,9 +126,11 @@ fn begin(console: &Console, session: Session) -> String {
 /// What a browser without a session sees in place of the page at `wanted`.
 pub(crate) struct LoginPage<'a> {
     pub(crate) wanted: &'a Link,
+    /// The form of an attempt that has failed, so that the user need not type the name again.
     pub(crate) sent: &'a Fields,
     pub(crate) failure: Option<&'a Problem>,
-    /// A browser keeps the cookie to itself when it follows a link of another site.
+    /// True if a link on another site has led here. A browser then sends no cookie, so the user may be logged
+    /// in all the same, and the page offers a link with which the cookie is sent.
     pub(crate) comes_from_elsewhere: bool,
 }
 

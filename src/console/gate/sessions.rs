@@ -13,31 +13,34 @@ use crate::stable_sort::StableSort;
 
 pub(super) const LIFETIME_MS: i64 = 12 * 3_600_000;
 const IDLE_MS_MAX: i64 = 3_600_000;
-/// A broker checks a password only when a connection is made. New connections find out that it was changed.
+/// A session's Kafka client is replaced after this time. A broker checks a password only when a connection is
+/// made, so only a new client finds out that the password was changed.
 const CLIENT_LIFETIME_MS: i64 = 30_000;
 const SESSIONS_MAX: usize = 256;
-/// So one user cannot push out the others.
+/// This keeps one user from pushing out the sessions of the others.
 const SESSIONS_OF_A_USER_MAX: usize = 16;
 /// At most this many sessions have a client of the cluster at a time. They all reach the brokers from one
 /// address, whose number of connections may be limited.
 const CLIENTS_MAX: usize = 8;
 const NOTICES_MAX: usize = 16;
 
-/// Its times are those of the monotonic clock.
+/// One login of a browser. All times are those of the monotonic clock.
 pub(crate) struct Session {
-    /// It is `None` if no password was asked for.
+    /// The user is `None` if no password was asked for.
     pub(crate) user: Option<String>,
-    /// Each form must bring it back. Another site cannot read it.
+    /// A secret that each form must send back. Another site cannot read it, and so cannot forge a form.
     pub(crate) form_token: String,
     /// The series of values that this session's pages have sampled over time.
     pub(crate) samples: RefCell<Samples>,
     pub(super) cookie: String,
     /// Where the login came from. A browser also gives the cookie to other programs on the console's host, so
-    /// the cookie is accepted only from that same place.
+    /// the cookie is accepted only from that same place. The shared session of a console without a login
+    /// has `None`.
     browser: Option<Browser>,
     settings: ClientSettings,
     /// The client, with the time at which it was made.
     client: RefCell<Option<(i64, Cluster)>>,
+    /// The sentences that wait to be shown on a next page, each with its random number.
     notices: RefCell<VecDeque<(u64, String)>>,
     began_ms: i64,
     last_used_ms: Cell<i64>,
@@ -67,19 +70,18 @@ impl Session {
     fn cluster(&self, now_ms: i64) -> Cluster {
         self.drop_old_client(now_ms);
         let mut client = self.client.borrow_mut();
-        client
-            .get_or_insert_with(|| (now_ms, Cluster::new(self.settings.clone())))
-            .1
-            .clone()
+        let (_made_ms, cluster) = client.get_or_insert_with(|| (now_ms, Cluster::new(self.settings.clone())));
+        cluster.clone()
     }
 
     pub(crate) fn drop_old_client(&self, now_ms: i64) {
         self.client
             .borrow_mut()
-            .take_if(|(began_ms, _)| now_ms - *began_ms >= CLIENT_LIFETIME_MS);
+            .take_if(|(made_ms, _)| now_ms - *made_ms >= CLIENT_LIFETIME_MS);
     }
 
-    /// Keeps a sentence for the next page. Only its number is in the address, so no link can forge one.
+    /// Keeps a sentence for the next page, and returns its number. The page's URL has only that number, so no
+    /// link can make the console show a sentence of its own.
     pub(crate) fn leave_notice(&self, text: String) -> u64 {
         let (mut notices, number) = (self.notices.borrow_mut(), fastrand::u64(..));
         if notices.len() == NOTICES_MAX {
@@ -107,6 +109,7 @@ impl Sessions {
     /// At a limit, the session that has been idle longest ends.
     pub(super) fn add(&self, session: Rc<Session>) {
         let mut all = self.0.borrow_mut();
+        // The session that has been idle longest comes first.
         all.stable_sort_by_key(|each| each.last_used_ms.get());
         let of_user = |each: &Rc<Session>| each.user == session.user;
         if all.iter().filter(|each| of_user(each)).count() >= SESSIONS_OF_A_USER_MAX {
@@ -118,6 +121,7 @@ impl Sessions {
         all.push(session);
     }
 
+    /// Finds the session of a cookie, and notes that it was used now.
     pub(super) fn find(&self, cookie: &str, browser: Browser, now_ms: i64) -> Option<Rc<Session>> {
         let all = self.0.borrow();
         let mut living = all
@@ -128,7 +132,8 @@ impl Sessions {
         Some(found.clone())
     }
 
-    /// At the limit, the session that has been idle longest gives up its client.
+    /// Returns the session's client, which is made if need be. If too many sessions have one, the session
+    /// that has been idle longest gives up its own.
     pub(crate) fn cluster_of(&self, session: &Session, now_ms: i64) -> Cluster {
         let all = self.0.borrow();
         let with_client = || all.iter().filter(|each| each.client.borrow().is_some());

@@ -44,7 +44,7 @@ pub(crate) enum SiteError {
 struct Proxy {
     host: String,
     origin: String,
-    /// It begins and ends with a slash.
+    /// The path begins and ends with a slash.
     path: String,
 }
 
@@ -55,12 +55,16 @@ impl Proxy {
             url.scheme_str()?.to_ascii_lowercase(),
             url.host()?.to_ascii_lowercase(),
         );
-        let default_port = [("http", 80), ("https", 443)]
-            .into_iter()
-            .find(|it| it.0 == scheme)?
-            .1;
-        let port = url.port_u16().filter(|port| *port != default_port);
-        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        let default_port = match scheme.as_str() {
+            "http" => 80,
+            "https" => 443,
+            _ => return None,
+        };
+        // A browser leaves the default port out of an origin.
+        let port = match url.port_u16() {
+            Some(port) if port != default_port => format!(":{port}"),
+            _ => String::new(),
+        };
         let path = format!("{}/", url.path().trim_end_matches('/'));
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%".contains(&byte);
         let is_sound = path.bytes().all(is_plain) && !path.contains("//") && url.query().is_none();
@@ -75,7 +79,8 @@ impl Proxy {
 /// Where a request has come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Browser {
-    /// A tool that ran there would reach the brokers from the same address as the console.
+    /// The browser runs on the console's machine. Its user could reach the brokers from the console's address
+    /// with a tool too, so the checks of the browser's address let it pass.
     OnThisMachine,
     At(IpAddr),
     BehindProxy,
@@ -104,21 +109,14 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(mut settings: SiteSettings, bound: SocketAddr) -> Result<Self, SiteError> {
         for name in settings.own_names.iter_mut().chain(&mut settings.more_names) {
-            // People copy the name from the address bar.
-            let bare = name
-                .trim()
-                .rsplit("://")
-                .next()
-                .unwrap_or_default()
-                .trim_end_matches('/');
-            *name = without_port(bare).to_ascii_lowercase();
+            *name = bare_host(name);
         }
-        let proxy = settings
-            .proxy_url
-            .as_deref()
-            .map(|url| Proxy::parse(url).ok_or(SiteError::ProxyUrl));
+        let proxy = match &settings.proxy_url {
+            Some(url) => Some(Proxy::parse(url).ok_or(SiteError::ProxyUrl)?),
+            None => None,
+        };
         Ok(Self {
-            proxy: proxy.transpose()?,
+            proxy,
             settings,
             bound,
             own_path: "/".to_owned(),
@@ -132,8 +130,8 @@ impl Site {
         self.own_path = format!("/{secret}/");
     }
 
-    /// True if only this machine can use the console. On loopback, a further host name shows that there is a
-    /// proxy.
+    /// True if only this machine can use the console. Nobody needs a further host name to reach loopback, so
+    /// such a name is taken as the sign of a proxy, even if none is configured.
     pub(crate) fn is_local(&self) -> bool {
         self.is_on_loopback() && self.proxy.is_none() && self.settings.more_names.is_empty()
     }
@@ -144,12 +142,18 @@ impl Site {
 
     /// A console that other machines can use needs a login, and TLS on each hop between machines.
     pub(crate) fn check_exposure(&self, has_login: bool) -> Result<(), SiteError> {
+        if self.is_local() {
+            return Ok(());
+        }
+        if !has_login {
+            return Err(SiteError::NoLogin);
+        }
         // The browser must use TLS, and so must a proxy, unless it reaches the console on loopback.
-        match self.is_encrypted() && (self.settings.address.uses_tls || self.is_on_loopback()) {
-            _ if self.is_local() => Ok(()),
-            _ if !has_login => Err(SiteError::NoLogin),
-            true => Ok(()),
-            false => Err(SiteError::NoTls),
+        let is_last_hop_safe = self.settings.address.uses_tls || self.is_on_loopback();
+        if self.is_encrypted() && is_last_hop_safe {
+            Ok(())
+        } else {
+            Err(SiteError::NoTls)
         }
     }
 
@@ -174,12 +178,13 @@ impl Site {
         if let Some(proxy) = &self.proxy {
             return format!("{}{}", proxy.origin, proxy.path);
         }
-        let mut names = self.settings.more_names.iter().chain(&self.settings.own_names);
-        let host = match self.bound.ip().is_unspecified() {
-            true => names
+        let host = if self.bound.ip().is_unspecified() {
+            let mut names = self.settings.more_names.iter().chain(&self.settings.own_names);
+            names
                 .find(|name| !name.is_empty())
-                .map_or("localhost", String::as_str),
-            false => without_port(&self.settings.address.host_and_port),
+                .map_or("localhost", String::as_str)
+        } else {
+            without_port(&self.settings.address.host_and_port)
         };
         format!("{}://{host}:{}/", self.scheme(), self.bound.port())
     }
@@ -207,7 +212,9 @@ impl Site {
             .map_or("", |proxy| proxy.path.trim_end_matches('/'))
     }
 
-    /// The name of the page. A proxy may or may not have taken its own path away.
+    /// The name of the page, which is the request's path without its folder. A proxy may or may not have
+    /// taken its own path away, and the request may lack the secret path of [`Self::hide_pages_below`]. So
+    /// the folder is tried with both paths, with each of them alone, and with neither.
     pub(crate) fn page_of<'a>(&self, path: &'a str) -> &'a str {
         let folders = [
             self.path(),
@@ -229,13 +236,10 @@ impl Site {
         headers: &HeaderMap,
         ends: ConnectionEnds,
     ) -> ConsoleResult<Browser> {
-        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let authority = only(headers, header::HOST)
+        let authority = single_header(headers, header::HOST)
             .unwrap_or_default()
             .to_ascii_lowercase();
-        let host = without_port(&authority);
-        let is_further_name = self.settings.more_names.iter().any(|name| name == host);
-        if host.is_empty() || !(self.is_own_name(host) || is_further_name) {
+        if !self.knows_host(without_port(&authority)) {
             return Err(Problem::denied(
                 "The console does not know the host name in this address. Add it to kavka.console.host.names, \
                  or give it to `kavka console` with --host-name.",
@@ -247,50 +251,85 @@ impl Site {
                  kavka.console.proxy.url, or give it to `kavka console` with --proxy-url.",
             ));
         }
-        // Another site may only link to a page. Whatever is not a read must also name our own origin.
-        let is_foreign = text("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none");
-        let follows_a_link = method == Method::GET && text("sec-fetch-dest") == Some("document");
-        let is_own_origin = only(headers, header::ORIGIN).is_some_and(|origin| {
-            origin == format!("{}://{authority}", self.scheme()) && self.proxy.is_none()
-                || self.proxy.as_ref().is_some_and(|proxy| origin == proxy.origin)
-        });
-        let only_reads = method == Method::GET || method == Method::HEAD;
-        if (is_foreign && !follows_a_link) || !(only_reads || is_own_origin) {
+        if !self.allows_sender(method, headers, &authority) {
             return Err(Problem::denied(
                 "This request does not come from a page of the console.",
             ));
         }
+        Ok(self.browser_at(ends))
+    }
+
+    fn knows_host(&self, host: &str) -> bool {
+        let is_further_name = self.settings.more_names.iter().any(|name| name == host);
+        !host.is_empty() && (self.is_own_name(host) || is_further_name)
+    }
+
+    /// Another site may only link to a page. Whatever is not a read must also name our own origin.
+    fn allows_sender(&self, method: &Method, headers: &HeaderMap, authority: &str) -> bool {
+        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        // A browser sends `none` if the user has typed the address or opened a bookmark.
+        let is_foreign = text("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none");
+        let follows_a_link = method == Method::GET && text("sec-fetch-dest") == Some("document");
+        if is_foreign && !follows_a_link {
+            return false;
+        }
+        let is_own_origin = single_header(headers, header::ORIGIN).is_some_and(|origin| match &self.proxy {
+            Some(proxy) => origin == proxy.origin,
+            None => origin == format!("{}://{authority}", self.scheme()),
+        });
+        let only_reads = method == Method::GET || method == Method::HEAD;
+        only_reads || is_own_origin
+    }
+
+    fn browser_at(&self, ends: ConnectionEnds) -> Browser {
         let (peer, local) = (ends.peer.ip().to_canonical(), ends.local.ip().to_canonical());
-        Ok(match peer == local {
-            _ if self.proxy.is_some() => Browser::BehindProxy,
-            // A proxy on this machine that adds no header looks like this, whatever host it names.
-            true if !self.settings.more_names.is_empty() => Browser::BehindProxy,
-            true => Browser::OnThisMachine,
-            false => Browser::At(peer),
-        })
+        if self.proxy.is_some() {
+            Browser::BehindProxy
+        } else if peer != local {
+            Browser::At(peer)
+        } else if self.settings.more_names.is_empty() {
+            Browser::OnThisMachine
+        } else {
+            // A further host name is the sign of a proxy. One on this machine that adds no header cannot be
+            // told from a local browser, so each local request is taken for the proxy's.
+            Browser::BehindProxy
+        }
     }
 
     /// True for `localhost` and loopback addresses, which nobody can point elsewhere, and for the hosts of
     /// the listen address and of the proxy. Other IP addresses and this machine's names count only if the
-    /// console is not on loopback, where only an unknown proxy could have led them.
+    /// console is not on loopback: a request with such a host can reach loopback only by an unknown proxy.
     fn is_own_name(&self, host: &str) -> bool {
         let address = host
             .trim_start_matches('[')
             .trim_end_matches(']')
             .parse::<IpAddr>();
-        let is_address_or_own = address.is_ok() || self.settings.own_names.iter().any(|name| name == host);
-        host == "localhost"
-            || address.is_ok_and(|address| address.to_canonical().is_loopback())
-            || is_address_or_own && !self.is_on_loopback()
-            || host == without_port(&self.settings.address.host_and_port)
-            || self.proxy.as_ref().is_some_and(|proxy| proxy.host == host)
+        let is_address = address.is_ok();
+        let is_loopback =
+            host == "localhost" || address.is_ok_and(|address| address.to_canonical().is_loopback());
+        let is_configured = host == without_port(&self.settings.address.host_and_port)
+            || self.proxy.as_ref().is_some_and(|proxy| proxy.host == host);
+        if is_loopback || is_configured {
+            return true;
+        }
+        let is_name_of_machine = self.settings.own_names.iter().any(|name| name == host);
+        !self.is_on_loopback() && (is_address || is_name_of_machine)
     }
 }
 
-/// The value of a header that must not be repeated.
-fn only(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+/// The value of a header, or `None` if the header is missing or repeated.
+fn single_header(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     let mut values = headers.get_all(name).into_iter();
-    values.next().filter(|_| values.next().is_none())?.to_str().ok()
+    match (values.next(), values.next()) {
+        (Some(value), None) => value.to_str().ok(),
+        _ => None,
+    }
+}
+
+/// People copy a host name from the address bar, so this turns `https://Kafka:9280/` into `kafka`.
+fn bare_host(name: &str) -> String {
+    let without_scheme = name.trim().rsplit("://").next().unwrap_or_default();
+    without_port(without_scheme.trim_end_matches('/')).to_ascii_lowercase()
 }
 
 fn without_port(authority: &str) -> &str {

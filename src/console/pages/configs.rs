@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::Route;
-use super::refusal::{Need, Needing};
+use super::refusal::{ExplainDenial, Need};
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::common::{ConfigResource, ConfigResourceType};
 use crate::config::describe::ConfigSource;
@@ -11,7 +11,7 @@ use crate::config::dynamic_config::{changeable_for_listener, needs_listener_pref
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Page, Section, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{self, AlterConfigs, DescribeConfigs};
@@ -23,6 +23,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::changes("config", Section::None, |visit| Box::pin(change(visit))),
 ];
 
+/// Where a value can be set, from the most specific place to the most general, each with its label.
 const SOURCES: [(ConfigSource, &str); 6] = [
     (ConfigSource::GroupConfig, "this group"),
     (ConfigSource::TopicConfig, "this topic"),
@@ -31,6 +32,8 @@ const SOURCES: [(ConfigSource, &str); 6] = [
     (ConfigSource::StaticBrokerConfig, "broker's file"),
     (ConfigSource::DefaultConfig, "default"),
 ];
+
+const LARGE_NUMBER_MIN: i64 = 1024;
 
 fn need(operation: AclOperation, resource: &ConfigResource) -> Need<'_> {
     match resource.resource_type {
@@ -42,11 +45,13 @@ fn need(operation: AclOperation, resource: &ConfigResource) -> Need<'_> {
 
 async fn entries_of(visit: &Visit, resource: &ConfigResource) -> ConsoleResult<Vec<ConfigEntry>> {
     let entries = visit.cluster.configs_of(resource).await;
-    entries.needing(&[need(DescribeConfigs, resource)])
+    entries.explain_denial(&[need(DescribeConfigs, resource)])
 }
 
-/// The body of a page that lists the configs. Those that are not at their default come first. Unless
-/// `prefixes` is empty, it leaves out the keys that have none of them and are not set for this very group.
+/// The body of a page that lists the configs. Those that are not at their default come first.
+///
+/// With no `prefixes`, all keys are listed. A group's page gives those of its type, such as `share.`, and
+/// gets the keys that begin so, and also any other key that is set for this very group.
 pub(super) async fn list(
     visit: &Visit,
     resource: &ConfigResource,
@@ -60,38 +65,20 @@ pub(super) async fn list(
     };
     entries.retain(|entry| listing.matches(&entry.name) && is_wanted(entry));
     entries.stable_sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));
-    let keys = |entry: &ConfigEntry| {
-        let value = entry.value.as_deref().filter(|_| !entry.is_sensitive);
-        let number = value.and_then(|text| text.parse::<f64>().ok());
-        keys![
-            entry.name.as_str(),
-            number.map_or_else(|| Key::from(value), Key::from),
-            rank(entry),
-            Key::Unknown
-        ]
-    };
-    let row = |entry: &ConfigEntry| {
-        html! {
-            tr {
-                td.wide { (text::name(&entry.name)) }
-                td.wide { (value(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
-                td { (source(entry.config_source)) }
-                td.number {
-                    // Brokers call a key with a listener's prefix read-only even if it can change.
-                    @if visit.may_change() && (!entry.read_only || changeable_for_listener(&entry.name).is_some()) {
-                        a href=(link("config", resource, &entry.name)) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
-                    }
-                }
-            }
-        }
-    };
+    let row = |entry: &ConfigEntry| row(visit, resource, entry);
+    let columns = [
+        TableColumn::text("Config"),
+        TableColumn::text("Value"),
+        TableColumn::text("Set for"),
+        TableColumn::actions(),
+    ];
     Ok(html! {
         (listing.search_form("Search configs", &[], html! {}))
         .card {
             @if entries.is_empty() {
                 (widgets::empty("No config has this in its name", html! {}))
             } @else {
-                (visit.table(["Config", "Value", "Set for", "#"]).given_by("set-for").paged(entries, keys, row))
+                (visit.table(columns).already_sorted_by("Set for").paged(entries, sort_keys, row))
             }
         }
         @if visit.may_change() && resource.resource_type == ConfigResourceType::Broker {
@@ -105,7 +92,37 @@ pub(super) async fn list(
     })
 }
 
-/// The more special the source of its value, the lower.
+fn sort_keys(entry: &ConfigEntry) -> [Key; 4] {
+    let value = if entry.is_sensitive {
+        None
+    } else {
+        entry.value.as_deref()
+    };
+    let by_value = match value.map(str::parse::<f64>) {
+        Some(Ok(number)) => Key::from(number),
+        _ => Key::from(value),
+    };
+    sort_keys![entry.name.as_str(), by_value, rank(entry), Key::NOT_SORTABLE]
+}
+
+fn row(visit: &Visit, resource: &ConfigResource, entry: &ConfigEntry) -> Markup {
+    // Brokers call a key with a listener's prefix read-only even if it can change.
+    let is_changeable = !entry.read_only || changeable_for_listener(&entry.name).is_some();
+    html! {
+        tr {
+            td.wide { (text::name(&entry.name)) }
+            td.wide { (value(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
+            td { (source(entry.config_source)) }
+            td.number {
+                @if visit.may_change() && is_changeable {
+                    a href=(link("config", resource, &entry.name)) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
+                }
+            }
+        }
+    }
+}
+
+/// The place of the value's source in [`SOURCES`]. An unknown source comes last.
 fn rank(entry: &ConfigEntry) -> usize {
     let position = SOURCES
         .iter()
@@ -113,16 +130,19 @@ fn rank(entry: &ConfigEntry) -> usize {
     position.unwrap_or(SOURCES.len())
 }
 
-/// Times and sizes also get their meaning, unless they are small enough to read or stand for "no limit".
+/// Shows a value. A time or a size is also shown in a larger unit, unless it is small enough to read, or is
+/// `i64::MAX`, which stands for "no limit".
 fn value(key: &str, value: Option<&str>, is_sensitive: bool) -> Markup {
     let number = value
         .and_then(|text| text.parse::<i64>().ok())
-        .filter(|it| (1024..i64::MAX).contains(it));
+        .filter(|number| (LARGE_NUMBER_MIN..i64::MAX).contains(number));
     html! {
-        @match value {
-            _ if is_sensitive => em.muted { "secret" },
-            Some(value) => span.mono { (text::name(value)) },
-            None => em.muted { "not set" },
+        @if is_sensitive {
+            em.muted { "secret" }
+        } @else if let Some(value) = value {
+            span.mono { (text::name(value)) }
+        } @else {
+            em.muted { "not set" }
         }
         @if let Some(number) = number {
             @if key.ends_with(".ms") { " " span.muted.nowrap { "(" (text::duration(number)) ")" } }
@@ -152,8 +172,10 @@ fn link(path: &'static str, resource: &ConfigResource, key: &str) -> Link {
 struct Subject<'a> {
     resource: ConfigResource,
     key: &'a str,
-    /// The page that lists it, and the name of its topic, broker or group.
-    back: (Link, String),
+    /// The page that lists the config.
+    list_page: Link,
+    /// The name of the topic, broker or group, as pages show it.
+    owner: String,
     /// The source that a value has if it is set for this very topic, broker or group.
     own_source: ConfigSource,
 }
@@ -162,40 +184,40 @@ impl<'a> Subject<'a> {
     fn of(visit: &'a Visit) -> ConsoleResult<Self> {
         let key = visit.query.required("key")?;
         let query = &visit.query;
-        Ok(
-            match (
-                query.exact("topic"),
-                query.number("broker")?,
-                query.exact("group"),
-            ) {
-                (Some(topic), None, None) => Self {
-                    resource: ConfigResource::topic(topic),
-                    key,
-                    back: (Link::to("topic-configs").with("name", topic), topic.to_owned()),
-                    own_source: ConfigSource::TopicConfig,
-                },
-                (None, Some(id), None) => Self {
-                    resource: ConfigResource::broker(id),
-                    key,
-                    back: (Link::to("broker-configs").with("id", id), format!("Broker {id}")),
-                    own_source: ConfigSource::DynamicBrokerConfig,
-                },
-                (None, None, Some(id)) => Self {
-                    resource: ConfigResource::new(ConfigResourceType::Group, id),
-                    key,
-                    back: (Link::to("group-configs").with("id", id), id.to_owned()),
-                    own_source: ConfigSource::GroupConfig,
-                },
-                _ => {
-                    return Err(Problem::invalid(
-                        "The address must name one topic, one broker or one group.",
-                    ));
-                }
-            },
-        )
+        match (
+            query.exact("topic"),
+            query.number("broker")?,
+            query.exact("group"),
+        ) {
+            (Some(topic), None, None) => Ok(Self {
+                resource: ConfigResource::topic(topic),
+                key,
+                list_page: Link::to("topic-configs").with("name", topic),
+                owner: topic.to_owned(),
+                own_source: ConfigSource::TopicConfig,
+            }),
+            (None, Some(id), None) => Ok(Self {
+                resource: ConfigResource::broker(id),
+                key,
+                list_page: Link::to("broker-configs").with("id", id),
+                owner: format!("Broker {id}"),
+                own_source: ConfigSource::DynamicBrokerConfig,
+            }),
+            (None, None, Some(id)) => Ok(Self {
+                resource: ConfigResource::new(ConfigResourceType::Group, id),
+                key,
+                list_page: Link::to("group-configs").with("id", id),
+                owner: id.to_owned(),
+                own_source: ConfigSource::GroupConfig,
+            }),
+            _ => Err(Problem::invalid(
+                "The address must name one topic, one broker or one group.",
+            )),
+        }
     }
 
-    /// A key of one listener is listed only once it is set. Until then, the key without its prefix holds.
+    /// Finds the entry of this config. A key with a listener's prefix has an entry only once it is set. Until
+    /// then, the entry of the key without the prefix is returned, because that value holds for the listener.
     fn entry_in<'e>(&self, entries: &'e [ConfigEntry]) -> ConsoleResult<&'e ConfigEntry> {
         let find = |key: &str| entries.iter().find(|entry| entry.name.as_str() == key);
         let inherited = || find(changeable_for_listener(self.key)?);
@@ -211,7 +233,8 @@ impl<'a> Subject<'a> {
             .unwrap_or_default();
         let names = listeners
             .split(',')
-            .filter_map(|listener| Some(listener.trim().split_once("://")?.0));
+            .filter_map(|listener| listener.trim().split_once("://"))
+            .map(|(name, _address)| name);
         self.page(html! {
             p { "A running broker changes this config for one listener at a time. Choose the listener." }
             .buttons {
@@ -219,7 +242,7 @@ impl<'a> Subject<'a> {
                     @let key = format!("listener.name.{}.{}", name.to_lowercase(), self.key);
                     a.button href=(link("config", &self.resource, &key)) { (text::name(name)) }
                 }
-                a.button href=(self.back.0) { "Cancel" }
+                a.button href=(self.list_page) { "Cancel" }
             }
         })
     }
@@ -237,7 +260,7 @@ impl<'a> Subject<'a> {
         };
         Page::new(self.key, body)
             .under(Link::to(path), name)
-            .under(self.back.0.clone(), &self.back.1)
+            .under(self.list_page.clone(), &self.owner)
     }
 }
 
@@ -248,15 +271,19 @@ async fn form(visit: &Visit) -> ConsoleResult {
     if needs_listener_prefix(subject.key) {
         return Ok(subject.choice_of_listener(&entries).into());
     }
-    // Only a value that is set here, and under this very name and not a synonym, can be deleted.
+    // "Return to the default" deletes this key from this topic, broker or group. So it is offered only if the
+    // value is set there, and under this very key. The synonyms name the keys that the value can come from.
     let is_own = entry.config_source == subject.own_source as i8
-        && entry.synonyms.iter().any(|it| it.name.as_str() == subject.key);
+        && entry
+            .synonyms
+            .iter()
+            .any(|synonym| synonym.name.as_str() == subject.key);
     let buttons = |label| {
         html! {
             .buttons {
                 button.primary { (label) }
                 @if is_own { a.button href=(subject.link("config-preview")) { "Return to the default" } }
-                a.button href=(subject.back.0) { "Cancel" }
+                a.button href=(subject.list_page) { "Cancel" }
             }
         }
     };
@@ -274,7 +301,8 @@ async fn form(visit: &Visit) -> ConsoleResult {
             }))
         } @else {
             form.stack action=(Link::to("config-preview")) {
-                @for (key, value) in subject.link("").query() { input type="hidden" name=(key) value=(value); }
+                // A form with GET replaces the query of its action, so hidden fields name the config.
+                @for (key, value) in subject.link("config-preview").query() { input type="hidden" name=(key) value=(value); }
                 (forms::field("New value", hint(subject.key), html! { input name="value" value=[typed] spellcheck="false" autofocus; }))
                 (buttons("Preview"))
             }
@@ -293,28 +321,36 @@ fn hint(key: &str) -> Option<&'static str> {
     }
 }
 
-/// Without a value, the config returns to its default.
+/// Shows the value now and afterwards. If the URL has no new value, the config is to return to its default.
 async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
     let entries = entries_of(visit, &subject.resource).await?;
     let entry = subject.entry_in(&entries)?;
     let new = visit.query.exact("value").map(str::trim);
-    // Synonyms come in the order of their precedence, so the first other one holds after a deletion.
+    // The synonyms are the places that give this config a value, in the order of their precedence. A deletion
+    // removes the one with this key and the subject's own source, and the first of the rest then holds.
     let inherited = entry
         .synonyms
         .iter()
-        .find(|it| it.source != subject.own_source as i8 || it.name != entry.name);
+        .find(|synonym| synonym.source != subject.own_source as i8 || synonym.name != entry.name);
     let after = match (new, inherited) {
-        (Some(new), _) => value(subject.key, Some(new), false),
-        (None, Some(it)) => html! {
-            (value(&it.name, it.value.as_deref(), entry.is_sensitive)) span.muted { ", from " (text::name(&it.name)) }
+        (Some(new), _) => {
+            // The user has just typed this value, so there is nothing to hide.
+            let is_sensitive = false;
+            value(subject.key, Some(new), is_sensitive)
+        }
+        (None, Some(synonym)) => html! {
+            (value(&synonym.name, synonym.value.as_deref(), entry.is_sensitive))
+            span.muted { ", from " (text::name(&synonym.name)) }
         },
         (None, None) => html! { "the default" },
     };
     let warning = warning(subject.key);
-    let back = new
-        .iter()
-        .fold(subject.link("config"), |link, new| link.with("value", new));
+    // The way back leads to the form, which keeps what was typed.
+    let back = match new {
+        Some(new) => subject.link("config").with("value", new),
+        None => subject.link("config"),
+    };
     Ok(subject.page(forms::post(visit, &subject.link("config"), html! {
         (widgets::facts(&[("Now", value(subject.key, entry.value.as_deref(), entry.is_sensitive)), ("Afterwards", after)]))
         @match new {
@@ -329,14 +365,16 @@ async fn preview(visit: &Visit) -> ConsoleResult {
 }
 
 fn warning(key: &str) -> Option<&'static str> {
-    match key {
-        _ if key.contains("retention.") => {
-            Some("What lies beyond the new limit is deleted at the next check, and does not come back.")
-        }
-        _ if key.ends_with("cleanup.policy") => Some(
+    if key.contains("retention.") {
+        return Some("What lies beyond the new limit is deleted at the next check, and does not come back.");
+    }
+    if key.ends_with("cleanup.policy") {
+        return Some(
             "With compact, only the last record of each key is kept. With delete, all records beyond the retention \
              go. What is deleted does not come back.",
-        ),
+        );
+    }
+    match key {
         "unclean.leader.election.enable" => {
             Some("With true, a replica that lacks acknowledged records may come to lead.")
         }
@@ -359,16 +397,18 @@ async fn change(visit: &Visit) -> ConsoleResult {
     let key = subject.key.to_owned();
     let (change, done) = match visit.form.exact("default") {
         Some(_) => (ConfigChange::Delete(key), "has returned to its default"),
-        None => (
-            ConfigChange::Set(key, visit.form.required("value")?.replace("\r\n", "\n")),
-            "was changed",
-        ),
+        None => {
+            // A browser sends the line ends of a text area as `\r\n`.
+            let value = visit.form.required("value")?.replace("\r\n", "\n");
+            (ConfigChange::Set(key, value), "was changed")
+        }
     };
     visit
         .cluster
         .alter_configs_of(&subject.resource, vec![change])
         .await
-        .needing(&[need(AlterConfigs, &subject.resource)])?;
+        .explain_denial(&[need(AlterConfigs, &subject.resource)])?;
+    // This waits briefly for all nodes to apply the change, so that the next page shows it.
     visit.cluster.settle().await;
-    Ok(Reply::Done(subject.back.0, format!("{} {done}.", subject.key)))
+    Ok(Reply::Done(subject.list_page, format!("{} {done}.", subject.key)))
 }

@@ -1,4 +1,7 @@
-//! Carries what a preview has shown to its confirmation, which must do that and no more. Pure.
+//! Makes sure that a confirmed change does what its preview has shown, and no more. Pure.
+//!
+//! The preview's form has hidden fields that say what was shown: a *fingerprint*, which is a hash of the
+//! state, or an *entry* for each partition that is to change, or both.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,7 +18,7 @@ use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
 use crate::security::acl::AclOperation;
 
-/// So many fit into a form, even with the longest names.
+/// The entries of so many partitions fit into a form, even with the longest topic names.
 pub(super) const PARTITIONS_MAX: usize = 10_000;
 const ENTRY: &str = "entry";
 const SEEN: &str = "seen";
@@ -32,12 +35,12 @@ pub(super) fn seen(fingerprint: u64) -> Markup {
 }
 
 pub(super) fn require_unchanged(form: &Fields, fingerprint: u64) -> ConsoleResult<()> {
-    match form.number(SEEN)? == Some(fingerprint) {
-        true => Ok(()),
-        false => Err(Problem::invalid(
-            "What the preview showed has changed since, so nothing was done. Load the preview again.",
-        )),
+    if form.number(SEEN)? == Some(fingerprint) {
+        return Ok(());
     }
+    Err(Problem::invalid(
+        "What the preview showed has changed since, so nothing was done. Load the preview again.",
+    ))
 }
 
 /// The hidden field for one of [`entries`].
@@ -53,6 +56,7 @@ pub(super) fn entries<T: FromStr>(form: &Fields) -> ConsoleResult<BTreeMap<Topic
         .ok_or_else(|| Problem::invalid("The form does not list the partitions of a preview."))
 }
 
+/// An entry is `topic-partition:value`.
 fn parse_entry<T: FromStr>(entry: &str) -> Option<(TopicPartition, T)> {
     let (partition, value) = entry.rsplit_once(':')?;
     let (topic, index) = partition.rsplit_once('-')?;
@@ -62,15 +66,16 @@ fn parse_entry<T: FromStr>(entry: &str) -> Option<(TopicPartition, T)> {
     ))
 }
 
-/// The topics of partitions that come in their order.
+/// Names each topic once. The partitions must be sorted.
 pub(super) fn topics_of<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<&'a str> {
-    let mut topics = Vec::from_iter(partitions.into_iter().map(|it| &*it.topic));
+    let mut topics = Vec::from_iter(partitions.into_iter().map(|partition| &*partition.topic));
     topics.dedup();
     topics
 }
 
-/// Fails with the first refusal, and says for how many partitions the change was made all the same. The
-/// change needs `on_topics` on the topic of each partition, and also `needs`.
+/// Fails with the first refusal, and says for how many partitions the change was made all the same. For the
+/// message about a denial, `on_topics` is the permission that the change needs on each topic, and `needs` is
+/// the one that it needs on the group or the cluster.
 pub(super) fn require_all(
     results: &ByPartition<()>,
     on_topics: AclOperation,
@@ -78,13 +83,13 @@ pub(super) fn require_all(
 ) -> ConsoleResult<()> {
     let mut failures = results
         .iter()
-        .filter_map(|(it, result)| Some((it, result.as_ref().err()?)));
+        .filter_map(|(partition, result)| Some((partition, result.as_ref().err()?)));
     let Some((partition, error)) = failures.next() else {
         return Ok(());
     };
     let Problem { kind, message } =
         refusal::problem(error, &[Need::Topic(on_topics, &partition.topic), needs]);
-    let done = text::number(results.len() - 1 - failures.count());
+    let done = text::number(results.values().filter(|result| result.is_ok()).count());
     let all = text::counted(results.len(), "partition");
     Err(Problem::new(
         kind,

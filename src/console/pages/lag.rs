@@ -21,7 +21,7 @@ pub(super) fn length(offsets: &Range<i64>) -> i64 {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Outside {
     pub(super) before_start: usize,
-    /// The sum of the distances from those offsets to the starts.
+    /// The records between those offsets and the starts of their logs, which were deleted unread.
     pub(super) deleted_records: i64,
     pub(super) beyond_end: usize,
 }
@@ -33,7 +33,7 @@ impl Outside {
         self.beyond_end += usize::from(offset > span.end);
     }
 
-    /// It goes in front of a number, and is empty if all offsets lie within their logs.
+    /// A warning to put in front of a lag or an offset. It is empty if all offsets lie within their logs.
     pub(super) fn badge(&self) -> Markup {
         let label = match (self.before_start, self.beyond_end) {
             (0, 0) => return html! {},

@@ -1,7 +1,8 @@
-//! Shows a table of which some columns take further requests for each row.
+//! Shows a table of which some columns take further requests for each row. To *measure* a row is to make
+//! these requests.
 //!
 //! Only the rows of the present page are measured, unless the table is sorted by such a column. Then all are,
-//! a batch at a time, and only the key of each is kept.
+//! a batch at a time, and only the sort key of each is kept.
 
 use std::time::Duration;
 
@@ -18,47 +19,92 @@ pub(super) const LARGE_BATCH: usize = 500;
 /// The size of a batch, if each row takes a request.
 pub(super) const SMALL_BATCH: usize = 50;
 
-/// `measure` returns a value for each row that it is given. `keys` gets no value if the chosen column needs
-/// none.
-pub(super) async fn paged<T, M, const N: usize>(
+/// A table with rows of type `T`, for each of which a value of type `M` is measured.
+pub(super) struct MeasuredTable<T, M, Measure, Keys, RenderRow, const N: usize>
+where
+    Measure: AsyncFn(&[T]) -> Vec<M>,
+    Keys: Fn(&T, Option<&M>) -> [Key; N],
+    RenderRow: Fn(&T, &M) -> Markup,
+{
+    pub(super) table: Table<N>,
+    pub(super) rows: Vec<T>,
+    /// How many rows are measured at a time, if all must be.
+    pub(super) batch_size: usize,
+    /// Returns a value for each row that it is given.
+    pub(super) measure: Measure,
+    /// Returns a row's key for each column. It is given `None` for a row that was not measured.
+    pub(super) sort_keys: Keys,
+    pub(super) render_row: RenderRow,
+}
+
+impl<T, M, Measure, Keys, RenderRow, const N: usize> MeasuredTable<T, M, Measure, Keys, RenderRow, N>
+where
+    Measure: AsyncFn(&[T]) -> Vec<M>,
+    Keys: Fn(&T, Option<&M>) -> [Key; N],
+    RenderRow: Fn(&T, &M) -> Markup,
+{
+    /// Sorts all rows, and shows those of the present page.
+    pub(super) async fn paged(self) -> Markup {
+        let Self {
+            table,
+            mut rows,
+            batch_size,
+            measure,
+            sort_keys,
+            render_row,
+        } = self;
+        let (listing, count) = (table.listing(), rows.len());
+        let mut measured = count;
+        // The first sort decides which rows are on this page. It is skipped if it needs measures although the
+        // page shows all rows anyway.
+        if !table.is_sorted_by_a_measure() {
+            table.sort(&mut rows, |each| sort_keys(each, None));
+        } else if listing.shown(&rows).len() < count {
+            // The rows fill several pages, so all must be measured to know which belong on this one.
+            let chosen_keys = measure_sort_keys(&table, &rows, batch_size, &measure, &sort_keys).await;
+            measured = chosen_keys.len();
+            table.sort_by(&mut rows, chosen_keys);
+        }
+        let on_page = listing.shown(&rows);
+        let values = measure(on_page).await;
+        let mut shown = Vec::from_iter(on_page.iter().zip(values));
+        // The second sort orders the page by the values that it shows, which may have changed since the
+        // first sort.
+        table.sort(&mut shown, |(each, value)| sort_keys(each, Some(value)));
+        html! {
+            @if measured < count {
+                .padded { (widgets::notice(Tone::Warn, html! {
+                    strong { "This order is incomplete." } " Only " (text::number(measured)) " of "
+                    (text::counted(count, "row")) " could be measured in " (TIME_MAX.as_secs())
+                    " seconds. The others follow them, and are sorted only within each page."
+                })) }
+            }
+            (table.around(html! { @for (each, value) in &shown { (render_row(each, value)) } }))
+            (listing.pager(count))
+        }
+    }
+}
+
+/// The key of each row in the column by which the table is sorted. If [`TIME_MAX`] runs out, the keys of the
+/// last rows are missing.
+async fn measure_sort_keys<T, M, const N: usize>(
     table: &Table<N>,
-    mut rows: Vec<T>,
+    rows: &[T],
     batch: usize,
-    measure: impl AsyncFn(&[T]) -> Vec<M>,
-    keys: impl Fn(&T, Option<&M>) -> [Key; N],
-    row: impl Fn(&T, &M) -> Markup,
-) -> Markup {
-    let (listing, count) = (table.listing(), rows.len());
-    let mut measured = count;
-    if !table.is_sorted_by_a_measure() {
-        table.sort(&mut rows, |each| keys(each, None));
-    } else if listing.shown(&rows).len() < count {
-        let (deadline, mut chosen) = (Instant::now() + TIME_MAX, Vec::new());
-        for some in rows.chunks(batch) {
-            let Ok(values) = timeout_at(deadline, measure(some)).await else {
-                break;
-            };
-            let pairs = some.iter().zip(&values);
-            chosen.extend(pairs.map(|(each, value)| table.chosen_key(keys(each, Some(value)))));
+    measure: &impl AsyncFn(&[T]) -> Vec<M>,
+    keys: &impl Fn(&T, Option<&M>) -> [Key; N],
+) -> Vec<Key> {
+    let deadline = Instant::now() + TIME_MAX;
+    let mut sort_keys = Vec::new();
+    for some in rows.chunks(batch) {
+        let Ok(values) = timeout_at(deadline, measure(some)).await else {
+            break;
+        };
+        for (each, value) in some.iter().zip(&values) {
+            sort_keys.push(table.chosen_key(keys(each, Some(value))));
         }
-        measured = chosen.len();
-        table.sort_by(&mut rows, chosen);
     }
-    let shown = listing.shown(&rows);
-    let mut shown = Vec::from_iter(shown.iter().zip(measure(shown).await));
-    // The values may have changed since they chose the rows of this page.
-    table.sort(&mut shown, |(each, value)| keys(each, Some(value)));
-    html! {
-        @if measured < count {
-            .padded { (widgets::notice(Tone::Warn, html! {
-                strong { "This order is incomplete." } " Only " (text::number(measured)) " of "
-                (text::counted(count, "row")) " could be measured in " (TIME_MAX.as_secs())
-                " seconds. The others follow them, and are sorted only within each page."
-            })) }
-        }
-        (table.around(html! { @for (each, value) in &shown { (row(each, value)) } }))
-        (listing.pager(count))
-    }
+    sort_keys
 }
 
 #[cfg(test)]

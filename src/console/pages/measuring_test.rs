@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::*;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 
 /// Shows the rows 0 to 999, of which a batch of 100 takes `delay_ms`. It also returns how many it measured.
 async fn shown(query: &str, delay_ms: u64) -> (String, usize) {
@@ -16,16 +16,22 @@ async fn shown(query: &str, delay_ms: u64) -> (String, usize) {
         measured.set(measured.get() + some.len());
         Vec::from_iter(some.iter().map(|row| row * 2))
     };
-    let table = Table::of(&here, &query, ["#Row", "#Double*"]);
-    let page = paged(
-        &table,
-        Vec::from_iter(0..1000),
-        100,
+    let columns = [
+        TableColumn::number("Row"),
+        TableColumn::number("Double").measured_on_demand(),
+    ];
+    let table = Table::of(&here, &query, columns);
+    let page = MeasuredTable {
+        table,
+        rows: Vec::from_iter(0..1000),
+        batch_size: 100,
         measure,
-        |row, double| keys![*row, double.copied()],
-        |row, _| html! { (row) "," },
-    );
-    (page.await.into_string(), measured.get())
+        sort_keys: |row, double| sort_keys![*row, double.copied()],
+        render_row: |row, _| html! { (row) "," },
+    }
+    .paged()
+    .await;
+    (page.into_string(), measured.get())
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,8 @@
 //! The routes. Each folder holds the pages of one subject, and lists them in its `ROUTES`.
 //!
-//! A page asks the cluster only for the rows that it shows, unless their order needs all (`measuring`). A
-//! part that cannot be read hides no other, and a `refusal` names the permission that is lacking.
+//! A page asks the cluster only about the rows that it shows, unless it needs all rows to sort them
+//! (`measuring`). If one part of a page cannot be read, the others are still shown. If the brokers deny a
+//! request, the page names the permission that the user lacks (`refusal`).
 
 mod access;
 mod cluster;
@@ -39,9 +40,11 @@ type Handler = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, ConsoleResult>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
+    /// A page that only shows something.
     Shows,
     /// The form of a change, or the preview of its effect. A read-only console refuses it.
     Prepares,
+    /// The POST that makes a change.
     Changes,
 }
 

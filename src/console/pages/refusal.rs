@@ -1,7 +1,8 @@
 //! Names the permission for whose lack a broker has refused a request. Pure.
 //!
-//! A broker tells only the kind of the resource, so each call says what it needs. It may name only a resource
-//! that the user has named or may see.
+//! A broker's error code tells only the kind of the resource. So the caller lists the permissions that its
+//! request needs. The message shows their names, so a caller may list only resources that the user has named
+//! or may see.
 
 use std::borrow::Borrow;
 
@@ -25,25 +26,29 @@ impl Need<'_> {
     /// The permission in words, if this code refuses it.
     fn refused_by(self, code: ErrorCode) -> Option<String> {
         let (refusal, operation, resource) = match self {
-            Self::Cluster(it) => (
+            Self::Cluster(operation) => (
                 ErrorCode::ClusterAuthorizationFailed,
-                it,
+                operation,
                 "the cluster".to_owned(),
             ),
-            Self::Topic(it, name) => (
+            Self::Topic(operation, name) => (
                 ErrorCode::TopicAuthorizationFailed,
-                it,
+                operation,
                 format!("the topic {name}"),
             ),
-            Self::SomeTopic(it, which) => (
+            Self::SomeTopic(operation, which) => (
                 ErrorCode::TopicAuthorizationFailed,
-                it,
+                operation,
                 format!("a topic that {which}"),
             ),
-            Self::Group(it, id) => (ErrorCode::GroupAuthorizationFailed, it, format!("the group {id}")),
-            Self::TransactionalId(it, id) => (
+            Self::Group(operation, id) => (
+                ErrorCode::GroupAuthorizationFailed,
+                operation,
+                format!("the group {id}"),
+            ),
+            Self::TransactionalId(operation, id) => (
                 ErrorCode::TransactionalIdAuthorizationFailed,
-                it,
+                operation,
                 format!("the transactional id {id}"),
             ),
         };
@@ -59,13 +64,13 @@ pub(super) fn problem(error: &ClusterError, needs: &[Need<'_>]) -> Problem {
     }
 }
 
-pub(super) trait Needing<T> {
-    /// Turns the error into its [`problem`].
-    fn needing(self, needs: &[Need<'_>]) -> ConsoleResult<T>;
+pub(super) trait ExplainDenial<T> {
+    /// Turns the error into its [`problem`], which names the one of `needs` that a broker has denied.
+    fn explain_denial(self, needs: &[Need<'_>]) -> ConsoleResult<T>;
 }
 
-impl<T, E: Borrow<ClusterError>> Needing<T> for Result<T, E> {
-    fn needing(self, needs: &[Need<'_>]) -> ConsoleResult<T> {
+impl<T, E: Borrow<ClusterError>> ExplainDenial<T> for Result<T, E> {
+    fn explain_denial(self, needs: &[Need<'_>]) -> ConsoleResult<T> {
         self.map_err(|error| problem(error.borrow(), needs))
     }
 }

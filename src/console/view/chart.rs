@@ -23,6 +23,46 @@ pub(crate) struct Chart<'a> {
     pub(crate) while_empty: &'a str,
 }
 
+/// Turns times and values into the coordinates of the SVG, whose origin is at the top left.
+struct ChartScale {
+    /// The time at the right edge.
+    now_ms: i64,
+    span_ms: i64,
+    /// The value at the upper edge.
+    top: f64,
+}
+
+impl ChartScale {
+    fn x(&self, time_ms: i64) -> f64 {
+        let age_ms = self.now_ms.saturating_sub(time_ms);
+        (WIDTH * (1.0 - age_ms as f64 / self.span_ms as f64)).min(WIDTH)
+    }
+
+    fn y(&self, value: f64) -> f64 {
+        HEIGHT * (1.0 - value.max(0.0) / self.top)
+    }
+
+    /// The `points` of an SVG polyline.
+    fn line(&self, points: &[Point]) -> String {
+        let position = |&(time_ms, value): &Point| format!("{:.1},{:.1}", self.x(time_ms), self.y(value));
+        match points {
+            // A point that stands alone is repeated, so that it is drawn as a dot.
+            [only] => format!("{0} {0}", position(only)),
+            _ => Vec::from_iter(points.iter().map(position)).join(" "),
+        }
+    }
+
+    /// The `points` of an SVG polygon that fills the area below the line.
+    fn area(&self, points: &[Point]) -> Option<String> {
+        let (&(first_ms, _), &(last_ms, _)) = (points.first()?, points.last()?);
+        let (left, right) = (self.x(first_ms), self.x(last_ms));
+        Some(format!(
+            "{left:.1},{HEIGHT} {} {right:.1},{HEIGHT}",
+            self.line(points)
+        ))
+    }
+}
+
 impl Chart<'_> {
     /// The graph as a card. Several stand side by side in a `.grid`.
     pub(crate) fn card(&self, now_ms: i64) -> Markup {
@@ -42,30 +82,13 @@ impl Chart<'_> {
 
     fn graph(&self, now_ms: i64) -> Markup {
         let points = || self.lines.iter().flat_map(|(_, points)| points);
-        let first_ms = points().map(|point| point.0).min().unwrap_or(now_ms);
+        let first_ms = points().map(|(time_ms, _)| *time_ms).min().unwrap_or(now_ms);
         let span_ms = now_ms.saturating_sub(first_ms).max(SPAN_MIN_MS);
-        let top = round_up(points().map(|point| point.1).fold(0.0, f64::max));
-        let x = |time_ms: i64| {
-            (WIDTH * (1.0 - now_ms.saturating_sub(time_ms) as f64 / span_ms as f64)).min(WIDTH)
+        let top = round_up(points().map(|(_, value)| *value).fold(0.0, f64::max));
+        let scale = ChartScale { now_ms, span_ms, top };
+        let is_joined = |&(before_ms, _): &Point, &(after_ms, _): &Point| {
+            after_ms.saturating_sub(before_ms) <= self.step_max_ms
         };
-        let y = |value: f64| HEIGHT * (1.0 - value.max(0.0) / top);
-        let is_joined = |before: &Point, after: &Point| after.0.saturating_sub(before.0) <= self.step_max_ms;
-        let path = |points: &[Point]| {
-            // A point that stands alone is repeated, so that it is drawn as a dot.
-            Vec::from_iter(
-                points
-                    .iter()
-                    .chain(points.first().filter(|_| points.len() == 1))
-                    .map(|(time_ms, value)| format!("{:.1},{:.1}", x(*time_ms), y(*value))),
-            )
-            .join(" ")
-        };
-        let area = |points: &[Point]| {
-            let (first, last) = (x(points.first()?.0), x(points.last()?.0));
-            Some(format!("{first:.1},{HEIGHT} {} {last:.1},{HEIGHT}", path(points)))
-        };
-        // Each interval of the first line gets a rectangle, whose title is the tooltip.
-        let ticks = self.lines.first().map_or(&[][..], |(_, points)| points);
         html! {
             .chart {
                 .values { @for share in [1.0, 0.5, 0.0] { span { ((self.unit)(top * share)) } } }
@@ -74,27 +97,39 @@ impl Chart<'_> {
                     @for ((_, points), colour) in self.lines.iter().zip(COLOURS) {
                         g class=(colour) {
                             @for run in points.chunk_by(is_joined) {
-                                polygon points=[area(run)] {} polyline points=(path(run)) {}
+                                polygon points=[scale.area(run)] {} polyline points=(scale.line(run)) {}
                             }
                         }
                     }
-                    @for (before, (time_ms, _)) in ticks.iter().zip(ticks.iter().skip(1)) {
-                        rect x=(format!("{:.1}", x(before.0))) width=(format!("{:.1}", (x(*time_ms) - x(before.0)).max(0.0)))
-                            height=(HEIGHT) { title { (self.tip(*time_ms)) } }
-                    }
+                    (self.tooltips(&scale))
                 }
                 .times { span { (text::duration(span_ms)) " ago" } span { "now" } }
             }
         }
     }
 
+    /// Each interval of the first line gets a rectangle, whose title shows the values at its end.
+    fn tooltips(&self, scale: &ChartScale) -> Markup {
+        let Some((_, points)) = self.lines.first() else {
+            return html! {};
+        };
+        html! {
+            @for ((start_ms, _), (end_ms, _)) in points.iter().zip(points.iter().skip(1)) {
+                @let left = scale.x(*start_ms);
+                @let width = (scale.x(*end_ms) - left).max(0.0);
+                rect x=(format!("{left:.1}")) width=(format!("{width:.1}")) height=(HEIGHT) {
+                    title { (self.tip(*end_ms)) }
+                }
+            }
+        }
+    }
+
     fn tip(&self, time_ms: i64) -> String {
-        let mut tip = format!(
-            "{} UTC",
-            text::time(time_ms).split('.').next().unwrap_or_default()
-        );
+        let time = text::time(time_ms);
+        let without_milliseconds = time.split('.').next().unwrap_or_default();
+        let mut tip = format!("{without_milliseconds} UTC");
         for (name, points) in &self.lines {
-            if let Some((_, value)) = points.iter().find(|point| point.0 == time_ms) {
+            if let Some((_, value)) = points.iter().find(|(at_ms, _)| *at_ms == time_ms) {
                 tip.push_str(&format!("\n{name} {}", (self.unit)(*value)));
             }
         }

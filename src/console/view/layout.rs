@@ -21,6 +21,7 @@ pub(crate) enum Section {
     None,
 }
 
+/// Each section with its path and its label.
 const NAVIGATION: [(Section, &str, &str); 8] = [
     (Section::Overview, "", "Overview"),
     (Section::Brokers, "brokers", "Brokers"),
@@ -31,6 +32,8 @@ const NAVIGATION: [(Section, &str, &str); 8] = [
     (Section::Moves, "moves", "Moves"),
     (Section::Access, "access", "Access"),
 ];
+
+const RETRY_SECONDS: u32 = 5;
 
 #[derive(Default)]
 pub(crate) struct Page {
@@ -107,12 +110,12 @@ impl Page {
             p.muted { (advice) }
             .buttons {
                 button type="button" data-back { "Go back" }
-                @if !is_overview { a.button href=(Link::to("")) { "Overview" } }
+                @if !is_overview { a.button href=(Link::overview()) { "Overview" } }
             }
         };
-        let is_passing = problem.kind == ProblemKind::Unavailable && !is_of_a_change;
+        let may_reload = problem.kind == ProblemKind::Unavailable && !is_of_a_change;
         Self {
-            refresh_seconds: is_passing.then_some(5),
+            refresh_seconds: may_reload.then_some(RETRY_SECONDS),
             ..Self::new(problem.title(), body).failed(problem)
         }
     }
@@ -130,7 +133,7 @@ impl Page {
 pub(crate) struct Frame<'a> {
     pub(crate) section: Section,
     pub(crate) user: Option<&'a str>,
-    /// It is `None` if there is no session to end.
+    /// The CSRF token for the "Log out" form. It is `None` if there is no session to end.
     pub(crate) form_token: Option<&'a String>,
     pub(crate) is_read_only: bool,
     pub(crate) has_schemas: bool,
@@ -164,7 +167,8 @@ pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Markup {
 }
 
 /// A page without navigation, for the login and for the time before the console is ready. If it `waits`, the
-/// script loads it again each second.
+/// script asks for it again each second. The page then also has `data-failed`, which makes the script reload
+/// the whole page once it gets an answer that is no server error, instead of replacing the live parts.
 pub(crate) fn porch(title: &str, content: Markup, waits: bool) -> Markup {
     let body = html! {
         main.porch data-refresh=[waits.then_some(1)] data-failed[waits] {
@@ -178,10 +182,10 @@ pub(crate) fn porch(title: &str, content: Markup, waits: bool) -> Markup {
 fn bar(frame: &Frame<'_>) -> Markup {
     let sections = NAVIGATION
         .into_iter()
-        .filter(|it| it.0 != Section::Schemas || frame.has_schemas);
+        .filter(|(section, ..)| *section != Section::Schemas || frame.has_schemas);
     html! {
         header.bar {
-            a.brand href=(Link::to("")) { (brand()) }
+            a.brand href=(Link::overview()) { (brand()) }
             nav aria-label="Sections" {
                 @for (section, path, name) in sections {
                     a href=(Link::to(path)) aria-current=[(section == frame.section).then_some("page")] { (name) }

@@ -16,7 +16,7 @@ pub(crate) struct Listing {
     typed: Option<String>,
     /// `typed`, the searched text, in lower case.
     wanted: String,
-    /// The first is 1.
+    /// The number of the page, counted from 1.
     page: usize,
 }
 
@@ -55,13 +55,13 @@ impl Listing {
         self.page.clamp(1, count.div_ceil(ROWS).max(1))
     }
 
-    /// `more` holds further fields of the form, and `names` are their names. All other parameters of the
-    /// address are kept as hidden fields, except the search and the page.
+    /// `more` holds further fields of the form, and `names` are their names. The parameters of the address
+    /// are kept as hidden fields, except the page and those that the form sets itself.
     pub(crate) fn search_form(&self, label: &str, names: &[&str], more: Markup) -> Markup {
-        let is_kept = |key: &str| ![SEARCH, PAGE].contains(&key) && !names.contains(&key);
+        let is_replaced = |key: &str| key == SEARCH || key == PAGE || names.contains(&key);
         html! {
             form.toolbar role="search" action=(Link::to(self.here.path())) {
-                @for (key, value) in self.here.query().iter().filter(|(key, _)| is_kept(key)) {
+                @for (key, value) in self.here.query().iter().filter(|(key, _)| !is_replaced(key)) {
                     input type="hidden" name=(key) value=(value);
                 }
                 input type="search" name=(SEARCH) value=[&self.typed] placeholder=(label) aria-label=(label)
@@ -75,12 +75,13 @@ impl Listing {
     /// It is empty if all `count` rows fit on one page.
     pub(crate) fn pager(&self, count: usize) -> Markup {
         let page = self.page_of(count);
+        let (first_row, last_row) = ((page - 1) * ROWS + 1, count.min(page * ROWS));
         let to = |page: usize| self.here.clone().with(PAGE, page);
         html! {
             @if count > ROWS {
                 nav.pager aria-label="Pages" {
                     span.muted {
-                        (text::number((page - 1) * ROWS + 1)) "–" (text::number(count.min(page * ROWS)))
+                        (text::number(first_row)) "–" (text::number(last_row))
                         " of " (text::number(count))
                     }
                     @if page > 1 { a.button rel="prev" href=(to(page - 1)) { "Previous" } }

@@ -27,11 +27,16 @@ pub(crate) enum Key {
     Unknown,
 }
 
-/// The keys of a row, one for each column. A column without a title takes [`Key::Unknown`].
-macro_rules! keys {
+impl Key {
+    /// The key for a column without a title, which has no link to sort by it.
+    pub(crate) const NOT_SORTABLE: Self = Self::Unknown;
+}
+
+/// The keys of a row, one for each column.
+macro_rules! sort_keys {
     ($($value:expr),* $(,)?) => { [$($crate::console::view::table::Key::from($value)),*] };
 }
-pub(crate) use keys;
+pub(crate) use sort_keys;
 
 macro_rules! keys_from {
     ($($type:ty),* => $make:expr) => {
@@ -49,7 +54,8 @@ keys_from!(String => Key::Text);
 keys_from!(&[i32], &Vec<i32> => |ids: &[i32]| Key::Numbers(ids.to_vec()));
 keys_from!(&TopicPartition => |partition: &TopicPartition| Key::Partition(partition.clone()));
 
-/// The bits of a positive float are in the order of its value. A column must not mix it with integers.
+/// A float is sorted by its bits, which for a positive one are in the order of its value. Such a key cannot
+/// be compared with that of an integer, so a column must not have both.
 impl From<f64> for Key {
     fn from(number: f64) -> Self {
         let magnitude = i128::from(number.abs().to_bits());
@@ -64,6 +70,53 @@ impl<T: Into<Key>> From<Option<T>> for Key {
 }
 
 #[derive(Debug, Clone, Copy)]
+pub(crate) struct TableColumn {
+    title: &'static str,
+    is_of_numbers: bool,
+    is_measured: bool,
+}
+
+impl TableColumn {
+    pub(crate) fn text(title: &'static str) -> Self {
+        Self {
+            title,
+            is_of_numbers: false,
+            is_measured: false,
+        }
+    }
+
+    /// The page must write the cells of this column as `td.number`.
+    pub(crate) fn number(title: &'static str) -> Self {
+        Self {
+            is_of_numbers: true,
+            ..Self::text(title)
+        }
+    }
+
+    pub(crate) fn untitled() -> Self {
+        Self::text("")
+    }
+
+    /// A column without a title for links such as "Delete", which are aligned like numbers.
+    pub(crate) fn actions() -> Self {
+        Self::number("")
+    }
+
+    /// Makes the column a *measure*: its values must be fetched with further requests.
+    pub(crate) fn measured_on_demand(self) -> Self {
+        Self {
+            is_measured: true,
+            ..self
+        }
+    }
+
+    /// The title `Size on disk` gives `size-on-disk`.
+    fn name_in_url(&self) -> String {
+        self.title.to_lowercase().replace(' ', "-")
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
 struct Order {
     column: usize,
     is_descending: bool,
@@ -72,16 +125,15 @@ struct Order {
 pub(crate) struct Table<const N: usize> {
     here: Link,
     listing: Listing,
-    /// The parameter of the address that has its order.
+    /// The name of the URL parameter that holds this table's order.
     parameter: String,
-    columns: [&'static str; N],
+    columns: [TableColumn; N],
+    /// The order in which the page gives the rows. Its column is marked while the user has chosen none.
     given_order: Option<Order>,
 }
 
 impl<const N: usize> Table<N> {
-    /// A title that begins with `#` marks a column of numbers, whose cells are `td.number`. One that ends
-    /// with `*` marks a column that takes further requests for each row.
-    pub(crate) fn of(here: &Link, query: &Fields, columns: [&'static str; N]) -> Self {
+    pub(crate) fn of(here: &Link, query: &Fields, columns: [TableColumn; N]) -> Self {
         Self {
             here: here.clone(),
             listing: Listing::of(here, query),
@@ -91,7 +143,8 @@ impl<const N: usize> Table<N> {
         }
     }
 
-    /// For a further table of a page. Only the one without a name can have pages.
+    /// Gives a second table of the same page a parameter of its own, as in `copies-sort=size`. Only the table
+    /// without a name can be split into pages.
     pub(crate) fn named(self, name: &str) -> Self {
         Self {
             parameter: format!("{name}-{SORT}"),
@@ -99,20 +152,44 @@ impl<const N: usize> Table<N> {
         }
     }
 
-    /// Says in which order the page gives the rows, in the words of an address.
-    pub(crate) fn given_by(self, order: &str) -> Self {
+    /// Says that the page gives the rows in ascending order of the column with this title.
+    pub(crate) fn already_sorted_by(self, title: &str) -> Self {
         Self {
-            given_order: self.order_named(order),
+            given_order: self.ascending_by(title),
             ..self
         }
     }
 
-    fn order_named(&self, text: &str) -> Option<Order> {
-        let name = text.strip_prefix('-').unwrap_or(text);
-        let mut names = self.columns.iter().map(|title| name_of(title));
+    /// Says that the page gives the rows in descending order of the column with this title.
+    pub(crate) fn already_sorted_descending_by(self, title: &str) -> Self {
+        let given_order = self.ascending_by(title).map(|order| Order {
+            is_descending: true,
+            ..order
+        });
+        Self { given_order, ..self }
+    }
+
+    fn ascending_by(&self, title: &str) -> Option<Order> {
+        let column = self.columns.iter().position(|each| each.title == title)?;
         Some(Order {
-            column: names.position(|each| each == name && !name.is_empty())?,
-            is_descending: name != text,
+            column,
+            is_descending: false,
+        })
+    }
+
+    fn order_named(&self, text: &str) -> Option<Order> {
+        let (name, is_descending) = match text.strip_prefix('-') {
+            Some(name) => (name, true),
+            None => (text, false),
+        };
+        // A column without a title cannot be sorted by.
+        if name.is_empty() {
+            return None;
+        }
+        let column = self.columns.iter().position(|each| each.name_in_url() == name)?;
+        Some(Order {
+            column,
+            is_descending,
         })
     }
 
@@ -121,36 +198,39 @@ impl<const N: usize> Table<N> {
         self.order_named(text)
     }
 
+    /// True if the address chooses an order. The order in which the page gives the rows does not count.
     pub(crate) fn is_sorted(&self) -> bool {
         self.chosen_order().is_some()
     }
 
-    /// True if the address chooses a column with a `*`, which must then be measured for all rows.
+    /// True if the address chooses a measured column, which must then be measured for all rows.
     pub(crate) fn is_sorted_by_a_measure(&self) -> bool {
-        let title = self
+        let column = self
             .chosen_order()
             .and_then(|order| self.columns.get(order.column));
-        title.is_some_and(|title| title.ends_with('*'))
+        column.is_some_and(|column| column.is_measured)
     }
 
     /// The key of the column that the address chooses.
     pub(crate) fn chosen_key(&self, keys: [Key; N]) -> Key {
-        Key::from(
-            self.chosen_order()
-                .and_then(|order| keys.into_iter().nth(order.column)),
-        )
-    }
-
-    /// It does nothing unless the address chooses an order.
-    pub(crate) fn sort<T>(&self, rows: &mut Vec<T>, keys: impl Fn(&T) -> [Key; N]) {
-        if let Some(order) = self.chosen_order() {
-            let key = |row| Key::from(keys(row).into_iter().nth(order.column));
-            let keys = Vec::from_iter(rows.iter().map(key));
-            self.sort_by(rows, keys);
+        match self.chosen_order() {
+            Some(order) => keys.into_iter().nth(order.column).unwrap_or(Key::Unknown),
+            None => Key::Unknown,
         }
     }
 
-    /// `keys` has the chosen key of each row. Rows beyond its end count as unknown.
+    /// Sorts the rows in the order that the address chooses. If it chooses none, the rows stay as they are.
+    pub(crate) fn sort<T>(&self, rows: &mut Vec<T>, keys: impl Fn(&T) -> [Key; N]) {
+        if let Some(order) = self.chosen_order() {
+            let chosen_key = |row| keys(row).into_iter().nth(order.column).unwrap_or(Key::Unknown);
+            let chosen_keys = Vec::from_iter(rows.iter().map(chosen_key));
+            self.sort_by(rows, chosen_keys);
+        }
+    }
+
+    /// Sorts by keys that are at hand already: `keys` has the [`Self::chosen_key`] of each row, in the order
+    /// of `rows`. If the time ran out before all rows were measured, `keys` is shorter, and the remaining
+    /// rows count as unknown.
     pub(crate) fn sort_by<T>(&self, rows: &mut Vec<T>, mut keys: Vec<Key>) {
         let is_descending = self.chosen_order().is_some_and(|order| order.is_descending);
         keys.resize(rows.len(), Key::Unknown);
@@ -192,19 +272,26 @@ impl<const N: usize> Table<N> {
     pub(crate) fn around(&self, rows: Markup) -> Markup {
         let order = self.chosen_order().or(self.given_order);
         let head = html! {
-            @for (column, title) in self.columns.iter().enumerate() {
-                (self.head(title, order.filter(|order| order.column == column)))
+            @for (index, column) in self.columns.iter().enumerate() {
+                (self.head(column, order.filter(|order| order.column == index)))
             }
         };
         widgets::table_below(head, rows)
     }
 
-    /// The first click on numbers puts the largest first. The link's fragment leads back to the link, so the
-    /// reader keeps their place on a long page, and the keyboard its focus.
-    fn head(&self, title: &str, order: Option<Order>) -> Markup {
-        let (name, is_of_numbers) = (name_of(title), title.starts_with('#'));
-        let descends_next = order.map_or(is_of_numbers, |order| !order.is_descending);
-        let page = match self.parameter == SORT {
+    /// The title of a column, as a link that sorts by it. `order` is set if the table is sorted by it now.
+    ///
+    /// The link's fragment leads back to the link, so the reader keeps their place on a long page, and the
+    /// keyboard its focus.
+    fn head(&self, column: &TableColumn, order: Option<Order>) -> Markup {
+        let (name, is_of_numbers) = (column.name_in_url(), column.is_of_numbers);
+        let descends_next = match order {
+            Some(order) => !order.is_descending,
+            // The first click on numbers puts the largest first.
+            None => is_of_numbers,
+        };
+        let has_pages = self.parameter == SORT;
+        let page = match has_pages {
             true => self.listing.first_page(),
             false => self.here.clone(),
         };
@@ -220,19 +307,16 @@ impl<const N: usize> Table<N> {
         });
         html! {
             th.number[is_of_numbers] scope="col" aria-sort=[direction] {
-                @if !name.is_empty() { a id=(id) href={ (link) "#" (id) } { (title.trim_matches(['#', '*'])) } }
+                @if !name.is_empty() { a id=(id) href={ (link) "#" (id) } { (column.title) } }
             }
         }
     }
 }
 
-/// Writes `#Size on disk` as `size-on-disk`.
-fn name_of(title: &str) -> String {
-    title.trim_matches(['#', '*']).to_lowercase().replace(' ', "-")
-}
-
 fn compare(one: &Key, other: &Key, is_descending: bool) -> Ordering {
-    match is_descending && *one != Key::Unknown && *other != Key::Unknown {
+    // `Key::Unknown` is the greatest key. It stays last because comparisons with it are never reversed.
+    let are_both_known = *one != Key::Unknown && *other != Key::Unknown;
+    match is_descending && are_both_known {
         true => other.cmp(one),
         false => one.cmp(other),
     }

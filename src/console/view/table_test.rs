@@ -5,13 +5,20 @@ use super::*;
 fn table(query: &str) -> Table<3> {
     let query = Fields::parse(query.as_bytes());
     let here = Link::to("topics").with_all(query.pairs().to_vec());
-    Table::of(&here, &query, ["Topic", "#Size on disk*", "#"]).given_by("topic")
+    let columns = [
+        TableColumn::text("Topic"),
+        TableColumn::number("Size on disk").measured_on_demand(),
+        TableColumn::actions(),
+    ];
+    Table::of(&here, &query, columns).already_sorted_by("Topic")
 }
 
 fn order(query: &str) -> String {
     let sizes = [Some(10.0), None, Some(9.5), Some(-1.0), Some(10.0), Some(-20.0)];
     let mut rows = Vec::from_iter(["a", "b", "c", "d", "e", "f"].into_iter().zip(sizes));
-    table(query).sort(&mut rows, |(name, size)| keys![*name, *size, Key::Unknown]);
+    table(query).sort(&mut rows, |(name, size)| {
+        sort_keys![*name, *size, Key::NOT_SORTABLE]
+    });
     rows.into_iter().map(|(name, _)| name).collect()
 }
 
@@ -30,7 +37,7 @@ fn ties_keep_their_order_and_unknown_values_come_last_in_both_directions() {
 fn rows_that_were_not_measured_come_last() {
     let (table, mut rows) = (table("sort=-size-on-disk"), vec!['a', 'b', 'c', 'd']);
     assert!(table.is_sorted_by_a_measure());
-    table.sort_by(&mut rows, keys![1, 2].into());
+    table.sort_by(&mut rows, sort_keys![1, 2].into());
     assert_eq!(rows, ['b', 'a', 'c', 'd']);
 }
 

@@ -1,4 +1,4 @@
-//! Numbers, sizes, times and hostile names as text. Pure.
+//! Numbers, sizes and times as text, and names that an attacker may have chosen. Pure.
 
 use std::fmt::Display;
 
@@ -20,8 +20,11 @@ pub(crate) fn or_unknown(value: Option<impl maud::Render>) -> Markup {
 pub(crate) fn number(number: impl Display) -> String {
     let mut text = number.to_string();
     let first_digit = usize::from(text.starts_with('-'));
-    for position in (first_digit + 1..text.len().saturating_sub(2)).rev().step_by(3) {
-        text.insert(position, ',');
+    // The commas are inserted from the right, so that none moves the place of the next.
+    let mut group_start = text.len();
+    while group_start > first_digit + 3 {
+        group_start -= 3;
+        text.insert(group_start, ',');
     }
     text
 }
@@ -39,23 +42,21 @@ pub(crate) fn amount(amount: f64) -> String {
         .into_iter()
         .find(|(size, _)| amount >= *size)
         .unwrap_or((1.0, ""));
-    let digits = match amount / size {
+    let decimals = match amount / size {
         ..1.0 => 2,
         ..100.0 => 1,
         _ => 0,
     };
-    let text = format!("{:.digits$}", amount / size);
-    format!(
-        "{}{unit}",
-        if digits > 0 {
-            text.trim_end_matches('0').trim_end_matches('.')
-        } else {
-            &text
-        }
-    )
+    let text = format!("{:.decimals$}", amount / size);
+    let trimmed = if decimals > 0 {
+        text.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        &text
+    };
+    format!("{trimmed}{unit}")
 }
 
-/// Changes to minutes, hours and days only at two of them, so 90 seconds stay `90 s`.
+/// Minutes, hours and days are used only from two of them on, so 90 seconds stay `90 s`.
 pub(crate) fn duration(milliseconds: i64) -> String {
     let of = |size: i64, unit: &str| format!("{} {unit}", amount(milliseconds as f64 / size as f64));
     match milliseconds {

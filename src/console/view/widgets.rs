@@ -82,14 +82,12 @@ pub(crate) fn unread(problem: impl Into<Problem>) -> Markup {
 
 /// A bar that is filled to `share`, which lies between 0 and 1.
 pub(crate) fn meter(tone: Tone, share: f64, label: impl Render) -> Markup {
-    let percent = format!(
-        "{:.1}",
-        if share.is_nan() {
-            0.0
-        } else {
-            share.clamp(0.0, 1.0) * 100.0
-        }
-    );
+    let filled = if share.is_nan() {
+        0.0
+    } else {
+        share.clamp(0.0, 1.0)
+    };
+    let percent = format!("{:.1}", filled * 100.0);
     html! {
         span.meter {
             svg class=(tone.class()) viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true" {

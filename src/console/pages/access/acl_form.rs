@@ -6,7 +6,7 @@ use super::acls::in_words;
 use super::{ACLS, form_page};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms, text};
 use crate::console::visit::Visit;
@@ -14,8 +14,13 @@ use crate::security::acl::AclOperation::Alter;
 use crate::security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
 use crate::tools::security::acl_text::{RESOURCE_TYPES, operation_name};
 
+/// The codes of the operations that apply to any of these types, and the code for "all".
 fn operations_of(types: impl Iterator<Item = ResourceType>) -> Vec<i8> {
-    let mut operations = Vec::from_iter(types.flat_map(ResourceType::operations).map(|it| *it as i8));
+    let mut operations = Vec::from_iter(
+        types
+            .flat_map(ResourceType::operations)
+            .map(|operation| *operation as i8),
+    );
     operations.push(codes::ALL_OPERATIONS);
     operations.sort_unstable();
     operations.dedup();
@@ -36,7 +41,7 @@ fn page(visit: &Visit) -> Page {
     let select = |name, options: &[(&str, &str)]| forms::select(name, options, typed(name));
     let labels = RESOURCE_TYPES.map(|(_, name)| (name, in_words(name)));
     let types = Vec::from_iter(labels.iter().map(|(name, label)| (*name, label.as_str())));
-    let operations = operations_of(RESOURCE_TYPES.into_iter().map(|(it, _)| it));
+    let operations = operations_of(RESOURCE_TYPES.into_iter().map(|(resource_type, _)| resource_type));
     let form = forms::post(
         visit,
         &Link::to("acl-add"),
@@ -57,7 +62,7 @@ fn page(visit: &Visit) -> Page {
                 span { "Operations" }
                 .buttons {
                     @for name in operations.into_iter().map(operation_name) {
-                        @let is_chosen = visit.form.all("operation").any(|it| it == name);
+                        @let is_chosen = visit.form.all("operation").any(|chosen| chosen == name);
                         label.check {
                             input type="checkbox" name="operation" value=(name)
                                 checked[is_chosen];
@@ -70,46 +75,57 @@ fn page(visit: &Visit) -> Page {
                     "group."
                 }
             }
-            (forms::submit("Add", &Link::to(ACLS.0)))
+            (forms::submit("Add", &Link::to(ACLS.path)))
         },
     );
     form_page(ACLS, "Add ACLs", form)
 }
 
+/// The code of the option that the form has in the field `name`.
+fn chosen_code(form: &Fields, name: &str, options: &[(&str, i8)]) -> ConsoleResult<i8> {
+    match options
+        .iter()
+        .find(|(option, _)| form.exact(name) == Some(*option))
+    {
+        Some((_, code)) => Ok(*code),
+        None => Err(Problem::invalid(format!("Choose a {name}."))),
+    }
+}
+
+fn resource_name_of(form: &Fields, resource_type: ResourceType, pattern_type: i8) -> ConsoleResult<&str> {
+    match (resource_type, form.text("name"), pattern_type) {
+        (ResourceType::Cluster, None | Some(CLUSTER_NAME), codes::LITERAL) => Ok(CLUSTER_NAME),
+        (ResourceType::Cluster, ..) => Err(Problem::invalid("The cluster takes no name and no prefix.")),
+        (_, name, _) => name.ok_or_else(|| Problem::invalid("Name the resource.")),
+    }
+}
+
 fn acls_of(form: &Fields) -> ConsoleResult<Vec<AccessControlEntry>> {
-    let choice = |name, options: &[(&str, i8)]| {
-        let found = options.iter().find(|(it, _)| form.exact(name) == Some(it));
-        found
-            .map(|(_, code)| *code)
-            .ok_or_else(|| Problem::invalid(format!("Choose a {name}.")))
-    };
     let found = RESOURCE_TYPES
         .into_iter()
-        .find(|(_, it)| form.exact("type") == Some(it));
+        .find(|(_, type_name)| form.exact("type") == Some(*type_name));
     let (resource_type, type_name) = found.ok_or_else(|| Problem::invalid("Choose a resource."))?;
-    let pattern_type = choice(
+    let pattern_type = chosen_code(
+        form,
         "pattern",
         &[("literal", codes::LITERAL), ("prefixed", codes::PREFIXED)],
     )?;
-    let name = match (resource_type, form.text("name"), pattern_type) {
-        (ResourceType::Cluster, None | Some(CLUSTER_NAME), codes::LITERAL) => CLUSTER_NAME,
-        (ResourceType::Cluster, ..) => {
-            return Err(Problem::invalid("The cluster takes no name and no prefix."));
-        }
-        (_, name, _) => name.ok_or_else(|| Problem::invalid("Name the resource."))?,
-    };
-    let principal = form.text("principal").filter(|it| it.contains(':'));
+    let name = resource_name_of(form, resource_type, pattern_type)?;
+    let principal = form.text("principal").filter(|principal| principal.contains(':'));
     let principal = principal.ok_or_else(|| Problem::invalid("Write the principal like User:alice."))?;
-    let permission_type = choice("permission", &[("allow", codes::ALLOW), ("deny", codes::DENY)])?;
+    let permission_type = chosen_code(
+        form,
+        "permission",
+        &[("allow", codes::ALLOW), ("deny", codes::DENY)],
+    )?;
     let valid = operations_of([resource_type].into_iter());
     let acl = |chosen: &str| {
-        let operation = valid.iter().copied().find(|it| operation_name(*it) == chosen);
-        let unfit = || {
-            format!(
+        let Some(operation) = valid.iter().copied().find(|code| operation_name(*code) == chosen) else {
+            return Err(Problem::invalid(format!(
                 "A {} has no operation \"{}\".",
                 in_words(type_name),
                 in_words(chosen)
-            )
+            )));
         };
         Ok(AccessControlEntry {
             resource_type: resource_type as i8,
@@ -117,7 +133,7 @@ fn acls_of(form: &Fields) -> ConsoleResult<Vec<AccessControlEntry>> {
             pattern_type,
             principal: principal.into(),
             host: form.text("host").unwrap_or("*").into(),
-            operation: operation.ok_or_else(|| Problem::invalid(unfit()))?,
+            operation,
             permission_type,
         })
     };
@@ -128,7 +144,8 @@ fn acls_of(form: &Fields) -> ConsoleResult<Vec<AccessControlEntry>> {
     chosen.into_iter().map(acl).collect()
 }
 
-/// The ACLs of one form differ only in their operations, so they share their mistakes.
+/// Says what was added, and warns of likely mistakes, such as a `*` at the end of a name. The ACLs of one
+/// form differ only in their operations, so only the first is checked.
 fn notice(acls: &[AccessControlEntry]) -> String {
     let mut notice = format!("Added {}.", text::counted(acls.len(), "ACL"));
     for mistake in acls.iter().take(1).flat_map(AccessControlEntry::mistakes) {
@@ -138,21 +155,24 @@ fn notice(acls: &[AccessControlEntry]) -> String {
     notice
 }
 
+/// If the ACLs cannot be added, the form is shown again, with the reason and with what was typed.
 pub(super) async fn add(visit: &Visit) -> ConsoleResult {
-    let adding = async {
-        let acls = acls_of(&visit.form)?;
-        visit
-            .cluster
-            .create_acls(&acls)
-            .await
-            .needing(&[Need::Cluster(Alter)])?;
-        // This waits briefly for all nodes to apply the change, so that the next page shows it.
-        visit.cluster.settle().await;
-        Ok(Reply::Done(Link::to(ACLS.0), notice(&acls)))
-    };
-    adding
+    match create_acls(visit).await {
+        Ok(reply) => Ok(reply),
+        Err(problem) => Ok(page(visit).failed(problem).into()),
+    }
+}
+
+async fn create_acls(visit: &Visit) -> ConsoleResult {
+    let acls = acls_of(&visit.form)?;
+    visit
+        .cluster
+        .create_acls(&acls)
         .await
-        .or_else(|problem| Ok(page(visit).failed(problem).into()))
+        .explain_denial(&[Need::Cluster(Alter)])?;
+    // This waits briefly for all nodes to apply the change, so that the next page shows it.
+    visit.cluster.settle().await;
+    Ok(Reply::Done(Link::to(ACLS.path), notice(&acls)))
 }
 
 #[cfg(test)]
@@ -167,7 +187,7 @@ mod acl_form_test {
         };
         let acls = read("type=TOPIC&name=t&operation=READ&operation=WRITE").unwrap();
         assert_eq!(
-            Vec::from_iter(acls.iter().map(|it| operation_name(it.operation))),
+            Vec::from_iter(acls.iter().map(|acl| operation_name(acl.operation))),
             ["READ", "WRITE"]
         );
         assert_eq!((&*acls[0].host, acls[0].permission_type), ("*", codes::DENY));

@@ -4,10 +4,10 @@ use maud::{Markup, html};
 
 use super::{ACLS, form_page, list_page};
 use crate::console::link::Link;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -44,27 +44,34 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         visit,
         ACLS,
         Some(("acl-add", "Add ACLs")),
-        list.needing(&[Need::Cluster(Describe)]),
+        list.explain_denial(&[Need::Cluster(Describe)]),
     )
 }
 
 fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
     let listing = Listing::of(&visit.here, &visit.query);
-    acls.retain(|it| {
-        [&it.principal, &it.resource_name, &it.host]
+    acls.retain(|acl| {
+        [&acl.principal, &acl.resource_name, &acl.host]
             .iter()
-            .any(|it| listing.matches(it))
+            .any(|field| listing.matches(field))
     });
     acls.stable_sort_by(|a, b| a.principal.cmp(&b.principal));
-    let columns = ["Principal", "Permission", "Operation", "Resource", "Host", "#"];
+    let columns = [
+        TableColumn::text("Principal"),
+        TableColumn::text("Permission"),
+        TableColumn::text("Operation"),
+        TableColumn::text("Resource"),
+        TableColumn::text("Host"),
+        TableColumn::actions(),
+    ];
     let keys = |acl: &AccessControlEntry| {
-        keys![
+        sort_keys![
             &*acl.principal,
             permission_type_name(acl.permission_type),
             operation_name(acl.operation),
             format!("{} {}", resource_type_name(acl.resource_type), acl.resource_name),
             &*acl.host,
-            Key::Unknown,
+            Key::NOT_SORTABLE,
         ]
     };
     let row = |acl: &AccessControlEntry| {
@@ -75,7 +82,7 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
                 td.nowrap { (in_words(operation_name(acl.operation))) }
                 td.wide { (resource(acl)) }
                 td { (text::name(&acl.host)) }
-                td.number { @if visit.may_change() { a.danger href=(link(acl)) { "Delete" } } }
+                td.number { @if visit.may_change() { a.danger href=(deletion_link(acl)) { "Delete" } } }
             }
         }
     };
@@ -83,7 +90,7 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
         (listing.search_form("Search principals, names and hosts", &[], html! {}))
         .card {
             @if !acls.is_empty() {
-                (visit.table(columns).given_by("principal").paged(acls, keys, row))
+                (visit.table(columns).already_sorted_by("Principal").paged(acls, keys, row))
             } @else if listing.is_searching() {
                 (widgets::empty("No ACL matches", html! {}))
             } @else {
@@ -114,7 +121,7 @@ fn resource(acl: &AccessControlEntry) -> Markup {
     }
 }
 
-fn link(acl: &AccessControlEntry) -> Link {
+fn deletion_link(acl: &AccessControlEntry) -> Link {
     Link::to("acl-delete")
         .with("type", acl.resource_type)
         .with("name", &acl.resource_name)
@@ -137,8 +144,9 @@ fn filter_of(acl: &AccessControlEntry) -> AclFilter<'_> {
     }
 }
 
-/// The ACL must exist as the address spells it. So no code for "any" can widen the filter of a deletion.
-async fn named(visit: &Visit) -> ConsoleResult<AccessControlEntry> {
+/// The ACL that the URL names, which must exist exactly so. ACLs are deleted by a filter, so a URL with the
+/// code for "any" in a field could otherwise delete many.
+async fn acl_in_url(visit: &Visit) -> ConsoleResult<AccessControlEntry> {
     let missing = || Problem::not_found("There is no such ACL.");
     let code = |name| visit.query.number::<i8>(name)?.ok_or_else(missing);
     let acl = AccessControlEntry {
@@ -154,17 +162,19 @@ async fn named(visit: &Visit) -> ConsoleResult<AccessControlEntry> {
         .cluster
         .describe_acls(filter_of(&acl))
         .await
-        .needing(&[Need::Cluster(Describe)])?;
-    (found.len() == 1 && found.contains(&acl))
-        .then_some(acl)
-        .ok_or_else(missing)
+        .explain_denial(&[Need::Cluster(Describe)])?;
+    if found.len() == 1 && found.contains(&acl) {
+        Ok(acl)
+    } else {
+        Err(missing())
+    }
 }
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
-    let acl = named(visit).await?;
+    let acl = acl_in_url(visit).await?;
     let form = forms::post(
         visit,
-        &link(&acl),
+        &deletion_link(&acl),
         html! {
             (widgets::facts(&[
                 ("Principal", text::name(&acl.principal)),
@@ -180,22 +190,23 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
                 @else { "The principal gains this right if another ACL allows it." }
                 " With " code { "allow.everyone.if.no.acl.found" } ", a resource without ACLs is open to all."
             }))
-            (forms::confirm("Delete the ACL", &Link::to(ACLS.0)))
+            (forms::confirm("Delete the ACL", &Link::to(ACLS.path)))
         },
     );
     Ok(form_page(ACLS, "Delete this ACL?", form).into())
 }
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
-    let acl = named(visit).await?;
+    let acl = acl_in_url(visit).await?;
     visit
         .cluster
         .delete_acls(&[filter_of(&acl)])
         .await
-        .needing(&[Need::Cluster(Alter)])?;
+        .explain_denial(&[Need::Cluster(Alter)])?;
+    // This waits briefly for all nodes to apply the change, so that the next page shows it.
     visit.cluster.settle().await;
     Ok(Reply::Done(
-        Link::to(ACLS.0),
+        Link::to(ACLS.path),
         format!("The ACL of {} was deleted.", acl.principal),
     ))
 }

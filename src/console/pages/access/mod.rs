@@ -41,27 +41,46 @@ pub(super) const ROUTES: &[Route] = &[
     Route::changes("quota-delete", Access, |visit| Box::pin(quotas::delete(visit))),
 ];
 
-/// The path and the name of a tab.
-type Tab = (&'static str, &'static str);
+#[derive(Clone, Copy)]
+struct Tab {
+    path: &'static str,
+    name: &'static str,
+}
 
-const ACLS: Tab = ("access", "ACLs");
-const USERS: Tab = ("users", "SCRAM users");
-const QUOTAS: Tab = ("quotas", "Quotas");
+const ACLS: Tab = Tab {
+    path: "access",
+    name: "ACLs",
+};
+const USERS: Tab = Tab {
+    path: "users",
+    name: "SCRAM users",
+};
+const QUOTAS: Tab = Tab {
+    path: "quotas",
+    name: "Quotas",
+};
 
-/// `addition` is the path and the label of the form that adds to the list.
-fn list_page(visit: &Visit, tab: Tab, addition: Option<Tab>, list: Result<Markup, Problem>) -> ConsoleResult {
-    let tabs = [ACLS, USERS, QUOTAS].map(|(path, name)| (Link::to(path), name));
-    let tabs = widgets::tabs(&tabs, tab.1);
+/// `add_button` is the path and the label of the form that adds to the list.
+fn list_page(
+    visit: &Visit,
+    tab: Tab,
+    add_button: Option<(&'static str, &'static str)>,
+    list: Result<Markup, Problem>,
+) -> ConsoleResult {
+    let tabs = [ACLS, USERS, QUOTAS].map(|tab| (Link::to(tab.path), tab.name));
+    let tabs = widgets::tabs(&tabs, tab.name);
     let mut page = match list {
         Ok(list) => Page::new("Access", html! { (tabs) (list) }),
         Err(problem) => Page::new("Access", tabs).failed(problem),
     };
-    if let Some((path, label)) = addition.filter(|_| visit.may_change()) {
+    if visit.may_change()
+        && let Some((path, label)) = add_button
+    {
         page = page.with_actions(html! { a.button.primary href=(Link::to(path)) { (label) } });
     }
     Ok(page.into())
 }
 
-fn form_page((path, name): Tab, title: &str, form: Markup) -> Page {
-    Page::new(title, html! { .card.narrow { .padded { (form) } } }).under(Link::to(path), name)
+fn form_page(tab: Tab, title: &str, form: Markup) -> Page {
+    Page::new(title, html! { .card.narrow { .padded { (form) } } }).under(Link::to(tab.path), tab.name)
 }

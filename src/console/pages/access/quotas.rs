@@ -15,20 +15,22 @@ use crate::common::client_quotas::{
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::confirmation;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{AlterConfigs, DescribeConfigs};
 use crate::stable_sort::StableSort;
 use crate::tools::shell::units::parse_bytes;
 
+/// Each part with its label.
 const PARTS: [(&str, &str); 3] = [(USER, "User"), (CLIENT_ID, "Client id"), (IP, "IP address")];
+/// The combinations of parts that an entity can have.
 const ENTITY_TYPES: [&[&str]; 4] = [&[USER], &[USER, CLIENT_ID], &[CLIENT_ID], &[IP]];
-/// Each quota with its unit.
-const KEYS: [(&str, &str); 5] = [
+/// The key of each quota, with its unit.
+const UNITS: [(&str, &str); 5] = [
     (PRODUCER_BYTE_RATE, "bytes/s"),
     (CONSUMER_BYTE_RATE, "bytes/s"),
     (REQUEST_PERCENTAGE, "% of a thread"),
@@ -41,12 +43,14 @@ fn default_field(part: &str) -> String {
 }
 
 fn link(path: &'static str, entity: &ClientQuotaEntity) -> Link {
-    entity
-        .iter()
-        .fold(Link::to(path), |link, (part, name)| match name {
+    let mut link = Link::to(path);
+    for (part, name) in entity {
+        link = match name {
             Some(name) => link.with(part, name),
             None => link.with(&default_field(part), "on"),
-        })
+        };
+    }
+    link
 }
 
 /// `name_of` reads a name: unchanged from a URL, and trimmed from a form.
@@ -56,30 +60,43 @@ fn entity_of(
 ) -> ConsoleResult<ClientQuotaEntity> {
     let mut entity = ClientQuotaEntity::new();
     for (part, _) in PARTS {
-        match (name_of(fields, part), fields.exact(&default_field(part))) {
-            (None, None) => {}
-            (Some(_), Some(_)) => {
-                return Err(Problem::invalid(format!(
-                    "Name a {part} or its default, not both."
-                )));
-            }
-            (name, _) => drop(entity.insert(part.to_owned(), name.map(str::to_owned))),
+        let name = name_of(fields, part);
+        let is_default = fields.exact(&default_field(part)).is_some();
+        if name.is_some() && is_default {
+            return Err(Problem::invalid(format!(
+                "Name a {part} or its default, not both."
+            )));
+        }
+        if name.is_some() || is_default {
+            // In an entity, the name `None` stands for the default.
+            entity.insert(part.to_owned(), name.map(str::to_owned));
         }
     }
-    match entity.len() {
-        0 => Err(Problem::invalid(
+    if entity.is_empty() {
+        return Err(Problem::invalid(
             "Name a user, a client id or an IP address, or choose a default.",
-        )),
-        2.. if entity.contains_key(IP) => {
-            Err(Problem::invalid("An IP address goes with no user or client id."))
-        }
-        _ => Ok(entity),
+        ));
     }
+    if entity.len() > 1 && entity.contains_key(IP) {
+        return Err(Problem::invalid("An IP address goes with no user or client id."));
+    }
+    Ok(entity)
+}
+
+/// The label and the name of each part that the entity has.
+fn labelled_parts(entity: &ClientQuotaEntity) -> Vec<(&'static str, Option<&str>)> {
+    let mut parts = Vec::new();
+    for (part, label) in PARTS {
+        if let Some(name) = entity.get(part) {
+            parts.push((label, name.as_deref()));
+        }
+    }
+    parts
 }
 
 fn subject(entity: &ClientQuotaEntity) -> Markup {
     html! {
-        @for (label, name) in PARTS.iter().filter_map(|(part, label)| Some((label, entity.get(*part)?))) {
+        @for (label, name) in labelled_parts(entity) {
             div {
                 span.muted { (label) } " "
                 @match name {
@@ -91,9 +108,9 @@ fn subject(entity: &ClientQuotaEntity) -> Markup {
 }
 
 fn limit(key: &str, value: f64) -> Markup {
-    let unit = KEYS
+    let unit = UNITS
         .iter()
-        .find(|(it, _)| *it == key)
+        .find(|(each, _)| *each == key)
         .map_or("", |(_, unit)| unit);
     let is_whole = value.is_finite() && value.fract() == 0.0;
     html! { @if is_whole { (text::number(value)) } @else { (value) } " " span.muted { (unit) } }
@@ -105,41 +122,48 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         visit.cluster.describe_quotas(&filter).await
     };
     let list = try_join_all(ENTITY_TYPES.map(ask)).await.map(|mut lists| {
-        lists
-            .iter_mut()
-            .for_each(|list| list.stable_sort_by(|a, b| a.entity.cmp(&b.entity)));
+        for list in &mut lists {
+            list.stable_sort_by(|a, b| a.entity.cmp(&b.entity));
+        }
         table(visit, lists.concat())
     });
     list_page(
         visit,
         QUOTAS,
         Some(("quota-set", "Set a quota")),
-        list.needing(&[Need::Cluster(DescribeConfigs)]),
+        list.explain_denial(&[Need::Cluster(DescribeConfigs)]),
     )
+}
+
+/// Each quota of an entity has a row of its own.
+struct QuotaRow<'a> {
+    entity: &'a ClientQuotaEntity,
+    key: &'a String,
+    value: f64,
 }
 
 fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Markup {
     let listing = Listing::of(&visit.here, &visit.query);
-    all.retain(|it| {
-        it.entity
-            .values()
-            .any(|name| listing.matches(name.as_deref().unwrap_or("default")))
+    all.retain(|quotas| {
+        let mut names = quotas.entity.values();
+        names.any(|name| listing.matches(name.as_deref().unwrap_or("default")))
     });
-    let rows = all
-        .iter()
-        .flat_map(|it| it.values.iter().map(|(key, value)| (&it.entity, key, *value)));
-    let keys = |&(entity, key, value): &(&ClientQuotaEntity, &String, f64)| {
-        let parts = PARTS
-            .iter()
-            .filter_map(|(part, label)| Some([*label, entity.get(*part)?.as_deref().unwrap_or("")]));
-        keys![
-            Vec::from_iter(parts.flatten()).join(" "),
-            key,
-            value,
-            Key::Unknown
-        ]
+    let mut rows = Vec::new();
+    for quotas in &all {
+        for (key, value) in &quotas.values {
+            rows.push(QuotaRow {
+                entity: &quotas.entity,
+                key,
+                value: *value,
+            });
+        }
+    }
+    let keys = |&QuotaRow { entity, key, value }: &QuotaRow<'_>| {
+        let parts = labelled_parts(entity).into_iter();
+        let words = parts.flat_map(|(label, name)| [label, name.unwrap_or_default()]);
+        sort_keys![Vec::from_iter(words).join(" "), key, value, Key::NOT_SORTABLE]
     };
-    let row = |&(entity, key, value): &(&ClientQuotaEntity, &String, f64)| {
+    let row = |&QuotaRow { entity, key, value }: &QuotaRow<'_>| {
         html! {
             tr {
                 td.wide { (subject(entity)) }
@@ -157,11 +181,17 @@ fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Markup {
             }
         }
     };
+    let columns = [
+        TableColumn::text("For"),
+        TableColumn::text("Quota"),
+        TableColumn::number("Limit on each broker"),
+        TableColumn::actions(),
+    ];
     html! {
         (listing.search_form("Search users, client ids and IPs", &[], html! {}))
         .card {
             @if !all.is_empty() {
-                (visit.table(["For", "Quota", "#Limit on each broker", "#"]).paged(rows.collect(), keys, row))
+                (visit.table(columns).paged(rows, keys, row))
             } @else if listing.is_searching() {
                 (widgets::empty("No quota matches", html! {}))
             } @else {
@@ -177,10 +207,11 @@ pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(page(visit).into())
 }
 
+/// If the URL names an entity, the form sets a quota of that one. Otherwise it asks for the entity too.
 fn page(visit: &Visit) -> Page {
     let typed = |name: &str| visit.form.exact(name).or(visit.query.exact(name));
     let entity = entity_of(&visit.query, Fields::exact).unwrap_or_default();
-    let keys = KEYS.map(|(key, _)| (key, key));
+    let options = UNITS.map(|(key, _)| (key, key));
     let hint = "For each broker and second. Bytes may be written like 10MB.";
     let form = forms::post(
         visit,
@@ -209,70 +240,68 @@ fn page(visit: &Visit) -> Page {
             } @else { div { (subject(&entity)) } }
             .row {
                 (forms::field("Quota", Some("An IP address takes only connection_creation_rate."),
-                    forms::select("key", &keys, typed("key"))))
+                    forms::select("key", &options, typed("key"))))
                 (forms::field("Limit", Some(hint), html! {
                     input name="value" value=[typed("value")] required;
                 }))
             }
-            (forms::submit("Set the quota", &Link::to(QUOTAS.0)))
+            (forms::submit("Set the quota", &Link::to(QUOTAS.path)))
         },
     );
     form_page(QUOTAS, "Set a quota", form)
 }
 
+/// Reads a limit, which must be above 0. A rate of bytes may also have a unit, as in `10MB`.
 fn value_of(key: &str, typed: &str) -> Option<f64> {
-    let bytes = || {
-        parse_bytes(typed)
-            .filter(|_| key.ends_with("byte_rate"))
-            .map(|it| it as f64)
+    let value = match typed.parse::<f64>() {
+        Ok(number) => number,
+        Err(_) if key.ends_with("byte_rate") => parse_bytes(typed)? as f64,
+        Err(_) => return None,
     };
-    typed
-        .parse()
-        .ok()
-        .or_else(bytes)
-        .filter(|it: &f64| it.is_finite() && *it > 0.0)
+    (value.is_finite() && value > 0.0).then_some(value)
 }
 
+/// If the quota cannot be set, the form is shown again, with the reason and with what was typed.
 pub(super) async fn set(visit: &Visit) -> ConsoleResult {
-    let setting = async {
-        let entity =
-            entity_of(&visit.query, Fields::exact).or_else(|_| entity_of(&visit.form, Fields::text))?;
-        let key = visit.form.required("key")?;
-        let value = visit.form.text("value").and_then(|typed| value_of(key, typed));
-        let value = value.ok_or_else(|| Problem::invalid("The limit must be a number above 0."))?;
-        // Like `kavka configs`, this changes no quota for a user who may not describe it.
-        quotas_of(visit, &entity).await?;
-        visit
-            .cluster
-            .alter_quotas(&entity, &[(key, Some(value))])
-            .await
-            .needing(&[Need::Cluster(AlterConfigs)])?;
-        visit.cluster.settle().await;
-        Ok(Reply::Done(Link::to(QUOTAS.0), format!("{key} was set.")))
-    };
-    setting
+    match set_quota(visit).await {
+        Ok(reply) => Ok(reply),
+        Err(problem) => Ok(page(visit).failed(problem).into()),
+    }
+}
+
+async fn set_quota(visit: &Visit) -> ConsoleResult {
+    // The form has fields for the entity only if the URL names none.
+    let entity = entity_of(&visit.query, Fields::exact).or_else(|_| entity_of(&visit.form, Fields::text))?;
+    let key = visit.form.required("key")?;
+    let value = visit.form.text("value").and_then(|typed| value_of(key, typed));
+    let value = value.ok_or_else(|| Problem::invalid("The limit must be a number above 0."))?;
+    // Only a failure matters here: like `kavka configs`, this changes no quota that the user may not read.
+    quotas_of(visit, &entity).await?;
+    visit
+        .cluster
+        .alter_quotas(&entity, &[(key, Some(value))])
         .await
-        .or_else(|problem| Ok(page(visit).failed(problem).into()))
+        .explain_denial(&[Need::Cluster(AlterConfigs)])?;
+    // This waits briefly for all nodes to apply the change, so that the next page shows it.
+    visit.cluster.settle().await;
+    Ok(Reply::Done(Link::to(QUOTAS.path), format!("{key} was set.")))
 }
 
 async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> ConsoleResult<Vec<(String, f64)>> {
-    let parts = entity.iter();
-    let filter = parts.map(|(part, name)| {
-        (
-            &**part,
-            name.as_deref().map_or(QuotaMatch::Default, QuotaMatch::Name),
-        )
+    let filter = entity.iter().map(|(part, name)| match name {
+        Some(name) => (part.as_str(), QuotaMatch::Name(name.as_str())),
+        None => (part.as_str(), QuotaMatch::Default),
     });
     let found = visit
         .cluster
         .describe_quotas(&Vec::from_iter(filter))
         .await
-        .needing(&[Need::Cluster(DescribeConfigs)])?;
-    Ok(found.into_iter().flat_map(|it| it.values).collect())
+        .explain_denial(&[Need::Cluster(DescribeConfigs)])?;
+    Ok(found.into_iter().flat_map(|quotas| quotas.values).collect())
 }
 
 /// The quota that the URL names: its entity, its key and its present value.
-async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)> {
+async fn quota_in_url(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)> {
     let (entity, key) = (
         entity_of(&visit.query, Fields::exact)?,
         visit.query.required("key")?,
@@ -280,7 +309,7 @@ async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)>
     let found = quotas_of(visit, &entity)
         .await?
         .into_iter()
-        .find(|(it, _)| it == key);
+        .find(|(each, _)| each == key);
     let (key, value) = found.ok_or_else(|| Problem::not_found("There is no such quota."))?;
     Ok((entity, key, value))
 }
@@ -288,7 +317,7 @@ async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)>
 /// Asks whether to delete a quota. The form carries the value that it shows, and `delete` refuses if that has
 /// changed since.
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
-    let (entity, key, value) = named(visit).await?;
+    let (entity, key, value) = quota_in_url(visit).await?;
     let form = forms::post(
         visit,
         &link("quota-delete", &entity).with("key", &key),
@@ -299,22 +328,22 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
                 "The next quota that matches then holds, such as a default. Without one, there is no limit."
             }))
             (confirmation::seen(value.to_bits()))
-            (forms::confirm("Delete the quota", &Link::to(QUOTAS.0)))
+            (forms::confirm("Delete the quota", &Link::to(QUOTAS.path)))
         },
     );
     Ok(form_page(QUOTAS, "Delete this quota?", form).into())
 }
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
-    let (entity, key, value) = named(visit).await?;
+    let (entity, key, value) = quota_in_url(visit).await?;
     confirmation::require_unchanged(&visit.form, value.to_bits())?;
     visit
         .cluster
         .alter_quotas(&entity, &[(&key, None)])
         .await
-        .needing(&[Need::Cluster(AlterConfigs)])?;
+        .explain_denial(&[Need::Cluster(AlterConfigs)])?;
     visit.cluster.settle().await;
-    Ok(Reply::Done(Link::to(QUOTAS.0), format!("{key} was deleted.")))
+    Ok(Reply::Done(Link::to(QUOTAS.path), format!("{key} was deleted.")))
 }
 
 #[cfg(test)]
@@ -325,8 +354,8 @@ mod quotas_test {
         #[test]
         fn an_entity_comes_back_from_its_address(user: Option<String>, client: Option<String>) {
             let entity = ClientQuotaEntity::from([(USER.to_owned(), user), (CLIENT_ID.to_owned(), client)]);
-            let address = link("", &entity).to_string();
-            let query = Fields::parse(address.trim_start_matches("./?").as_bytes());
+            let address = link("quota-set", &entity).to_string();
+            let query = Fields::parse(address.trim_start_matches("./quota-set?").as_bytes());
             assert_eq!(entity_of(&query, Fields::exact), Ok(entity));
         }
     }
@@ -335,7 +364,7 @@ mod quotas_test {
     fn a_limit_is_a_positive_number() {
         assert_eq!(value_of(PRODUCER_BYTE_RATE, "1MiB"), Some(1_048_576.0));
         assert_eq!(
-            ["1MiB", "0", "NaN", "inf"].map(|it| value_of(REQUEST_PERCENTAGE, it)),
+            ["1MiB", "0", "NaN", "inf"].map(|typed| value_of(REQUEST_PERCENTAGE, typed)),
             [None; 4]
         );
     }

@@ -13,11 +13,10 @@ use crate::common::web_port::PASSWORD_MECHANISMS;
 use crate::console::fields::Fields;
 use crate::console::gate::Entrance;
 use crate::console::link::Link;
-use crate::console::pages::refusal::{Need, Needing};
-use crate::console::pages::topics::measures::impatient;
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{Alter, Describe, DescribeConfigs};
@@ -30,10 +29,12 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         visit.cluster.describe_scram_users(None),
         visit.cluster.describe_quotas(&[("user", QuotaMatch::Any)]),
     );
-    let list = users.needing(&[Need::Cluster(Describe)]).and_then(|users| {
-        let quotas = quotas.needing(&[Need::Cluster(DescribeConfigs)])?;
-        Ok(table(visit, users, &quotas))
-    });
+    let list = users
+        .explain_denial(&[Need::Cluster(Describe)])
+        .and_then(|users| {
+            let quotas = quotas.explain_denial(&[Need::Cluster(DescribeConfigs)])?;
+            Ok(table(visit, users, &quotas))
+        });
     list_page(visit, USERS, Some(("user-password", "Add a user")), list)
 }
 
@@ -43,7 +44,8 @@ fn link(path: &'static str, user: &str, mechanism: ScramMechanism) -> Link {
         .with("mechanism", mechanism.name())
 }
 
-/// A user's name, and one mechanism with its iterations.
+/// A user's name, and one credential: its mechanism (`None` if kavka does not know it) and its iterations. A
+/// user whose credentials could not be read has one row, with the error.
 type Row<'a> = (&'a str, Result<(Option<ScramMechanism>, i32), &'a ClusterError>);
 
 fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Markup {
@@ -57,12 +59,7 @@ fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Markup
                 Ok((mechanism, iterations)) => {
                     td.nowrap { (text::or_unknown(mechanism.map(ScramMechanism::name))) }
                     td.number { (text::number(iterations)) }
-                    td.number {
-                        @if let Some(it) = mechanism.filter(|_| visit.may_change()) {
-                            a href=(link("user-password", name, it).with("iterations", iterations)) { "Set password" }
-                            " · " a.danger href=(link("user-delete", name, it)) { "Delete" }
-                        }
-                    }
+                    td.number { @if visit.may_change() { (actions(name, mechanism, iterations)) } }
                 },
                 Err(error) => td colspan="3" { (widgets::unread(error)) },
             }
@@ -70,13 +67,23 @@ fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Markup
     }
 }
 
+fn actions(user: &str, mechanism: Option<ScramMechanism>, iterations: i32) -> Markup {
+    let Some(mechanism) = mechanism else {
+        return html! {};
+    };
+    html! {
+        a href=(link("user-password", user, mechanism).with("iterations", iterations)) { "Set password" }
+        " · " a.danger href=(link("user-delete", user, mechanism)) { "Delete" }
+    }
+}
+
 fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> Markup {
     let names = quotas
         .iter()
-        .flat_map(|it| it.entity.values().filter_map(Option::as_deref));
+        .flat_map(|quota| quota.entity.values().filter_map(Option::as_deref));
     let with_quotas = HashSet::<&str>::from_iter(names);
     let listing = Listing::of(&visit.here, &visit.query);
-    users.retain(|it| listing.matches(&it.name));
+    users.retain(|user| listing.matches(&user.name));
     users.stable_sort_by(|a, b| a.name.cmp(&b.name));
     let mut rows = Vec::new();
     for user in &users {
@@ -85,21 +92,27 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
             Err(error) => rows.push((user.name.as_str(), Err(error))),
         }
     }
-    let keys = |&(name, credential): &Row<'_>| {
-        let (mechanism, iterations) = credential.ok().unzip();
-        keys![
+    let keys = |&(name, credential): &Row<'_>| match credential {
+        Ok((mechanism, iterations)) => sort_keys![
             name,
-            mechanism.flatten().map(ScramMechanism::name),
+            mechanism.map(ScramMechanism::name),
             iterations,
-            Key::Unknown
-        ]
+            Key::NOT_SORTABLE
+        ],
+        Err(_) => sort_keys![name, Key::Unknown, Key::Unknown, Key::NOT_SORTABLE],
     };
-    let row = |it: &Row<'_>| row(visit, it, with_quotas.contains(it.0));
+    let render = |&(name, credential): &Row<'_>| row(visit, &(name, credential), with_quotas.contains(name));
+    let columns = [
+        TableColumn::text("User"),
+        TableColumn::text("Mechanism"),
+        TableColumn::number("Iterations"),
+        TableColumn::actions(),
+    ];
     html! {
         (listing.search_form("Search users", &[], html! {}))
         .card {
             @if !users.is_empty() {
-                (visit.table(["User", "Mechanism", "#Iterations", "#"]).given_by("user").paged(rows, keys, row))
+                (visit.table(columns).already_sorted_by("User").paged(rows, keys, render))
             } @else if listing.is_searching() {
                 (widgets::empty("No user matches", html! {}))
             } @else {
@@ -119,9 +132,10 @@ fn mechanism_of(fields: &Fields) -> ConsoleResult<ScramMechanism> {
     mechanism.ok_or_else(|| Problem::invalid("The mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512."))
 }
 
-/// The `sasl.enabled.mechanisms` of one broker, with and without a listener's prefix.
+/// All values of `sasl.enabled.mechanisms` on one broker, with and without a listener's prefix, joined by
+/// commas. They serve only for a hint, so they are asked for with a short timeout, and a failure is `None`.
 async fn mechanisms_in_configs(visit: &Visit) -> Option<String> {
-    let cluster = impatient(visit);
+    let cluster = visit.cluster_with_short_timeouts();
     let broker = ConfigResource::broker(cluster.nodes().await.ok()?.first()?.id);
     let entries = cluster.configs_of(&broker).await.ok()?;
     let lists = entries
@@ -136,14 +150,17 @@ async fn offered_mechanisms(visit: &Visit) -> Option<Vec<&'static str>> {
     let in_configs = mechanisms_in_configs(visit).await;
     let mut offered = match &visit.console.entrance {
         Entrance::Password(mechanisms) => mechanisms.clone(),
-        _ => in_configs.as_ref().map(|_| Vec::new())?,
+        Entrance::Open | Entrance::Token(_) if in_configs.is_none() => return None,
+        Entrance::Open | Entrance::Token(_) => Vec::new(),
     };
+    let in_configs = in_configs.unwrap_or_default();
     for name in PASSWORD_MECHANISMS {
-        let mut enabled = in_configs.iter().flat_map(|list| list.split(','));
-        if !offered.contains(&name) && enabled.any(|each| each.trim() == name) {
+        let is_enabled = in_configs.split(',').any(|each| each.trim() == name);
+        if is_enabled && !offered.contains(&name) {
             offered.push(name);
         }
     }
+    // Both the console's login and the configs may have added PLAIN.
     offered.retain(|name| ScramMechanism::from_name(name).is_some());
     Some(offered)
 }
@@ -153,14 +170,15 @@ pub(super) async fn form(visit: &Visit) -> ConsoleResult {
 }
 
 fn page(visit: &Visit, offered: Option<&[&str]>) -> Page {
-    // After a failed attempt the form keeps what was typed. With a user in the address, it sets that user's
-    // password, and otherwise it adds a user.
+    // After a failed attempt the form keeps what was typed. Before that, the address may fill in a field.
     let typed = |name| visit.form.exact(name).or(visit.query.exact(name));
+    // With a user in the address, the form sets that user's password. Otherwise it adds a user.
     let user = visit.query.exact("user");
-    let action = user
-        .iter()
-        .fold(Link::to("user-password"), |link, user| link.with("user", user));
-    let mechanisms = ScramMechanism::ALL.map(|it| (it.name(), it.name()));
+    let (title, action) = match user {
+        Some(user) => ("Set a password", Link::to("user-password").with("user", user)),
+        None => ("Add a user", Link::to("user-password")),
+    };
+    let mechanisms = ScramMechanism::ALL.map(|mechanism| (mechanism.name(), mechanism.name()));
     let mechanism = typed("mechanism").or(offered.and_then(|names| names.first().copied()));
     let offer = offered.map(|names| match names {
         [] => "No listener is known to offer SCRAM.".to_owned(),
@@ -188,49 +206,42 @@ fn page(visit: &Visit, offered: Option<&[&str]>) -> Page {
                         min=(MIN_ITERATIONS) max=(MAX_ITERATIONS);
                 }))
             }
-            (forms::submit("Set the password", &Link::to(USERS.0)))
+            (forms::submit("Set the password", &Link::to(USERS.path)))
         },
     );
-    form_page(
-        USERS,
-        if user.is_some() {
-            "Set a password"
-        } else {
-            "Add a user"
-        },
-        form,
-    )
+    form_page(USERS, title, form)
 }
 
 pub(super) async fn set(visit: &Visit) -> ConsoleResult {
     let offered = offered_mechanisms(visit).await;
-    let setting = async {
-        let user = visit.query.exact("user").or(visit.form.text("user"));
-        let user = user.ok_or_else(|| Problem::invalid("Name the user."))?;
-        let mechanism = mechanism_of(&visit.form)?;
-        let credential = NewCredential {
-            mechanism,
-            iterations: visit.form.number("iterations")?.unwrap_or(MIN_ITERATIONS),
-            password: visit.form.required("password")?,
-        };
-        visit
-            .cluster
-            .alter_scram_user(user, &[credential], &[])
-            .await
-            .needing(&[Need::Cluster(Alter)])?;
-        visit.cluster.settle().await;
-        let mut done = format!("The {} password of {user} was set.", mechanism.name());
-        if offered
-            .as_ref()
-            .is_some_and(|names| !names.contains(&mechanism.name()))
-        {
-            done += " But no listener is known to offer this mechanism, and a login with it needs one.";
-        }
-        Ok(Reply::Done(Link::to(USERS.0), done))
+    match set_password(visit, offered.as_deref()).await {
+        Ok(reply) => Ok(reply),
+        Err(problem) => Ok(page(visit, offered.as_deref()).failed(problem).into()),
+    }
+}
+
+async fn set_password(visit: &Visit, offered: Option<&[&str]>) -> ConsoleResult {
+    let user = visit.query.exact("user").or(visit.form.text("user"));
+    let user = user.ok_or_else(|| Problem::invalid("Name the user."))?;
+    let mechanism = mechanism_of(&visit.form)?;
+    let credential = NewCredential {
+        mechanism,
+        iterations: visit.form.number("iterations")?.unwrap_or(MIN_ITERATIONS),
+        password: visit.form.required("password")?,
     };
-    setting
+    // The first list has the credentials to set, and the second the mechanisms to delete.
+    visit
+        .cluster
+        .alter_scram_user(user, &[credential], &[])
         .await
-        .or_else(|problem| Ok(page(visit, offered.as_deref()).failed(problem).into()))
+        .explain_denial(&[Need::Cluster(Alter)])?;
+    // This waits briefly for all nodes to apply the change, so that the next page shows it.
+    visit.cluster.settle().await;
+    let mut done = format!("The {} password of {user} was set.", mechanism.name());
+    if offered.is_some_and(|names| !names.contains(&mechanism.name())) {
+        done += " But no listener is known to offer this mechanism, and a login with it needs one.";
+    }
+    Ok(Reply::Done(Link::to(USERS.path), done))
 }
 
 /// Asks whether a password is really to be deleted, and says what follows from that.
@@ -240,10 +251,13 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         .cluster
         .describe_scram_users(Some(user))
         .await
-        .needing(&[Need::Cluster(Describe)])?
+        .explain_denial(&[Need::Cluster(Describe)])?
         .pop();
-    let credentials = found.map(|it| it.credentials).transpose()?.unwrap_or_default();
-    if !credentials.iter().any(|(it, _)| *it == Some(mechanism)) {
+    let credentials = match found {
+        Some(found) => found.credentials?,
+        None => Vec::new(),
+    };
+    if !credentials.iter().any(|(each, _)| *each == Some(mechanism)) {
         return Err(Problem::not_found(format!(
             "{user} has no password for {}.",
             mechanism.name()
@@ -260,7 +274,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
                 " Open connections, ACLs and quotas stay."
                 @if visit.session.user.as_deref() == Some(user) { " " strong { "This is your own user." } }
             }))
-            (forms::confirm("Delete the password", &Link::to(USERS.0)))
+            (forms::confirm("Delete the password", &Link::to(USERS.path)))
         },
     );
     Ok(form_page(USERS, "Delete this password?", form).into())
@@ -272,10 +286,10 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
         .cluster
         .alter_scram_user(user, &[], &[mechanism])
         .await
-        .needing(&[Need::Cluster(Alter)])?;
+        .explain_denial(&[Need::Cluster(Alter)])?;
     visit.cluster.settle().await;
     Ok(Reply::Done(
-        Link::to(USERS.0),
+        Link::to(USERS.path),
         format!("The {} password of {user} was deleted.", mechanism.name()),
     ))
 }

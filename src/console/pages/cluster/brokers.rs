@@ -7,54 +7,64 @@ use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::common::ConfigResource;
 use crate::console::link::Link;
 use crate::console::pages::configs;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{Describe, DescribeConfigs};
 use crate::stable_sort::StableSort;
 use crate::tools::health::diagnosis::DISK_SHARE_MAX;
-use crate::tools::health::overview::{Broker, BrokerState, stored_bytes};
+use crate::tools::health::overview::{Broker, BrokerState, Overview, stored_bytes};
 use crate::tools::health::restart_check;
 use crate::tools::health::survey::{self, Depth};
 use crate::tools::health::verdict::Verdict;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
-    let answers = survey::ask(
-        &visit.cluster,
-        Depth {
-            transactions: false,
-            lags: false,
-        },
-    )
-    .await?;
+    let depth = Depth {
+        transactions: false,
+        lags: false,
+    };
+    let answers = survey::ask(&visit.cluster, depth).await?;
     let (overview, is_cluster_hidden) = as_far_as_allowed(answers);
-    let count = |count: usize| text::or_unknown(overview.partitions.as_ref().map(|_| text::number(count)));
+    let body = html! {
+        (widgets::live("brokers", html! { .card { (table_of_brokers(visit, &overview)) } }))
+        @if is_cluster_hidden {
+            p.muted { "Your user lacks Describe on the cluster, so the disks are hidden. The counts cover the topics that you may see." }
+        }
+    };
+    Ok(Page::new("Brokers", body).refreshed_every(15).into())
+}
+
+fn table_of_brokers(visit: &Visit, overview: &Overview) -> Markup {
+    // If the partitions could not be read, a broker's counts of leaders and replicas are not known.
+    let if_counted = |count: usize| overview.partitions.is_some().then_some(count);
     let keys = |(id, broker): &(&i32, &Broker)| {
-        let (node, is_counted) = (broker.node.as_ref(), overview.partitions.is_some());
+        let node = broker.node.as_ref();
+        let (_, state) = state(broker);
         let shares = broker.log_dirs.iter().flatten().filter_map(LogDir::used_share);
-        keys![
+        sort_keys![
             **id,
-            state(broker).1,
-            node.map(|it| it.address.to_string()),
-            node.and_then(|it| it.rack.as_ref()),
-            is_counted.then_some(broker.leaders),
-            is_counted.then_some(broker.replicas),
+            state,
+            node.map(|node| node.address.to_string()),
+            node.and_then(|node| node.rack.as_ref()),
+            if_counted(broker.leaders),
+            if_counted(broker.replicas),
             broker.bytes(),
             shares.reduce(f64::max),
         ]
     };
     let row = |(id, broker): &(&i32, &Broker)| {
-        let (node, (tone, state)) = (broker.node.as_ref(), state(broker));
+        let node = broker.node.as_ref();
+        let (tone, state) = state(broker);
         html! {
             tr {
                 td.nowrap { a href=(Link::broker(**id)) { "Broker " (id) } }
                 td { (widgets::badge(tone, state)) }
-                td.nowrap { (text::or_unknown(node.map(|it| text::name(&it.address.to_string())))) }
-                td { (text::or_unknown(node.and_then(|it| it.rack.as_deref()).map(text::name))) }
-                td.number { (count(broker.leaders)) }
-                td.number { (count(broker.replicas)) }
+                td.nowrap { (text::or_unknown(node.map(|node| text::name(&node.address.to_string())))) }
+                td { (text::or_unknown(node.and_then(|node| node.rack.as_deref()).map(text::name))) }
+                td.number { (text::or_unknown(if_counted(broker.leaders).map(text::number))) }
+                td.number { (text::or_unknown(if_counted(broker.replicas).map(text::number))) }
                 td.number { (text::or_unknown(broker.bytes().map(text::bytes))) }
                 td {
                     @for directory in broker.log_dirs.iter().flatten() { div { (fill(directory)) } }
@@ -64,26 +74,19 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         }
     };
     let columns = [
-        "Broker",
-        "State",
-        "Address",
-        "Rack",
-        "#Leaders",
-        "#Replicas",
-        "#Data",
-        "Disks",
+        TableColumn::text("Broker"),
+        TableColumn::text("State"),
+        TableColumn::text("Address"),
+        TableColumn::text("Rack"),
+        TableColumn::number("Leaders"),
+        TableColumn::number("Replicas"),
+        TableColumn::number("Data"),
+        TableColumn::text("Disks"),
     ];
-    let table = visit
+    visit
         .table(columns)
-        .given_by("broker")
-        .whole(Vec::from_iter(&overview.brokers), keys, row);
-    let body = html! {
-        (widgets::live("brokers", html! { .card { (table) } }))
-        @if is_cluster_hidden {
-            p.muted { "Your user lacks Describe on the cluster, so the disks are hidden. The counts cover the topics that you may see." }
-        }
-    };
-    Ok(Page::new("Brokers", body).refreshed_every(15).into())
+        .already_sorted_by("Broker")
+        .whole(Vec::from_iter(&overview.brokers), keys, row)
 }
 
 fn state(broker: &Broker) -> (Tone, &'static str) {
@@ -155,7 +158,7 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
         .only_at(node.address.clone())
         .describe_log_dirs(id)
         .await
-        .needing(&[Need::Cluster(Describe)]);
+        .explain_denial(&[Need::Cluster(Describe)]);
     let body = log_dirs
         .map(|log_dirs| html! { (directories(visit, &log_dirs)) (largest_replicas(visit, &log_dirs)) });
     let subtitle = html! {
@@ -167,14 +170,14 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
 }
 
 fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
-    let keys = |it: &&LogDir| {
-        keys![
-            &it.path,
-            it.used_share(),
-            it.replicas.len(),
-            stored_bytes(it),
-            it.usable_bytes,
-            it.total_bytes
+    let keys = |directory: &&LogDir| {
+        sort_keys![
+            &directory.path,
+            directory.used_share(),
+            directory.replicas.len(),
+            stored_bytes(directory),
+            directory.usable_bytes,
+            directory.total_bytes
         ]
     };
     let row = |directory: &&LogDir| {
@@ -189,7 +192,14 @@ fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
             }
         }
     };
-    let columns = ["Path", "Used", "#Replicas", "#Data", "#Free", "#Disk"];
+    let columns = [
+        TableColumn::text("Path"),
+        TableColumn::text("Used"),
+        TableColumn::number("Replicas"),
+        TableColumn::number("Data"),
+        TableColumn::number("Free"),
+        TableColumn::number("Disk"),
+    ];
     let remark =
         html! { span.muted { "Replicas that have left use their space for another minute by default." } };
     let table = visit.table(columns).named("directories");
@@ -201,11 +211,10 @@ fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
 }
 
 fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
-    let mut all = Vec::from_iter(
-        log_dirs
-            .iter()
-            .flat_map(|it| it.replicas.iter().map(move |replica| (it, replica))),
-    );
+    let mut all = Vec::new();
+    for directory in log_dirs {
+        all.extend(directory.replicas.iter().map(|replica| (directory, replica)));
+    }
     all.stable_sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
     if all.is_empty() {
         let advice = html! {
@@ -216,9 +225,14 @@ fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
             widgets::empty("This broker holds no replicas", advice),
         );
     }
-    let table = visit.table(["Partition", "Directory", "#Size"]).given_by("-size").paged(
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::text("Directory"),
+        TableColumn::number("Size"),
+    ];
+    let table = visit.table(columns).already_sorted_descending_by("Size").paged(
         all,
-        |(directory, replica)| keys![&replica.partition, &directory.path, replica.size_bytes],
+        |(directory, replica)| sort_keys![&replica.partition, &directory.path, replica.size_bytes],
         |(directory, replica)| {
             html! {
                 tr {
@@ -238,26 +252,27 @@ fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
 pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     running(visit, id).await?;
-    Ok(page(
-        id,
-        "Configs",
-        configs::list(visit, &ConfigResource::broker(id), &[]).await?,
-    )
-    .into())
+    // An empty list of prefixes shows all configs.
+    let list = configs::list(visit, &ConfigResource::broker(id), &[]).await?;
+    Ok(page(id, "Configs", list).into())
 }
 
+/// Says whether the broker can stop now without harm, as `kavka restart-check` does.
 pub(super) async fn restart(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
-    let _turn = visit.turn_at_heavy_work().await?;
+    // Only a few such checks run at a time.
+    let _permit = visit.turn_at_heavy_work().await?;
     let needs = [
         Need::Cluster(Describe),
         Need::SomeTopic(DescribeConfigs, "the broker holds"),
     ];
     let findings = restart_check::investigate(&visit.cluster, id)
         .await
-        .needing(&needs)?;
-    // `true` accepts that partitions without a replica to spare pause. They are still among the reasons.
-    let verdict = Verdict::of(findings, id, true);
+        .explain_denial(&needs)?;
+    // A partition with no replica to spare beyond its min ISR pauses while the broker is down. Waiting would
+    // not change that, so it does not forbid the stop, but it is listed among the reasons.
+    let accepts_no_spare = true;
+    let verdict = Verdict::of(findings, id, accepts_no_spare);
     let reasons = verdict.reasons();
     let (tone, answer, meaning) = match verdict.can_stop() {
         true if reasons.is_empty() => (

@@ -16,7 +16,8 @@ use crate::protocol::special_timestamps::LATEST;
 
 /// Beyond this, asking for the ends of all partitions every few seconds would be felt by the brokers.
 const PARTITIONS_MAX: usize = 5000;
-/// An interval without a produce has no latency, and leaves a gap in the graph.
+/// Points that lie further apart than this are not joined by a line. So an interval without a produce, which
+/// has no latency, leaves a gap in the graph.
 const TRAFFIC_STEP_MAX_MS: i64 = TRAFFIC_INTERVAL_MS * 3 / 2;
 const SAMPLING: &str = "It is sampled while this page is open.";
 
@@ -30,14 +31,14 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
             history
                 .intervals
                 .iter()
-                .filter_map(|it| Some((it.end_ms, value(it)?))),
+                .filter_map(|traffic| Some((traffic.end_ms, value(traffic)?))),
         )
     };
     let throughput = Chart {
         title: &format!("Throughput of broker {id}"),
         lines: vec![
-            ("in", line(|it| Some(it.bytes_in))),
-            ("out", line(|it| Some(it.bytes_out))),
+            ("in", line(|traffic| Some(traffic.bytes_in))),
+            ("out", line(|traffic| Some(traffic.bytes_out))),
         ],
         step_max_ms: TRAFFIC_STEP_MAX_MS,
         unit: |bytes| format!("{}B/s", with_blank(text::amount(bytes))),
@@ -46,8 +47,11 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
     let latency = Chart {
         title: &format!("Produce latency of broker {id}"),
         lines: vec![
-            ("p99", line(|it| Some(it.produce_ms?.1))),
-            ("median", line(|it| Some(it.produce_ms?.0))),
+            ("p99", line(|traffic| traffic.produce_ms.map(|(_, p99)| p99))),
+            (
+                "median",
+                line(|traffic| traffic.produce_ms.map(|(median, _)| median)),
+            ),
         ],
         step_max_ms: TRAFFIC_STEP_MAX_MS,
         unit: |ms| match ms {
@@ -59,7 +63,7 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
     html! { (throughput.card(visit.now_ms)) (latency.card(visit.now_ms)) }
 }
 
-/// Makes `12` and `3 k` ready for a unit.
+/// Makes an amount ready for its unit: `12` needs a blank to become `12 B/s`, but `3 k` becomes `3 kB/s`.
 fn with_blank(amount: String) -> String {
     if amount.contains(' ') {
         amount
@@ -68,39 +72,46 @@ fn with_blank(amount: String) -> String {
     }
 }
 
-/// The records that the topics of `metadata` receive. Only leaders for which `answers` is true are asked.
-pub(super) async fn of_records(visit: &Visit, metadata: &Metadata, answers: impl Fn(i32) -> bool) -> Markup {
+/// The records that the topics of `metadata` receive. Only leaders for which `is_up` is true are asked.
+pub(super) async fn of_records(visit: &Visit, metadata: &Metadata, is_up: impl Fn(i32) -> bool) -> Markup {
     let topics = metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
-    let all = topics.flat_map(|(name, topic)| topic.partitions.iter().map(move |it| (name, it)));
-    let led = all.filter(|(_, it)| it.leader.is_some_and(&answers));
+    let all =
+        topics.flat_map(|(name, topic)| topic.partitions.iter().map(move |partition| (name, partition)));
+    let led = all.filter(|(_, partition)| partition.leader.is_some_and(&is_up));
+    // One beyond the limit is enough to tell that there are too many.
     let led = Vec::from_iter(
         led.take(PARTITIONS_MAX + 1)
-            .map(|(name, it)| TopicPartition::new(name, it.index)),
+            .map(|(name, partition)| TopicPartition::new(name, partition.index)),
     );
     if led.len() > PARTITIONS_MAX {
         return html! {};
     }
     let count = led.len();
-    let ends = visit
-        .cluster
-        .list_offsets(led, LATEST, IsolationLevel::ReadUncommitted)
-        .await;
-    let ends = ends.ok().and_then(|ends| {
-        ends.into_values()
-            .map(|end| Some(end.ok()? as f64))
-            .sum::<Option<f64>>()
-    });
+    let sum = sum_of_end_offsets(visit, led).await;
     // `sample` adds the value to the series of that name, and returns the series so far. A partition that
     // comes back would look like a flood of records, so the name changes with the number of partitions.
-    let counts = ends.map(|sum| visit.sample(&format!("records of {count} partitions"), sum));
+    let counts = match sum {
+        Some(sum) => visit.sample(&format!("records of {count} partitions"), sum),
+        None => Vec::new(),
+    };
     let chart = Chart {
         title: "Records produced to all topics",
-        lines: vec![("now", rates(&counts.unwrap_or_default()))],
+        lines: vec![("now", rates(&counts))],
         step_max_ms: SAMPLE_STEP_MAX_MS,
         unit: |records| format!("{}/s", text::amount(records)),
         while_empty: SAMPLING,
     };
     chart.card(visit.now_ms)
+}
+
+/// Returns `None` unless the end of each partition could be read.
+async fn sum_of_end_offsets(visit: &Visit, partitions: Vec<TopicPartition>) -> Option<f64> {
+    let ends = visit
+        .cluster
+        .list_offsets(partitions, LATEST, IsolationLevel::ReadUncommitted)
+        .await
+        .ok()?;
+    ends.into_values().map(|end| Some(end.ok()? as f64)).sum()
 }
 
 pub(super) fn of_lag(visit: &Visit, lag: i64) -> Markup {

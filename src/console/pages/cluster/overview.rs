@@ -11,7 +11,7 @@ use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::lag::GroupLag;
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::tools::health::diagnosis::{self, Circumstances, PATIENCE_MS};
@@ -25,58 +25,47 @@ const ROWS_MAX: usize = 8;
 const LAGGING_GROUPS_SHOWN_MAX: usize = 5;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
-    // Brokers that fail to list their groups are left out of this count.
-    let groups = visit.cluster.list_reachable_groups().await?.0.len();
+    // The groups of the brokers that fail to list them are left out of this count.
+    let groups = {
+        let (listed, _failures) = visit.cluster.list_reachable_groups().await?;
+        listed.len()
+    };
     let depth = Depth {
         transactions: true,
         lags: groups <= GROUPS_MAX,
     };
     let answers = survey::ask(&visit.cluster, depth).await?;
+    // The node's own graphs come from no request that a broker could deny. So they are shown only if a
+    // request that needs Describe on the cluster has succeeded.
     let may_describe_cluster =
         answers.quorum.is_ok() || answers.brokers.values().any(|broker| broker.log_dirs.is_ok());
-    let has_answered = |id| {
-        answers
-            .brokers
-            .get(&id)
-            .is_some_and(BrokerAnswers::has_described_disks)
+    // A cluster counts as new if it is known to have only internal topics. Its page shows the first steps.
+    let is_new_cluster = match &answers.metadata {
+        Ok(metadata) => metadata.known_topics().all(|(_, topic)| topic.is_internal),
+        Err(_) => false,
     };
-    // `records` are the graphs of the topics. Without metadata, the cluster is not taken for a new one.
-    let (records, has_topics) = match &answers.metadata {
-        Ok(metadata) if metadata.known_topics().all(|(_, topic)| topic.is_internal) => (html! {}, false),
-        Ok(metadata) => (graphs::of_records(visit, metadata, has_answered).await, true),
-        Err(_) => (html! {}, true),
+    let records_graph = if is_new_cluster {
+        html! {}
+    } else {
+        graph_of_records(visit, &answers).await
     };
-    let (overview, is_limited) = as_far_as_allowed(answers);
-    let circumstances = Circumstances {
-        connection: Vec::from_iter(
-            running_broker(&overview).map(|address| flag("bootstrap-server", &address)),
-        ),
-        patience_ms: PATIENCE_MS,
-    };
-    let findings = diagnosis::of(&overview, &circumstances);
-    let has_login = visit.session.user.is_some();
+    let (overview, is_cluster_hidden) = as_far_as_allowed(answers);
     let lags = overview.groups.as_deref().filter(|lags| !lags.is_empty());
-    let lag = lags.map(|lags| lags.iter().fold(0, |sum: i64, it| sum.saturating_add(it.lag)));
+    let lag = lags.map(|lags| {
+        lags.iter()
+            .fold(0, |sum: i64, group| sum.saturating_add(group.lag))
+    });
     let body = html! {
         (widgets::live("findings", html! {
-            (findings::of(&findings, depth.lags && !is_limited))
-            @if has_login && !findings.is_empty() {
-                p.muted { "The commands also need your login, as " code { "--command-config FILE" } "." }
-            }
-            @if !depth.lags {
-                p.muted { "With so many groups, their offsets are checked only by " code { "kavka status" } "." }
-            }
-            @if is_limited {
-                p.muted { "Your user lacks Describe on the cluster, so its disks, its quorum and its moves are not checked." }
-            }
+            (diagnosis_of(visit, &overview, depth, is_cluster_hidden))
             (figures(&overview, groups, lag))
-            @if !has_topics { (first_steps(visit, &overview)) }
+            @if is_new_cluster { (first_steps(visit, &overview)) }
             (partitions_in_trouble(visit, &overview))
         }))
         (widgets::live("graphs", html! {
             .grid.pairs {
                 @if may_describe_cluster { (graphs::of_node(visit)) }
-                (records)
+                (records_graph)
                 @if let Some(lag) = lag { (graphs::of_lag(visit, lag)) }
             }
         }))
@@ -95,6 +84,47 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
+/// Only the brokers that have just answered are asked for the ends of their partitions.
+async fn graph_of_records(visit: &Visit, answers: &Answers) -> Markup {
+    let has_answered = |id: i32| {
+        answers
+            .brokers
+            .get(&id)
+            .is_some_and(BrokerAnswers::has_described_disks)
+    };
+    match &answers.metadata {
+        Ok(metadata) => graphs::of_records(visit, metadata, has_answered).await,
+        Err(_) => html! {},
+    }
+}
+
+/// Shows what is wrong with the cluster, and says what was not checked.
+fn diagnosis_of(visit: &Visit, overview: &Overview, depth: Depth, is_cluster_hidden: bool) -> Markup {
+    let circumstances = Circumstances {
+        // The commands that the findings suggest get this flag.
+        connection: Vec::from_iter(
+            running_broker(overview).map(|address| flag("bootstrap-server", &address)),
+        ),
+        // A transaction or a move that takes longer than this is a finding.
+        patience_ms: PATIENCE_MS,
+    };
+    let findings = diagnosis::of(overview, &circumstances);
+    let is_all_seen = depth.lags && !is_cluster_hidden;
+    let has_login = visit.session.user.is_some();
+    html! {
+        (findings::of(&findings, is_all_seen))
+        @if has_login && !findings.is_empty() {
+            p.muted { "The commands also need your login, as " code { "--command-config FILE" } "." }
+        }
+        @if !depth.lags {
+            p.muted { "With so many groups, their offsets are checked only by " code { "kavka status" } "." }
+        }
+        @if is_cluster_hidden {
+            p.muted { "Your user lacks Describe on the cluster, so its disks, its quorum and its moves are not checked." }
+        }
+    }
+}
+
 /// Drops the denied answers, because what a user may not see is no fault of the cluster. The flag is true if
 /// the user may not describe the cluster.
 pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
@@ -103,8 +133,8 @@ pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
             .as_ref()
             .is_err_and(|error| Problem::from(error).kind == ProblemKind::Denied)
     }
-    let is_limited = is_denied(&answers.quorum);
-    // Such a broker is still listed, by its registration.
+    let is_cluster_hidden = is_denied(&answers.quorum);
+    // A broker that denies describing its disks is still listed, because it is registered.
     answers.brokers.retain(|_, broker| !is_denied(&broker.log_dirs));
     answers
         .coordinator_failures
@@ -116,23 +146,24 @@ pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
         answers.min_isrs = Ok(BTreeMap::new());
     }
     let mut overview = Overview::of(answers);
-    overview
-        .unread
-        .retain(|(part, _)| !(is_limited && *part == Part::Quorum));
-    (overview, is_limited)
+    // `unread` lists the parts that could not be read, each of which would become a finding.
+    if is_cluster_hidden {
+        overview.unread.retain(|(part, _)| *part != Part::Quorum);
+    }
+    (overview, is_cluster_hidden)
 }
 
 fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
     let running = overview
         .brokers
         .values()
-        .filter(|it| it.state == BrokerState::Running)
+        .filter(|broker| broker.state == BrokerState::Running)
         .count();
     let partitions = overview.partitions.as_ref();
     let troubled = partitions
         .iter()
-        .flat_map(|it| &it.in_trouble)
-        .filter(|it| it.0 != Trouble::Reassigning)
+        .flat_map(|partitions| &partitions.in_trouble)
+        .filter(|(trouble, _)| *trouble != Trouble::Reassigning)
         .count();
     let linked = |path, value: String| html! { a href=(Link::to(path)) { (value) } };
     widgets::figures(&[
@@ -143,12 +174,12 @@ fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
         ),
         (
             "Topics",
-            text::or_unknown(partitions.map(|it| linked("topics", text::number(it.topics)))),
+            text::or_unknown(partitions.map(|counts| linked("topics", text::number(counts.topics)))),
             html! { "with the internal ones" },
         ),
         (
             "Partitions",
-            text::or_unknown(partitions.map(|it| text::number(it.total))),
+            text::or_unknown(partitions.map(|counts| text::number(counts.total))),
             html! {
                 @if troubled > 0 { (text::number(troubled)) " in trouble" } @else { "all online and in sync" }
             },
@@ -181,24 +212,35 @@ fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
     html! { .card { (widgets::empty("There are no topics to show yet", advice)) } }
 }
 
-/// The closures say which brokers are marked: the replicas that are out of sync, or all without a leader.
+/// A partition that is only being reassigned is not listed.
 fn partitions_in_trouble(visit: &Visit, overview: &Overview) -> Markup {
-    let all = overview.partitions.iter().flat_map(|it| &it.in_trouble);
+    let all = overview
+        .partitions
+        .iter()
+        .flat_map(|partitions| &partitions.in_trouble);
     let mut all = Vec::from_iter(all.filter(|(trouble, _)| *trouble != Trouble::Reassigning));
-    let table = visit
-        .table(["Partition", "State", "Leader", "Replicas"])
-        .named("trouble")
-        .given_by("state");
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::text("State"),
+        TableColumn::text("Leader"),
+        TableColumn::text("Replicas"),
+    ];
+    let table = visit.table(columns).named("trouble").already_sorted_by("State");
     table.sort(&mut all, |(trouble, set)| {
-        keys![set.partition.as_ref(), *trouble as i32, set.leader, &set.members]
+        sort_keys![set.partition.as_ref(), *trouble as i32, set.leader, &set.members]
     });
     let rows = html! {
         @for (trouble, set) in all.iter().take(ROWS_MAX) {
+            @let tone = if *trouble == Trouble::UnderReplicated { Tone::Warn } else { Tone::Bad };
+            @let topic = set.partition.as_ref().map(|partition| Link::topic(&partition.topic));
+            // The closure says which brokers are marked: the replicas that are out of sync, or all replicas
+            // if there is no leader.
+            @let replicas = widgets::brokers(&set.members, |id| !set.in_sync.contains(&id) || set.leader.is_none());
             tr {
-                td.wide { a href=[set.partition.as_ref().map(|it| Link::topic(&it.topic))] { (text::name(&set.name())) } }
-                td { (widgets::badge(if *trouble == Trouble::UnderReplicated { Tone::Warn } else { Tone::Bad }, trouble.name())) }
+                td.wide { a href=[topic] { (text::name(&set.name())) } }
+                td { (widgets::badge(tone, trouble.name())) }
                 td { (widgets::brokers(set.leader.as_slice(), |_| false)) }
-                td { (widgets::brokers(&set.members, |id| !set.in_sync.contains(&id) || set.leader.is_none())) }
+                td { (replicas) }
             }
         }
     };
@@ -217,29 +259,44 @@ fn quorum(visit: &Visit, voters: &[Voter]) -> Markup {
         (_, true) => (Tone::Bad, "silent"),
         _ => (Tone::Plain, "follower"),
     };
-    let fetch_age_ms = |voter: &Voter| voter.last_fetch_ms_ago.filter(|_| !voter.is_leader);
-    let keys = |voter: &&Voter| keys![voter.id, state(voter).1, voter.lag, fetch_age_ms(voter)];
+    let fetch_age_ms = |voter: &Voter| {
+        if voter.is_leader {
+            None
+        } else {
+            voter.last_fetch_ms_ago
+        }
+    };
+    let keys = |voter: &&Voter| {
+        let (_, label) = state(voter);
+        sort_keys![voter.id, label, voter.lag, fetch_age_ms(voter)]
+    };
     let row = |voter: &&Voter| {
+        let (tone, label) = state(voter);
         html! {
             tr {
                 td { (voter.id) }
-                td { (widgets::badge(state(voter).0, state(voter).1)) }
+                td { (widgets::badge(tone, label)) }
                 td.number { (text::or_unknown(voter.lag.map(text::number))) }
                 td.number { (text::or_unknown(fetch_age_ms(voter).map(|ms| format!("{} ago", text::duration(ms))))) }
             }
         }
     };
-    let table = visit
-        .table(["Controller", "State", "#Lag", "#Last fetch"])
-        .named("quorum");
+    let columns = [
+        TableColumn::text("Controller"),
+        TableColumn::text("State"),
+        TableColumn::number("Lag"),
+        TableColumn::number("Last fetch"),
+    ];
+    let table = visit.table(columns).named("quorum");
     widgets::card(
         "Controller quorum",
         table.whole(Vec::from_iter(voters), keys, row),
     )
 }
 
+/// `lags` come with the largest first. A `+` marks a lag that lacks partitions whose end is not known.
 fn most_lag(visit: &Visit, lags: &[GroupLag]) -> Markup {
-    let keys = |group: &&GroupLag| keys![&group.group_id, &group.state, group.lag];
+    let keys = |group: &&GroupLag| sort_keys![&group.group_id, &group.state, group.lag];
     let row = |group: &&GroupLag| {
         html! {
             tr {
@@ -249,10 +306,15 @@ fn most_lag(visit: &Visit, lags: &[GroupLag]) -> Markup {
             }
         }
     };
+    let columns = [
+        TableColumn::text("Group"),
+        TableColumn::text("State"),
+        TableColumn::number("Lag"),
+    ];
     let table = visit
-        .table(["Group", "State", "#Lag"])
+        .table(columns)
         .named("groups")
-        .given_by("-lag");
+        .already_sorted_descending_by("Lag");
     let most = Vec::from_iter(lags.iter().take(LAGGING_GROUPS_SHOWN_MAX));
     let all = html! { a href=(Link::to("groups").with("sort", "-lag")) { "All groups" } };
     widgets::card_with("Groups with the most lag", all, table.whole(most, keys, row))

@@ -1,7 +1,6 @@
 //! Deletes a group, or its offsets of one topic. It refuses if an offset has changed since the preview.
 //!
-//! For that, the preview's form carries a `fingerprint`: a hash of the offsets of the topics that a closure
-//! selects.
+//! To notice a change, the preview's form carries a `fingerprint`: a hash of the offsets that are to go.
 
 use maud::{Markup, html};
 
@@ -11,44 +10,51 @@ use crate::cluster_client::{completed, take_group};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{Delete, Read};
 use crate::tools::groups::Kind;
 
+/// With a `topic`, only its partitions count. There are none if the offsets could not be read.
 fn partitions_with_offsets(group: &Group, topic: Option<&str>) -> Vec<TopicPartition> {
-    let partitions = group.positions.iter().flatten().map(|(it, _)| it);
-    partitions
-        .filter(|it| topic.is_none_or(|topic| *it.topic == *topic))
+    let Ok(positions) = &group.positions else {
+        return Vec::new();
+    };
+    positions
+        .keys()
+        .filter(|partition| topic.is_none_or(|topic| *partition.topic == *topic))
         .cloned()
         .collect()
 }
 
+/// Warns of what the deletion does, and lists the offsets that go.
 fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Markup {
     let setting = if group.kind == Kind::Share {
         "share.auto.offset.reset"
     } else {
         "auto.offset.reset"
     };
-    let table = visit
-        .table(["Topic", "#Partition", "#Offset"])
-        .given_by("topic")
-        .paged(
-            Vec::from_iter(partitions),
-            |it| keys![&*it.topic, it.partition, group.offset(it)],
-            |it| {
-                html! {
-                    tr {
-                        td.wide { (topic_link(&it.topic)) }
-                        td.number { (it.partition) }
-                        td.number { (text::or_unknown(group.offset(it).map(text::number))) }
-                    }
+    let columns = [
+        TableColumn::text("Topic"),
+        TableColumn::number("Partition"),
+        TableColumn::number("Offset"),
+    ];
+    let table = visit.table(columns).already_sorted_by("Topic").paged(
+        Vec::from_iter(partitions),
+        |each| sort_keys![&*each.topic, each.partition, group.offset(each)],
+        |each| {
+            html! {
+                tr {
+                    td.wide { (topic_link(&each.topic)) }
+                    td.number { (each.partition) }
+                    td.number { (text::or_unknown(group.offset(each).map(text::number))) }
                 }
-            },
-        );
+            }
+        },
+    );
     html! {
         (widgets::notice(Tone::Warn, html! {
             strong { "The group loses its place in " (text::counted(partitions.len(), "partition")) "." }
@@ -82,42 +88,42 @@ pub(super) async fn delete_group(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     group.require_inactive("be deleted")?;
     confirmation::require_unchanged(&visit.form, group.fingerprint(|_| true))?;
-    take_group(
-        &mut visit.cluster.delete_groups(std::slice::from_ref(&group.id)).await,
-        &group.id,
-    )
-    .needing(&[Need::Group(Delete, &group.id)])?;
+    let mut results = visit.cluster.delete_groups(std::slice::from_ref(&group.id)).await;
+    take_group(&mut results, &group.id).explain_denial(&[Need::Group(Delete, &group.id)])?;
     Ok(Reply::Done(
         Link::to("groups"),
         format!("The group {} was deleted.", group.id),
     ))
 }
 
+/// The partitions of `topic` whose offsets would be deleted. It fails if they cannot be deleted now.
 fn deletable(group: &Group, topic: &str) -> ConsoleResult<Vec<TopicPartition>> {
     // This fails if the offsets could not be read.
     group.positions.as_ref()?;
+    // The coordinator deletes a share group's offsets only while the group is empty, whatever the topic.
     if group.kind == Kind::Share {
         group.require_inactive("lose its start offsets")?;
     }
-    if group
-        .members()
-        .iter()
-        .flat_map(|it| &it.assignment)
-        .any(|it| *it.topic == *topic)
-    {
+    let mut assigned = group.members().iter().flat_map(|member| &member.assignment);
+    if assigned.any(|partition| *partition.topic == *topic) {
         return Err(Problem::invalid(format!(
             "Members of the group read {topic}. Stop them first."
         )));
     }
-    let partitions = Some(partitions_with_offsets(group, Some(topic))).filter(|it| !it.is_empty());
-    partitions.ok_or_else(|| Problem::not_found(format!("The group has no offsets of {topic}.")))
+    let partitions = partitions_with_offsets(group, Some(topic));
+    if partitions.is_empty() {
+        return Err(Problem::not_found(format!(
+            "The group has no offsets of {topic}."
+        )));
+    }
+    Ok(partitions)
 }
 
-/// Without a topic, it asks for one.
+/// If the URL names no topic, this shows a form that asks for one.
 pub(super) async fn preview_offsets(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let Some(topic) = visit.query.text("topic") else {
-        let options = Vec::from_iter(group.topics().into_iter().map(|it| (it, it)));
+        let options = Vec::from_iter(group.topics().into_iter().map(|topic| (topic, topic)));
         let body = html! {
             .card.narrow { .padded { form.stack action=(Link::to("group-offsets-delete")) {
                 input type="hidden" name="id" value=(group.id);
@@ -131,7 +137,7 @@ pub(super) async fn preview_offsets(visit: &Visit) -> ConsoleResult {
     let body = html! {
         (losses(visit, &group, &deletable(&group, topic)?))
         (forms::post(visit, &link("group-offsets-delete", &group.id).with("topic", topic), html! {
-            (confirmation::seen(group.fingerprint(|it| it == topic)))
+            (confirmation::seen(group.fingerprint(|each| each == topic)))
             (forms::confirm("Delete the offsets", &Link::group(&group.id)))
         }))
     };
@@ -141,25 +147,26 @@ pub(super) async fn preview_offsets(visit: &Visit) -> ConsoleResult {
 pub(super) async fn delete_offsets(visit: &Visit) -> ConsoleResult {
     let (group, topic) = (reading::named(visit).await?, visit.query.required("topic")?);
     let partitions = deletable(&group, topic)?;
-    confirmation::require_unchanged(&visit.form, group.fingerprint(|it| it == topic))?;
+    confirmation::require_unchanged(&visit.form, group.fingerprint(|each| each == topic))?;
     let on_group = Need::Group(Delete, &group.id);
+    // `completed` adds an error for whatever was asked for but is missing from the response.
     if group.kind == Kind::Share {
         let topics = [topic.to_owned()];
         let results = visit
             .cluster
             .delete_share_offsets(&group.id, &topics)
             .await
-            .needing(&[on_group])?;
+            .explain_denial(&[on_group])?;
         completed(results, topics)
             .into_values()
             .collect::<Result<(), _>>()
-            .needing(&[Need::Topic(Read, topic)])?;
+            .explain_denial(&[Need::Topic(Read, topic)])?;
     } else {
         let results = visit
             .cluster
             .delete_committed_offsets(&group.id, &partitions)
             .await
-            .needing(&[on_group])?;
+            .explain_denial(&[on_group])?;
         confirmation::require_all(&completed(results, partitions), Read, on_group)?;
     }
     Ok(Reply::Done(

@@ -18,7 +18,7 @@ use crate::console::link::Link;
 use crate::console::pages::{configs, confirmation};
 use crate::console::reply::{ConsoleResult, ProblemKind, Reply};
 use crate::console::view::chart::Chart;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
@@ -26,6 +26,7 @@ use crate::tools::groups::Kind;
 use crate::tools::groups::logs::{Logs, Wanted};
 use crate::tools::shell::units::listed;
 
+/// The group's page with the tab `tab` open, whose content is refreshed every five seconds.
 pub(super) fn live_tab(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Reply {
     page(visit, group, tab, widgets::live("group", content))
         .refreshed_every(5)
@@ -38,19 +39,22 @@ fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Page {
         (Link::group(id), "Partitions"),
         (link("group-members", id), "Members"),
     ];
-    tabs.extend((group.kind == Kind::Share).then(|| (link("group-in-flight", id), "In flight")));
+    if group.kind == Kind::Share {
+        tabs.push((link("group-in-flight", id), "In flight"));
+    }
     tabs.push((link("group-configs", id), "Configs"));
     let body = html! { (widgets::tabs(&tabs, tab)) (content) };
     let mut page = Page::new(id, body).under(Link::to("groups"), "Groups");
-    if let Ok(it) = &group.description {
+    if let Ok(description) = &group.description {
         let name = match group.kind {
-            Kind::Consumer if !is_consumer_protocol(&it.protocol_type) => &it.protocol_type,
-            Kind::Consumer if it.group_epoch.is_none() => "classic",
+            Kind::Consumer if !is_consumer_protocol(&description.protocol_type) => &description.protocol_type,
+            // Only a classic group has no epoch.
+            Kind::Consumer if description.group_epoch.is_none() => "classic",
             kind => kind.name(),
         };
         page = page.with_subtitle(html! {
             "A " (text::name(name)) " group, coordinated by "
-            a href=(Link::broker(it.coordinator.id)) { "broker " (it.coordinator.id) }
+            a href=(Link::broker(description.coordinator.id)) { "broker " (description.coordinator.id) }
         });
     }
     if visit.may_change() {
@@ -68,15 +72,20 @@ fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Page {
 pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let all = Vec::from_iter(group.partitions());
+    // `logs` has the span of each partition: the offsets from its log's start to its end.
     let logs = Logs::read(&visit.cluster, all.iter().copied(), Wanted::RANGES).await;
     let lag = group.lag(|partition| span_in(&logs, partition));
     let pace = sample_pace(visit, &group, &logs, &lag);
+    // `held_back` has the partitions in which an open transaction lies ahead of the group.
     let (held_back, in_flight) = tokio::join!(
         hindrances::held_back(visit, &group, &logs),
         in_flight(visit, &group)
     );
-    let mut flow = pace::figures(pace, &lag, !group.members().is_empty());
-    flow.extend(in_flight.map(|count| ("In flight", count, html! { "delivered, and not finished" })));
+    let has_members = !group.members().is_empty();
+    let mut pace_figures = pace::figures(pace, &lag, has_members);
+    if let Some(count) = in_flight {
+        pace_figures.push(("In flight", count, html! { "delivered, and not finished" }));
+    }
     let table = match &group.positions {
         // `widgets::unread` stands in for a part of the page that could not be read, and says why.
         Err(error) => widgets::unread(error),
@@ -92,12 +101,13 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
         (hindrances::outside_notice(&group, &lag.outside))
         (hindrances::transaction_notice(&held_back))
         (figures(&group, &lag))
-        @if !all.is_empty() { (widgets::figures(&flow)) (graph(visit, &group, &lag)) }
+        @if !all.is_empty() { (widgets::figures(&pace_figures)) (sample_and_draw_lag(visit, &group, &lag)) }
         (widgets::card("Partitions", table))
     };
     Ok(live_tab(visit, &group, "Partitions", content))
 }
 
+/// The number of records that a share group has in flight. Other groups have no such figure.
 async fn in_flight(visit: &Visit, group: &Group) -> Option<Markup> {
     if group.kind != Kind::Share {
         return None;
@@ -106,7 +116,9 @@ async fn in_flight(visit: &Visit, group: &Group) -> Option<Markup> {
     Some(text::or_unknown(flights.map(|flights| flights.figure(group))))
 }
 
-/// Notes how many records were written to the partitions that have an offset, and how many were read.
+/// Notes in the session how many records were written to the partitions that have an offset, and how many
+/// were read. Returns the rates that follow from the samples so far. If a partition could not be read, the
+/// sums would be too low, so nothing is noted and the result is `None`.
 fn sample_pace(visit: &Visit, group: &Group, logs: &ClusterResult<Logs>, lag: &Lag) -> Option<Pace> {
     let (mut counted, mut written, mut read) = (Vec::new(), 0.0, 0.0);
     for partition in group.partitions() {
@@ -115,38 +127,41 @@ fn sample_pace(visit: &Visit, group: &Group, logs: &ClusterResult<Logs>, lag: &L
         };
         let end = span_in(logs, partition)?.end;
         written += end as f64;
-        // A share group also finishes records beyond its start offset.
-        read += match group.position(partition).ok()?.share_lag {
-            Some(lag) => end.saturating_sub(lag),
+        // A share group also finishes records beyond its start offset, so only its lag tells how far it is.
+        let read_up_to = match group.position(partition).ok()?.share_lag {
+            Some(share_lag) => end.saturating_sub(share_lag),
             None => offset.min(end),
-        } as f64;
+        };
+        read += read_up_to as f64;
         counted.push(partition);
     }
     if counted.is_empty() || lag.unknown > 0 {
         return None;
     }
-    // A partition that joins the sums would look like a flood of records, so it begins new series.
-    let name = confirmation::fingerprint((&group.id, counted));
-    Pace::of(
-        &visit.sample(&format!("written for the group {name}"), written),
-        &visit.sample(&format!("read by the group {name}"), read),
-    )
+    // A partition that joins the sums would look like a flood of records. So the names of the series have a
+    // hash of the partitions, and other partitions begin new series.
+    let hash = confirmation::fingerprint((&group.id, counted));
+    let written = visit.sample(&format!("written for the group {hash}"), written);
+    let read = visit.sample(&format!("read by the group {hash}"), read);
+    Pace::of(&written, &read)
 }
 
 fn figures(group: &Group, lag: &Lag) -> Markup {
     let description = group.description.as_ref().ok();
-    let assignor = description.map(|it| &it.assignor).filter(|it| !it.is_empty());
+    let assignor = description
+        .map(|description| &description.assignor)
+        .filter(|name| !name.is_empty());
     // These are the partitions that could not be read, and those for which the group has no offset yet.
     let missing = lag.unknown + lag.unstarted;
     widgets::figures(&[
         (
             "State",
-            text::or_unknown(description.map(|it| state_badge(&it.state))),
+            text::or_unknown(description.map(|description| state_badge(&description.state))),
             html! {},
         ),
         (
             "Members",
-            text::or_unknown(description.map(|it| text::number(it.members.len()))),
+            text::or_unknown(description.map(|description| text::number(description.members.len()))),
             html! { @if let Some(assignor) = assignor { "assignor " (text::name(assignor)) } },
         ),
         (
@@ -168,9 +183,13 @@ fn figures(group: &Group, lag: &Lag) -> Markup {
 }
 
 /// A sum that lacks a dead broker's partitions would look like progress, so it is not drawn.
-fn graph(visit: &Visit, group: &Group, lag: &Lag) -> Markup {
-    let sample = |records: i64| visit.sample(&format!("lag of the group {}", group.id), records as f64);
-    let points = lag.records.filter(|_| lag.unknown == 0).map(sample);
+fn sample_and_draw_lag(visit: &Visit, group: &Group, lag: &Lag) -> Markup {
+    let points = match lag.records {
+        Some(records) if lag.unknown == 0 => {
+            Some(visit.sample(&format!("lag of the group {}", group.id), records as f64))
+        }
+        _ => None,
+    };
     let chart = Chart {
         title: if lag.unstarted == 0 {
             "Lag"
@@ -191,15 +210,21 @@ fn graph(visit: &Visit, group: &Group, lag: &Lag) -> Markup {
 pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let mut all = Vec::from_iter(group.members());
-    all.stable_sort_by_key(|it| (&it.client_id, &it.member_id));
-    let columns = ["Client id", "Host", "Instance id", "Assignment", "Member id"];
-    let keys = |it: &&GroupMember| {
-        keys![
-            &it.client_id,
-            &it.host,
-            it.instance_id.as_ref(),
-            it.assignment.first(),
-            &it.member_id
+    all.stable_sort_by_key(|member| (&member.client_id, &member.member_id));
+    let columns = [
+        TableColumn::text("Client id"),
+        TableColumn::text("Host"),
+        TableColumn::text("Instance id"),
+        TableColumn::text("Assignment"),
+        TableColumn::text("Member id"),
+    ];
+    let keys = |member: &&GroupMember| {
+        sort_keys![
+            &member.client_id,
+            &member.host,
+            member.instance_id.as_ref(),
+            member.assignment.first(),
+            &member.member_id
         ]
     };
     let row = |member: &&GroupMember| {
@@ -220,7 +245,7 @@ pub(super) async fn members(visit: &Visit) -> ConsoleResult {
             } @else if all.is_empty() {
                 (widgets::empty("This group has no members", html! { p { "Its offsets can be reset now." } }))
             } @else {
-                (visit.table(columns).given_by("client-id").paged(all, keys, row))
+                (visit.table(columns).already_sorted_by("Client id").paged(all, keys, row))
             }
         }
     };
@@ -229,8 +254,11 @@ pub(super) async fn members(visit: &Visit) -> ConsoleResult {
 
 fn assignment(member: &GroupMember) -> Markup {
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
-    for it in &member.assignment {
-        topics.entry(&it.topic).or_default().push(it.partition);
+    for assigned in &member.assignment {
+        topics
+            .entry(&assigned.topic)
+            .or_default()
+            .push(assigned.partition);
     }
     html! {
         @for (topic, indexes) in &topics { div { (topic_link(topic)) " " span.muted { (listed(indexes)) } } }
@@ -238,24 +266,20 @@ fn assignment(member: &GroupMember) -> Markup {
     }
 }
 
-/// A group can have configs before it exists, and `share.auto.offset.reset` must be set by then. They also
-/// need no permission to describe the group.
+/// The configs are shown even if the group cannot be read. A group can have configs before it exists, which
+/// is when `share.auto.offset.reset` must be set, and a user may see them without Describe on the group.
 pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
     let id = visit.query.required("id")?;
     let group = reading::named(visit).await;
+    // Only the configs for the group's type are listed, or all if the type is not known.
     let prefixes: &[&str] = match group.as_ref().map(|group| group.kind) {
         Ok(Kind::Consumer) => &["consumer."],
         Ok(Kind::Share) => &["share.", "errors."],
         Ok(Kind::Streams) => &["streams."],
         Err(_) => &[],
     };
-    let list = configs::list(
-        visit,
-        &ConfigResource::new(ConfigResourceType::Group, id),
-        prefixes,
-    )
-    .await;
-    let (list, failure) = match list {
+    let resource = ConfigResource::new(ConfigResourceType::Group, id);
+    let (list, failure) = match configs::list(visit, &resource, prefixes).await {
         Ok(list) => (list, None),
         Err(problem) => (html! {}, Some(problem)),
     };
@@ -264,7 +288,7 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
             let is_classic = group
                 .description
                 .as_ref()
-                .is_ok_and(|it| it.group_epoch.is_none());
+                .is_ok_and(|description| description.group_epoch.is_none());
             let body = html! {
                 (list)
                 @if group.kind == Kind::Consumer && is_classic && failure.is_none() {
@@ -285,5 +309,8 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
             Page::new(id, body).under(Link::to("groups"), "Groups")
         }
     };
-    Ok(failure.into_iter().fold(page, Page::failed).into())
+    match failure {
+        Some(problem) => Ok(page.failed(problem).into()),
+        None => Ok(page.into()),
+    }
 }

@@ -1,6 +1,6 @@
 //! What is known of one group, whatever its type, and its lag. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use maud::{Markup, html};
@@ -10,7 +10,7 @@ use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::pages::confirmation;
 use crate::console::pages::lag::{self, Outside};
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
 use crate::security::acl::AclOperation::Describe;
@@ -30,7 +30,7 @@ pub(super) struct Group {
     pub(super) id: String,
     pub(super) kind: Kind,
     pub(super) description: ClusterResult<GroupDescription>,
-    /// Only a streams group has them.
+    /// This is empty unless the group is a streams group.
     pub(super) input_topics: BTreeSet<String>,
     pub(super) positions: ClusterResult<ByPartition<Position>>,
 }
@@ -39,35 +39,42 @@ pub(super) struct Group {
 pub(super) struct Lag {
     /// The sum over the partitions whose lag is known. It is `None` if there are none.
     pub(super) records: Option<i64>,
-    /// The partitions whose offset or end could not be read.
+    /// The number of partitions whose offset or end could not be read.
     pub(super) unknown: usize,
-    /// The partitions that have records, but no offset yet.
+    /// The number of partitions that have records, but no offset yet.
     pub(super) unstarted: usize,
+    /// Counts the offsets that lie before the start or beyond the end of their logs.
     pub(super) outside: Outside,
 }
 
 impl Group {
-    /// The coordinator describes no group whose members read a topic that the user may not see.
+    /// The description, or a problem that names the permission that the user lacks. That may be one on a
+    /// topic, because the coordinator describes no group whose members read a topic that the user may not
+    /// see.
     pub(super) fn described(&self) -> ConsoleResult<&GroupDescription> {
         let needs = [
             Need::SomeTopic(Describe, "the group reads"),
             Need::Group(Describe, &self.id),
         ];
-        self.description.as_ref().needing(&needs)
+        self.description.as_ref().explain_denial(&needs)
     }
 
     pub(super) fn members(&self) -> &[GroupMember] {
-        self.description.as_ref().map_or(&[], |it| &it.members)
+        self.description
+            .as_ref()
+            .map_or(&[], |description| &description.members)
     }
 
     /// The partitions that have an offset or a member.
     pub(super) fn partitions(&self) -> BTreeSet<&TopicPartition> {
-        let assigned = self.members().iter().flat_map(|it| &it.assignment);
-        self.positions
-            .iter()
-            .flat_map(BTreeMap::keys)
-            .chain(assigned)
-            .collect_by_insert()
+        let assigned = self.members().iter().flat_map(|member| &member.assignment);
+        let with_offset = self.read_positions().map(|(partition, _)| partition);
+        with_offset.chain(assigned).collect_by_insert()
+    }
+
+    /// There are none if the request for the positions has failed.
+    fn read_positions(&self) -> impl Iterator<Item = (&TopicPartition, &ClusterResult<Position>)> {
+        self.positions.iter().flatten()
     }
 
     pub(super) fn topics(&self) -> Vec<&str> {
@@ -95,8 +102,9 @@ impl Group {
         };
         let unread = span.map(|span| lag::length(&lag::unread(offset, span)));
         match (self.kind, position.share_lag) {
-            // The coordinator also counts the records that were deleted.
+            // The coordinator's lag also counts deleted records, so it is cut to what the log still has.
             (Kind::Share, Some(lag)) => Some(lag.min(unread.unwrap_or(lag))),
+            // Without the coordinator's number, the lag is known only if nothing is left to read.
             (Kind::Share, None) => unread.filter(|unread| *unread == 0),
             _ => unread,
         }
@@ -106,12 +114,17 @@ impl Group {
         let mut lag = Lag::default();
         for partition in self.partitions() {
             let span = span_of(partition);
-            if let Some((offset, span)) = self.offset(partition).zip(span.as_ref()) {
+            if let (Some(offset), Some(span)) = (self.offset(partition), &span) {
                 lag.outside.add(offset, span);
             }
             match self.lag_of(partition, span.as_ref()) {
                 Some(records) => lag.records = Some(lag.records.unwrap_or(0).saturating_add(records)),
-                None if self.position(partition).is_ok_and(|it| it.offset.is_none()) => lag.unstarted += 1,
+                None if self
+                    .position(partition)
+                    .is_ok_and(|position| position.offset.is_none()) =>
+                {
+                    lag.unstarted += 1
+                }
                 None => lag.unknown += 1,
             }
         }
@@ -121,13 +134,13 @@ impl Group {
     /// A hash by which a confirmed change tells whether the group is still as its preview has shown it. It
     /// changes with the group's type, and with each offset of the topics that `counts` accepts.
     pub(super) fn fingerprint(&self, counts: impl Fn(&str) -> bool) -> u64 {
-        let positions = self
-            .positions
-            .iter()
-            .flatten()
-            .filter(|(it, _)| counts(&it.topic));
-        let offsets = positions.map(|(it, position)| (it, position.as_ref().ok().map(|it| it.offset)));
-        confirmation::fingerprint((self.kind.name(), self.positions.is_ok(), Vec::from_iter(offsets)))
+        let mut offsets = Vec::new();
+        for (partition, position) in self.read_positions() {
+            if counts(&partition.topic) {
+                offsets.push((partition, position.as_ref().ok().map(|position| position.offset)));
+            }
+        }
+        confirmation::fingerprint((self.kind.name(), self.positions.is_ok(), offsets))
     }
 
     /// `change` completes the sentence "Only a group without members can ...".
@@ -177,7 +190,7 @@ mod group_test {
         };
         let positions = (0..)
             .zip(offsets)
-            .map(|(index, it)| (TopicPartition::new("t", index), position(*it)));
+            .map(|(index, offset)| (TopicPartition::new("t", index), position(*offset)));
         Group {
             id: "g".to_owned(),
             kind,
@@ -190,7 +203,7 @@ mod group_test {
     #[test]
     fn a_lag_that_lacks_partitions_says_so() {
         let offsets = [Some(3), Some(12), None, Some(0)];
-        let span_of = |it: &TopicPartition| (it.partition < 3).then_some(0..10);
+        let span_of = |each: &TopicPartition| (each.partition < 3).then_some(0..10);
         let lag = group(Kind::Consumer, &offsets).lag(span_of);
         assert_eq!((lag.records, lag.unknown, lag.unstarted), (Some(7), 1, 1));
         assert!(lag.shown().into_string().contains("≥ 7"));
@@ -217,12 +230,12 @@ mod group_test {
     fn a_commit_changes_the_fingerprint_of_its_topic_alone() {
         let [before, after] = [1, 2].map(|offset| group(Kind::Consumer, &[Some(offset)]));
         assert_ne!(
-            before.fingerprint(|it| it == "t"),
-            after.fingerprint(|it| it == "t")
+            before.fingerprint(|topic| topic == "t"),
+            after.fingerprint(|topic| topic == "t")
         );
         assert_eq!(
-            before.fingerprint(|it| it == "u"),
-            after.fingerprint(|it| it == "u")
+            before.fingerprint(|topic| topic == "u"),
+            after.fingerprint(|topic| topic == "u")
         );
     }
 }

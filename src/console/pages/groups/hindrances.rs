@@ -12,7 +12,6 @@ use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::lag::{self, Outside};
-use crate::console::pages::topics::measures::impatient;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::special_timestamps::LATEST;
@@ -26,9 +25,11 @@ pub(super) struct HeldBack {
     is_reached: bool,
 }
 
-/// Leaves out the partitions in which the group has passed that start, since it then reads uncommitted
-/// records. The last stable offsets are read after `logs`, so a record that arrives in between is not taken
-/// for one that is held back.
+/// Finds the partitions in which an open transaction begins among the group's unread records. A group that
+/// has passed the transaction's start reads uncommitted records, and so is not held back.
+///
+/// The last stable offsets are read after the ends in `logs`. In the other order, a record that arrives in
+/// between would seem to be held back.
 pub(super) async fn held_back(
     visit: &Visit,
     group: &Group,
@@ -42,20 +43,30 @@ pub(super) async fn held_back(
         .partitions()
         .into_iter()
         .filter(|partition| unread(partition).is_some());
-    let stable = impatient(visit)
+    // The page can do without this answer, so it is asked for with a short timeout.
+    let stable_offsets = visit
+        .cluster_with_short_timeouts()
         .list_offsets(lagging.cloned(), LATEST, IsolationLevel::ReadCommitted)
         .await;
-    let held = |(partition, stable): (TopicPartition, ClusterResult<i64>)| {
-        let unread = unread(&partition)?;
-        let stable = stable.ok().filter(|stable| unread.contains(stable))?;
-        let held = HeldBack {
-            offsets: stable..unread.end,
-            // Some clients never commit past the marker that ends the previous transaction.
-            is_reached: stable - unread.start <= 1,
-        };
-        Some((partition, held))
+    let mut held_back = BTreeMap::new();
+    let Ok(stable_offsets) = stable_offsets else {
+        return held_back;
     };
-    stable.into_iter().flatten().filter_map(held).collect()
+    for (partition, stable) in stable_offsets {
+        if let Ok(stable) = stable
+            && let Some(unread) = unread(&partition)
+            && unread.contains(&stable)
+        {
+            let held = HeldBack {
+                offsets: stable..unread.end,
+                // One offset may be left, because some clients never commit past the marker that ends the
+                // previous transaction.
+                is_reached: stable - unread.start <= 1,
+            };
+            held_back.insert(partition, held);
+        }
+    }
+    held_back
 }
 
 pub(super) fn transaction_notice(held_back: &BTreeMap<TopicPartition, HeldBack>) -> Markup {

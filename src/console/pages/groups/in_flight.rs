@@ -8,11 +8,11 @@ use maud::{Markup, html};
 use super::group::Group;
 use super::{detail, link, reading, topic_link};
 use crate::cluster_client::Node;
+use crate::cluster_client::admin::group_members::GroupMember;
 use crate::common::in_flight::{FlightState, RangeInFlight, member_digest};
 use crate::console::link::Link;
-use crate::console::pages::topics::measures::impatient;
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
@@ -23,27 +23,30 @@ use crate::tools::shell::units::listed;
 #[derive(Default)]
 pub(super) struct Flights {
     ranges: Vec<RangeInFlight>,
+    /// The number of all records in flight. `ranges` may list only some of them.
     records: u64,
     has_answers: bool,
-    /// The brokers that do not know the question.
-    untelling: Vec<i32>,
+    /// The brokers that cannot tell their records in flight, because they run Apache Kafka or an older kavka.
+    unsupported: Vec<i32>,
     failures: Vec<(i32, Problem)>,
 }
 
 impl Flights {
     pub(super) async fn of(visit: &Visit, group: &Group) -> ConsoleResult<Self> {
-        let cluster = impatient(visit);
+        // A broker that is gone must not hold up the page, so this client has a short timeout.
+        let cluster = visit.cluster_with_short_timeouts();
         let brokers = cluster.nodes().await?;
         let ask = async |broker: &Node| cluster.only_at(broker.address.clone()).in_flight(&group.id).await;
         let mut flights = Self::default();
-        for (broker, answer) in brokers.iter().zip(join_all(brokers.iter().map(ask)).await) {
+        let answers = join_all(brokers.iter().map(ask)).await;
+        for (broker, answer) in brokers.iter().zip(answers) {
             match answer {
                 Ok(Some(answer)) => {
                     flights.has_answers = true;
                     flights.records = flights.records.saturating_add(answer.records);
                     flights.ranges.extend(answer.ranges);
                 }
-                Ok(None) => flights.untelling.push(broker.id),
+                Ok(None) => flights.unsupported.push(broker.id),
                 Err(error) => flights.failures.push((broker.id, error.into())),
             }
         }
@@ -51,20 +54,22 @@ impl Flights {
     }
 
     fn is_whole(&self) -> bool {
-        self.untelling.is_empty() && self.failures.is_empty()
+        self.unsupported.is_empty() && self.failures.is_empty()
     }
 
     /// The number of records, as a link to their list.
     pub(super) fn figure(&self, group: &Group) -> Markup {
         // A leader forgets the records of a group without members, though some may wait for their redelivery.
+        // So a count of 0 can be trusted only while the group has members.
         let is_known = self.has_answers && (self.records > 0 || !group.members().is_empty());
-        text::or_unknown(is_known.then(|| {
-            html! {
-                a href=(link("group-in-flight", &group.id)) {
-                    @if !self.is_whole() { "≥ " } (text::number(self.records))
-                }
+        if !is_known {
+            return text::unknown();
+        }
+        html! {
+            a href=(link("group-in-flight", &group.id)) {
+                @if !self.is_whole() { "≥ " } (text::number(self.records))
             }
-        }))
+        }
     }
 }
 
@@ -82,9 +87,9 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .iter()
         .fold(0, |sum: u64, range| sum.saturating_add(range.records));
     let content = html! {
-        @if !flights.untelling.is_empty() {
+        @if !flights.unsupported.is_empty() {
             (widgets::notice(Tone::Plain, html! {
-                strong { "The records in flight cannot be known for broker " (listed(&flights.untelling)) "." }
+                strong { "The records in flight cannot be known for broker " (listed(&flights.unsupported)) "." }
                 " Apache Kafka and older versions of kavka do not tell them. The group's lag includes them."
             }))
         }
@@ -127,58 +132,77 @@ fn lock_ms_left(range: &RangeInFlight) -> Option<i64> {
     }
 }
 
+/// The member that has acquired a range.
+enum RangeHolder<'a> {
+    Member(&'a GroupMember),
+    /// A member that has left the group may still hold records, and the ACLs may hide the members.
+    Unlisted,
+    /// The range is not acquired, or the broker does not say by whom.
+    Unknown,
+}
+
 fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Markup {
     let columns = [
-        "Topic",
-        "#Partition",
-        "#From offset",
-        "#Records",
-        "State",
-        "#Deliveries",
-        "#Lock ends in",
-        "Member",
+        TableColumn::text("Topic"),
+        TableColumn::number("Partition"),
+        TableColumn::number("From offset"),
+        TableColumn::number("Records"),
+        TableColumn::text("State"),
+        TableColumn::number("Deliveries"),
+        TableColumn::number("Lock ends in"),
+        TableColumn::text("Member"),
     ];
+    // A broker names a member only by a digest of its id.
     let members = BTreeMap::from_iter(
         group
             .members()
             .iter()
-            .map(|it| (member_digest(&it.member_id), it)),
+            .map(|member| (member_digest(&member.member_id), member)),
     );
-    // A member that has left the group may still hold records, and the ACLs may hide the members.
     let holder = |range: &RangeInFlight| match range.state {
-        FlightState::Acquired { member, .. } => Some(members.get(&member?).copied()),
-        _ => None,
+        FlightState::Acquired {
+            member: Some(digest), ..
+        } => match members.get(&digest).copied() {
+            Some(member) => RangeHolder::Member(member),
+            None => RangeHolder::Unlisted,
+        },
+        _ => RangeHolder::Unknown,
     };
-    visit.table(columns).given_by("topic").paged(
+    visit.table(columns).already_sorted_by("Topic").paged(
         Vec::from_iter(ranges),
-        |it| {
-            keys![
-                &it.topic,
-                it.partition,
-                it.first_offset,
-                it.records,
-                state_of(it).1,
-                it.delivery_count,
-                lock_ms_left(it),
-                holder(it).flatten().map(|member| &member.client_id),
+        |range| {
+            let (_, state) = state_of(range);
+            let client_id = match holder(range) {
+                RangeHolder::Member(member) => Some(&member.client_id),
+                RangeHolder::Unlisted | RangeHolder::Unknown => None,
+            };
+            sort_keys![
+                &range.topic,
+                range.partition,
+                range.first_offset,
+                range.records,
+                state,
+                range.delivery_count,
+                lock_ms_left(range),
+                client_id,
             ]
         },
-        |it| {
-            let (tone, state) = state_of(it);
-            let records = Link::records_from(&it.topic, it.partition, it.first_offset);
+        |range| {
+            let (tone, state) = state_of(range);
+            let records = Link::records_from(&range.topic, range.partition, range.first_offset);
             html! {
                 tr {
-                    td { (topic_link(&it.topic)) }
-                    td.number { (it.partition) }
-                    td.number { a href=(records) { (text::number(it.first_offset)) } }
-                    td.number { (text::number(it.records)) }
+                    td { (topic_link(&range.topic)) }
+                    td.number { (range.partition) }
+                    td.number { a href=(records) { (text::number(range.first_offset)) } }
+                    td.number { (text::number(range.records)) }
                     td { (widgets::badge(tone, state)) }
-                    td.number { (it.delivery_count) }
-                    td.number { (text::or_unknown(lock_ms_left(it).map(text::duration))) }
-                    @match holder(it) {
-                        Some(Some(member)) => td.wide title=(text::printable(&member.member_id)) { (text::name(&member.client_id)) },
-                        Some(None) => td.wide.muted { "one that is not listed" },
-                        None => td.wide { (text::unknown()) },
+                    td.number { (range.delivery_count) }
+                    td.number { (text::or_unknown(lock_ms_left(range).map(text::duration))) }
+                    @match holder(range) {
+                        RangeHolder::Member(member) => td.wide title=(text::printable(&member.member_id)) { (text::name(&member.client_id)) },
+                        RangeHolder::Unlisted => td.wide.muted { "one that is not listed" },
+                        RangeHolder::Unknown => td.wide { (text::unknown()) },
                     }
                 }
             }

@@ -10,10 +10,10 @@ use super::{reading, state_badge, topic_link};
 use crate::cluster_client::admin::group_members::is_consumer_protocol;
 use crate::cluster_client::admin::groups::ListedGroup;
 use crate::console::link::Link;
-use crate::console::pages::measuring::{self, LARGE_BATCH};
+use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::CollectByInsert;
@@ -26,16 +26,8 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let listing = Listing::of(&visit.here, &visit.query);
     let state = visit.query.text("state");
     let (mut listed, failures) = visit.cluster.list_reachable_groups().await?;
-    listed.retain(|it| listing.matches(&it.group_id) && state.is_none_or(|state| it.state == state));
+    listed.retain(|group| listing.matches(&group.group_id) && state.is_none_or(|state| group.state == state));
     listed.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
-    let states: BTreeSet<&str> = reading::KINDS
-        .iter()
-        .flat_map(|it| it.states())
-        .copied()
-        .collect_by_insert();
-    let mut options = vec![("", "Any state")];
-    options.extend(states.into_iter().map(|it| (it, it)));
-    let filter = html! { label.check { "State" (forms::select("state", &options, state)) } };
     let list = html! {
         @for (id, error) in &failures {
             (widgets::notice(Tone::Warn, html! {
@@ -59,7 +51,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
     };
     let body = html! {
-        (listing.search_form("Search groups", &["state"], filter))
+        (listing.search_form("Search groups", &["state"], state_filter(state)))
         (widgets::live("groups", list))
         @if visit.may_change() {
             form.toolbar action=(Link::to("group-configs")) {
@@ -71,7 +63,19 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     Ok(Page::new("Groups", body).refreshed_every(15).into())
 }
 
-/// What takes more requests than the listing of a group.
+/// A menu of the states of all types of groups.
+fn state_filter(chosen: Option<&str>) -> Markup {
+    let states: BTreeSet<&str> = reading::KINDS
+        .iter()
+        .flat_map(|kind| kind.states())
+        .copied()
+        .collect_by_insert();
+    let mut options = vec![("", "Any state")];
+    options.extend(states.into_iter().map(|state| (state, state)));
+    html! { label.check { "State" (forms::select("state", &options, chosen)) } }
+}
+
+/// What ListGroups does not tell about a group, and what therefore takes further requests.
 #[derive(Default)]
 struct Summary {
     state: Option<String>,
@@ -80,51 +84,72 @@ struct Summary {
     lag: Lag,
 }
 
+/// Returns a summary for each of `listed`, in the same order.
 async fn summaries(visit: &Visit, listed: &[ListedGroup]) -> Vec<Summary> {
     let read = async |kind: Kind| {
         let ids = listed
             .iter()
-            .filter(|it| kind_of(it) == kind)
-            .map(|it| it.group_id.clone());
+            .filter(|group| kind_of(group) == kind)
+            .map(|group| group.group_id.clone());
         reading::of_kind(&visit.cluster, kind, &Vec::from_iter(ids)).await
     };
     let groups = join_all(reading::KINDS.map(read)).await;
     let groups: BTreeMap<&str, &Group> = groups
         .iter()
         .flatten()
-        .map(|it| (&*it.id, it))
+        .map(|group| (&*group.id, group))
         .collect_by_insert();
-    let partitions = groups.values().flat_map(|it| it.partitions());
+    let partitions = groups.values().flat_map(|group| group.partitions());
     let logs = Logs::read(&visit.cluster, partitions, Wanted::RANGES).await;
     let summary = |group: &&Group| Summary {
-        state: group.description.as_ref().ok().map(|it| it.state.clone()),
-        members: group.description.as_ref().ok().map(|it| it.members.len()),
+        state: group
+            .description
+            .as_ref()
+            .ok()
+            .map(|description| description.state.clone()),
+        members: group
+            .description
+            .as_ref()
+            .ok()
+            .map(|description| description.members.len()),
         topics: group.topics().into_iter().map(str::to_owned).collect(),
         lag: group.lag(|partition| reading::span_in(&logs, partition)),
     };
-    let summaries = listed.iter().map(|it| groups.get(&*it.group_id).map(summary));
+    let summaries = listed
+        .iter()
+        .map(|group| groups.get(&*group.group_id).map(summary));
     summaries.map(Option::unwrap_or_default).collect()
 }
 
 async fn table(visit: &Visit, listed: Vec<ListedGroup>) -> Markup {
-    let columns = ["Group", "#Lag*", "State", "Type", "#Members*", "Topics*"];
-    measuring::paged(
-        &visit.table(columns).given_by("group"),
-        listed,
-        LARGE_BATCH,
-        async |some| summaries(visit, some).await,
-        |listed, summary| {
-            keys![
+    let columns = [
+        TableColumn::text("Group"),
+        TableColumn::number("Lag").measured_on_demand(),
+        TableColumn::text("State"),
+        TableColumn::text("Type"),
+        TableColumn::number("Members").measured_on_demand(),
+        TableColumn::text("Topics").measured_on_demand(),
+    ];
+    MeasuredTable {
+        table: visit.table(columns).already_sorted_by("Group"),
+        rows: listed,
+        batch_size: LARGE_BATCH,
+        measure: async |some| summaries(visit, some).await,
+        sort_keys: |listed, summary| {
+            sort_keys![
                 &listed.group_id,
-                summary.and_then(|it| it.lag.records),
-                summary.and_then(|it| it.state.as_ref()).unwrap_or(&listed.state),
+                summary.and_then(|summary| summary.lag.records),
+                summary
+                    .and_then(|summary| summary.state.as_ref())
+                    .unwrap_or(&listed.state),
                 type_of(listed),
-                summary.and_then(|it| it.members),
-                summary.and_then(|it| it.topics.first()),
+                summary.and_then(|summary| summary.members),
+                summary.and_then(|summary| summary.topics.first()),
             ]
         },
-        row,
-    )
+        render_row: row,
+    }
+    .paged()
     .await
 }
 
@@ -150,6 +175,7 @@ fn row(listed: &ListedGroup, summary: &Summary) -> Markup {
     }
 }
 
+/// Classic groups, and those whose type is not known, are read as consumer groups.
 fn kind_of(group: &ListedGroup) -> Kind {
     let mut kinds = reading::KINDS.into_iter();
     kinds
@@ -157,11 +183,14 @@ fn kind_of(group: &ListedGroup) -> Kind {
         .unwrap_or(Kind::Consumer)
 }
 
+/// The text of the column "Type". A classic group that is not one of consumers shows its protocol instead.
 fn type_of(group: &ListedGroup) -> String {
-    match kind_of(group) {
-        Kind::Consumer if !is_consumer_protocol(&group.protocol_type) => group.protocol_type.clone(),
+    if kind_of(group) == Kind::Consumer && !is_consumer_protocol(&group.protocol_type) {
+        group.protocol_type.clone()
+    } else if group.group_type.is_empty() {
         // Old brokers name no type.
-        _ if group.group_type.is_empty() => "classic".to_owned(),
-        _ => group.group_type.to_lowercase(),
+        "classic".to_owned()
+    } else {
+        group.group_type.to_lowercase()
     }
 }

@@ -8,9 +8,11 @@ use crate::console::view::text;
 
 /// Consumers commit only every few seconds, so the rates are averages over up to this time.
 const WINDOW_MS: i64 = 60_000;
-/// For the same reason, a group that reads all at once still seems to be a few seconds behind.
+/// A group keeps up if it reads its lag within this time. Even a group that reads each record as it arrives
+/// has some lag, because it commits only every few seconds.
 const KEEPING_UP_SECONDS: f64 = 10.0;
-/// Kafka Streams commits every 30 seconds.
+/// Members that have not committed for this long count as standing still. Kafka Streams commits only every
+/// 30 seconds.
 const COMMIT_INTERVAL_MS_MAX: i64 = 45_000;
 
 /// The rates are records in a second.
@@ -21,25 +23,41 @@ pub(super) struct Pace {
     span_ms: i64,
 }
 
+/// The counts of records at one time.
+#[derive(Clone, Copy, PartialEq)]
+struct PaceSample {
+    time_ms: i64,
+    written: f64,
+    read: f64,
+}
+
 impl Pace {
     /// Both series count records, and were sampled together. Samples from before a count has shrunk, as after
-    /// a reset, are left out. It is `None` until two are left.
+    /// a reset, are left out. Returns `None` unless two are left.
     pub(super) fn of(written: &[Point], read: &[Point]) -> Option<Self> {
-        let mut samples = written.iter().rev().zip(read.iter().rev());
-        let last = samples.next()?;
+        let pairs = written.iter().rev().zip(read.iter().rev());
+        let mut newest_first = pairs.map(|(&(time_ms, written), &(_, read))| PaceSample {
+            time_ms,
+            written,
+            read,
+        });
+        let last = newest_first.next()?;
         let mut first = last;
-        for earlier in samples {
-            let has_shrunk = earlier.0.1 > first.0.1 || earlier.1.1 > first.1.1;
-            if has_shrunk || (first != last && last.0.0 - earlier.0.0 > WINDOW_MS) {
+        for earlier in newest_first {
+            let has_shrunk = earlier.written > first.written || earlier.read > first.read;
+            // A rate needs two samples, so the second one is taken however old it is.
+            let has_two = first != last;
+            let is_too_old = last.time_ms - earlier.time_ms > WINDOW_MS;
+            if has_shrunk || (has_two && is_too_old) {
                 break;
             }
             first = earlier;
         }
-        let span_ms = last.0.0 - first.0.0;
-        let rate = |first: &Point, last: &Point| (last.1 - first.1) * 1000.0 / span_ms as f64;
+        let span_ms = last.time_ms - first.time_ms;
+        let rate = |records: f64| records * 1000.0 / span_ms as f64;
         (span_ms > 0).then(|| Self {
-            written: rate(first.0, last.0),
-            read: rate(first.1, last.1),
+            written: rate(last.written - first.written),
+            read: rate(last.read - first.read),
             span_ms,
         })
     }
@@ -75,32 +93,31 @@ fn per_second(records: f64) -> String {
     format!("{}/s", text::amount(records))
 }
 
+/// The figures "Written", "Read" and "Outlook", each as its name, its value and a remark. `whole` is the lag
+/// of all the group's partitions.
 pub(super) fn figures(
     pace: Option<Pace>,
     whole: &Lag,
     has_members: bool,
 ) -> Vec<(&'static str, Markup, Markup)> {
-    let lag = whole.records.filter(|_| whole.unknown == 0);
+    // A sum that lacks partitions that could not be read allows no outlook.
+    let lag = if whole.unknown == 0 { whole.records } else { None };
     let remark = match (pace, lag) {
         (Some(pace), _) => format!("records, over the last {}", text::duration(pace.span_ms)),
         (None, Some(_)) => "known at the next refresh".to_owned(),
         (None, None) => "known once the lag is".to_owned(),
     };
     let rate = |name, rate: Option<f64>| (name, text::or_unknown(rate.map(per_second)), html! { (remark) });
-    let (answer, reason) = match (pace, lag) {
-        _ if whole.unstarted > 0 => (
-            text::unknown(),
-            format!(
-                "it has no offset in {}",
-                text::counted(whole.unstarted, "partition")
-            ),
-        ),
-        (_, Some(0)) => (html! { "Caught up" }, "nothing is left to read".to_owned()),
-        (Some(pace), Some(lag)) => {
-            let (answer, reason) = pace.outlook(lag, has_members);
-            (html! { (answer) }, reason)
-        }
-        _ => (text::unknown(), remark.clone()),
+    let (answer, reason) = if whole.unstarted > 0 {
+        let partitions = text::counted(whole.unstarted, "partition");
+        (text::unknown(), format!("it has no offset in {partitions}"))
+    } else if lag == Some(0) {
+        (html! { "Caught up" }, "nothing is left to read".to_owned())
+    } else if let (Some(pace), Some(lag)) = (pace, lag) {
+        let (answer, reason) = pace.outlook(lag, has_members);
+        (html! { (answer) }, reason)
+    } else {
+        (text::unknown(), remark.clone())
     };
     vec![
         rate("Written", pace.map(|pace| pace.written)),

@@ -15,10 +15,10 @@ use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::lag::{self, Outside};
-use crate::console::pages::measuring::{self, SMALL_BATCH};
+use crate::console::pages::measuring::{MeasuredTable, SMALL_BATCH};
 use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::Problem;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::Read;
@@ -29,11 +29,14 @@ const OWNERS_SHOWN_MAX: usize = 3;
 
 struct Row<'a> {
     partition: &'a TopicPartition,
+    /// The group's offset, which is `Ok(None)` if it has none yet.
     offset: ClusterResult<Option<i64>>,
+    /// The offsets from the log's start to its end.
     span: Option<Range<i64>>,
     lag: Option<i64>,
     /// The members of a share group may read the same partition.
     owners: Vec<&'a GroupMember>,
+    /// The unread offsets that lie behind an open transaction.
     held_back: Option<&'a HeldBack>,
 }
 
@@ -68,7 +71,8 @@ impl NextRecord {
     }
 }
 
-/// It sets `is_cut` if the search stops at its limit.
+/// Fetches the first unread record of each row that lags. The fetching has limits on its time and its bytes.
+/// If it stops at one, the remaining rows get `Unknown`, and `is_cut` is set.
 async fn next_records(
     visit: &Visit,
     logs: &ClusterResult<Logs>,
@@ -81,17 +85,51 @@ async fn next_records(
         Ok(logs) => visit.cluster.first_record_times(&logs.metadata, &unread).await,
         Err(_) => ByPartition::new(),
     };
-    is_cut.set(is_cut.get() || times.len() < unread.len());
-    let next = |row: &Row<'_>| match (row.lag, times.get(row.partition)) {
-        (Some(0), _) | (_, Some(Ok(None))) => NextRecord::None,
-        (_, Some(Ok(Some(time_ms @ 0..)))) => NextRecord::At { time_ms: *time_ms },
-        (_, Some(Err(error))) => NextRecord::Refused(refusal::problem(
-            error,
-            &[Need::Topic(Read, &row.partition.topic)],
-        )),
-        _ => NextRecord::Unknown,
+    if times.len() < unread.len() {
+        is_cut.set(true);
+    }
+    let next = |row: &Row<'_>| {
+        if row.lag == Some(0) {
+            return NextRecord::None;
+        }
+        match times.get(row.partition) {
+            Some(Ok(Some(time_ms))) if *time_ms >= 0 => NextRecord::At { time_ms: *time_ms },
+            // A negative timestamp tells no time.
+            Some(Ok(Some(_))) | None => NextRecord::Unknown,
+            Some(Ok(None)) => NextRecord::None,
+            Some(Err(error)) => NextRecord::Refused(refusal::problem(
+                error,
+                &[Need::Topic(Read, &row.partition.topic)],
+            )),
+        }
     };
     rows.iter().map(next).collect()
+}
+
+fn rows_of<'a>(
+    group: &'a Group,
+    logs: &ClusterResult<Logs>,
+    held_back: &'a BTreeMap<TopicPartition, HeldBack>,
+) -> Vec<Row<'a>> {
+    let mut owners = HashMap::<&TopicPartition, Vec<&GroupMember>>::new();
+    for member in group.members() {
+        for partition in &member.assignment {
+            owners.entry(partition).or_default().push(member);
+        }
+    }
+    let mut rows = Vec::new();
+    for partition in group.partitions() {
+        let span = span_in(logs, partition);
+        rows.push(Row {
+            partition,
+            offset: group.position(partition).map(|position| position.offset),
+            lag: group.lag_of(partition, span.as_ref()),
+            span,
+            owners: owners.remove(partition).unwrap_or_default(),
+            held_back: held_back.get(partition),
+        });
+    }
+    rows
 }
 
 pub(super) async fn table(
@@ -100,57 +138,41 @@ pub(super) async fn table(
     logs: &ClusterResult<Logs>,
     held_back: &BTreeMap<TopicPartition, HeldBack>,
 ) -> Markup {
-    let mut owners = HashMap::<&TopicPartition, Vec<&GroupMember>>::new();
-    for member in group.members() {
-        for partition in &member.assignment {
-            owners.entry(partition).or_default().push(member);
-        }
-    }
-    let rows = group.partitions().into_iter().map(|partition| {
-        let span = span_in(logs, partition);
-        Row {
-            partition,
-            offset: group.position(partition).map(|it| it.offset),
-            lag: group.lag_of(partition, span.as_ref()),
-            span,
-            owners: owners.remove(partition).unwrap_or_default(),
-            held_back: held_back.get(partition),
-        }
-    });
-    let offset = match group.kind {
-        Kind::Share => "#Start offset",
-        _ => "#Committed",
+    let offset_column = match group.kind {
+        Kind::Share => TableColumn::number("Start offset"),
+        _ => TableColumn::number("Committed"),
     };
     let columns = [
-        "Topic",
-        "#Partition",
-        "#Lag",
-        "#Lag in time*",
-        offset,
-        "#First",
-        "#End",
-        "Member",
+        TableColumn::text("Topic"),
+        TableColumn::number("Partition"),
+        TableColumn::number("Lag"),
+        TableColumn::number("Lag in time").measured_on_demand(),
+        offset_column,
+        TableColumn::number("First"),
+        TableColumn::number("End"),
+        TableColumn::text("Member"),
     ];
     let is_cut = Cell::new(false);
-    let table = measuring::paged(
-        &visit.table(columns).given_by("topic"),
-        rows.collect(),
-        SMALL_BATCH,
-        async |some| next_records(visit, logs, some, &is_cut).await,
-        |it, next| {
-            keys![
-                &*it.partition.topic,
-                it.partition.partition,
-                it.lag,
+    let table = MeasuredTable {
+        table: visit.table(columns).already_sorted_by("Topic"),
+        rows: rows_of(group, logs, held_back),
+        batch_size: SMALL_BATCH,
+        measure: async |some| next_records(visit, logs, some, &is_cut).await,
+        sort_keys: |row, next| {
+            sort_keys![
+                &*row.partition.topic,
+                row.partition.partition,
+                row.lag,
                 next.and_then(|next| next.age_ms(visit.now_ms)),
-                it.offset(),
-                it.span.as_ref().map(|span| span.start),
-                it.span.as_ref().map(|span| span.end),
-                it.owners.first().map(|member| &member.client_id),
+                row.offset(),
+                row.span.as_ref().map(|span| span.start),
+                row.span.as_ref().map(|span| span.end),
+                row.owners.first().map(|member| &member.client_id),
             ]
         },
-        |it, next| row(it, next, visit.now_ms),
-    )
+        render_row: |each, next| row(each, next, visit.now_ms),
+    }
+    .paged()
     .await;
     html! {
         (table)
@@ -187,13 +209,15 @@ fn row(row: &Row<'_>, next: &NextRecord, now_ms: i64) -> Markup {
     }
 }
 
-/// If no record is left to read, it leads to the newest ones instead.
+/// The offset as a link to the record that the group reads next, or to the newest records if none is left to
+/// read. If the log is empty or not known, the offset is no link.
 fn linked_offset(row: &Row<'_>, offset: i64, next: &NextRecord) -> Markup {
     let (topic, index) = (&*row.partition.topic, row.partition.partition);
     let has_records = row.span.as_ref().is_some_and(|span| !span.is_empty());
+    let unread = if has_records { row.unread() } else { None };
     let number = text::number(offset);
     html! {
-        @match (row.unread().filter(|_| has_records), next) {
+        @match (unread, next) {
             (None, _) => (number),
             (Some(_), NextRecord::None) => a href=(Link::records(topic).with("partition", index))
                 title="Nothing is left to read. Show the newest records." { (number) },
@@ -249,6 +273,7 @@ fn owners(owners: &[&GroupMember]) -> Markup {
     }
 }
 
+/// A broker reports a member's host with a slash in front.
 pub(super) fn host(member: &GroupMember) -> Markup {
     text::name(member.host.trim_start_matches('/'))
 }

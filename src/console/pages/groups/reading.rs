@@ -26,6 +26,7 @@ pub(super) async fn named(visit: &Visit) -> ConsoleResult<Group> {
             continue;
         };
         match &group.description {
+            // `Dead` and the two errors below mean that there is no such group of this type.
             Ok(description) if description.state == "Dead" => {}
             Ok(_) => return Ok(group),
             Err(error) => match error.code() {
@@ -58,8 +59,7 @@ pub(super) async fn of_kind(cluster: &Cluster, kind: Kind, ids: &[String]) -> Ve
     ids.iter().map(group).collect()
 }
 
-/// Returns each group's description, and the input topics of a streams group. The `false` below leaves out
-/// the description of its topology.
+/// Returns each group's description, and the input topics of a streams group.
 async fn describe(
     cluster: &Cluster,
     kind: Kind,
@@ -69,20 +69,29 @@ async fn describe(
     match kind {
         Kind::Consumer => mapped(cluster.describe_consumer_groups(ids).await, without_topics),
         Kind::Share => mapped(cluster.describe_share_groups(ids).await, without_topics),
-        Kind::Streams => mapped(cluster.describe_streams_groups(ids, false).await, |it| {
-            (it.description(), it.input_topics().map(str::to_owned).collect())
-        }),
+        Kind::Streams => {
+            let with_topology_description = false;
+            let groups = cluster
+                .describe_streams_groups(ids, with_topology_description)
+                .await;
+            mapped(groups, |group| {
+                (
+                    group.description(),
+                    group.input_topics().map(str::to_owned).collect(),
+                )
+            })
+        }
     }
 }
 
 async fn positions(cluster: &Cluster, kind: Kind, ids: &[String]) -> ByGroup<ByPartition<Position>> {
     match kind {
-        Kind::Share => as_positions(cluster.share_offsets(ids).await, |it| Position {
-            offset: it.start_offset,
-            share_lag: it.lag,
+        Kind::Share => as_positions(cluster.share_offsets(ids).await, |share| Position {
+            offset: share.start_offset,
+            share_lag: share.lag,
         }),
-        _ => as_positions(cluster.offsets_of_groups(ids).await, |it| Position {
-            offset: Some(it.offset),
+        _ => as_positions(cluster.offsets_of_groups(ids).await, |committed| Position {
+            offset: Some(committed.offset),
             share_lag: None,
         }),
     }
@@ -95,13 +104,16 @@ fn as_positions<T>(
     mapped(groups, |offsets| {
         offsets
             .into_iter()
-            .map(|(it, offset)| (it, offset.map(position)))
+            .map(|(partition, offset)| (partition, offset.map(position)))
             .collect()
     })
 }
 
 fn mapped<T, U>(groups: ByGroup<T>, change: impl Fn(T) -> U) -> ByGroup<U> {
-    groups.into_iter().map(|(id, it)| (id, it.map(&change))).collect()
+    groups
+        .into_iter()
+        .map(|(id, result)| (id, result.map(&change)))
+        .collect()
 }
 
 /// The offsets from the start to the end of a log.

@@ -1,5 +1,7 @@
-//! Resets the offsets of a group by the rules of the tools. The confirmation commits the offsets that the
-//! preview has shown, and only if the group's own are still those that it has shown.
+//! Resets the offsets of a group, by the same rules as the command-line tools.
+//!
+//! `form` asks for a target, `preview` shows the new offsets, and `commit` commits exactly those. It refuses
+//! if the group's offsets have changed since the preview.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +15,9 @@ use crate::common::TopicPartition;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{Describe, Read};
@@ -24,6 +26,7 @@ use crate::tools::groups::logs::{Logs, Wanted, partitions_of};
 use crate::tools::groups::plan::{LogRange, Step, Target};
 use crate::tools::shell::time;
 
+/// The options of the form's field `to`, each with its label.
 const TARGETS: [(&str, &str); 5] = [
     ("earliest", "The earliest offset"),
     ("latest", "The latest offset"),
@@ -43,11 +46,8 @@ struct Row {
 impl Row {
     /// The records that are skipped, or if negative, read again. Only those in the log count.
     fn distance(&self) -> Option<i64> {
-        Some(
-            self.step
-                .offset
-                .saturating_sub(self.old?.max(self.log.start).min(self.log.end)),
-        )
+        let old_within_log = self.old?.max(self.log.start).min(self.log.end);
+        Some(self.step.offset.saturating_sub(old_within_log))
     }
 }
 
@@ -69,9 +69,10 @@ pub(super) async fn form(visit: &Visit) -> ConsoleResult {
 
 fn form_page(visit: &Visit, group: &Group, warning: Option<Problem>) -> Page {
     let typed = |name| visit.query.exact(name);
+    // The tool for share groups has no `--shift-by`, so the console offers them no shift either.
     let targets = TARGETS
         .into_iter()
-        .filter(|(it, _)| *it != "shift" || group.kind != Kind::Share);
+        .filter(|(target, _)| *target != "shift" || group.kind != Kind::Share);
     let all = if group.kind == Kind::Streams {
         "All its input topics"
     } else {
@@ -136,29 +137,34 @@ async fn scope(visit: &Visit, group: &Group) -> ConsoleResult<Vec<TopicPartition
     let partitions = match (visit.query.text("topic"), visit.query.number("partition")?) {
         (Some(topic), Some(index)) => vec![TopicPartition::new(topic, index)],
         (Some(topic), None) => partitions_of(&visit.cluster.metadata(Some(&[topic])).await?, topic)
-            .needing(&[Need::Topic(Describe, topic)])
-            .map_err(|it| about(topic, it))?,
+            .explain_denial(&[Need::Topic(Describe, topic)])
+            .map_err(|problem| about(topic, problem))?,
         (None, Some(_)) => return Err(Problem::invalid("Name the topic of this partition.")),
-        (None, None) => {
-            let counts =
-                |it: &&TopicPartition| group.kind != Kind::Streams || group.input_topics.contains(&*it.topic);
-            known.keys().filter(counts).cloned().collect()
+        // Like the tool's `--all-input-topics`, this leaves out the other topics of a streams group.
+        (None, None) if group.kind == Kind::Streams => {
+            let is_input = |partition: &&TopicPartition| group.input_topics.contains(&*partition.topic);
+            known.keys().filter(is_input).cloned().collect()
         }
+        (None, None) => known.keys().cloned().collect(),
     };
-    match partitions
-        .iter()
-        .find(|it| group.kind == Kind::Streams && !known.contains_key(it))
+    // As in the tool, a streams group can be reset only in the partitions for which it has an offset already.
+    if group.kind == Kind::Streams
+        && let Some(stranger) = partitions.iter().find(|partition| !known.contains_key(partition))
     {
-        Some(stranger) => Err(Problem::invalid(format!(
+        return Err(Problem::invalid(format!(
             "{stranger} is not part of this streams group."
-        ))),
-        None if partitions.is_empty() => Err(Problem::invalid("This group has no offsets. Name a topic.")),
-        None if partitions.len() > PARTITIONS_MAX => Err(Problem::invalid(format!(
+        )));
+    }
+    if partitions.is_empty() {
+        return Err(Problem::invalid("This group has no offsets. Name a topic."));
+    }
+    if partitions.len() > PARTITIONS_MAX {
+        return Err(Problem::invalid(format!(
             "The console resets at most {} at once. Name a topic, or use the tool.",
             text::counted(PARTITIONS_MAX, "partition")
-        ))),
-        None => Ok(partitions),
+        )));
     }
+    Ok(partitions)
 }
 
 /// The rows of the preview, and the fingerprint of the state that they are based on.
@@ -166,6 +172,7 @@ async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
     require_resettable(group)?;
     let target = target_of(&visit.query, group.kind)?;
     let partitions = scope(visit, group).await?;
+    // This asks for the start and the end of each log, and for its offset at the time if that is the target.
     let wanted = Wanted {
         time_ms: target.time_ms(),
         ..Wanted::RANGES
@@ -176,7 +183,7 @@ async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
     for partition in partitions {
         let log = logs
             .range(&partition)
-            .needing(&[Need::Topic(Describe, &partition.topic)])?;
+            .explain_denial(&[Need::Topic(Describe, &partition.topic)])?;
         let old = group
             .position(&partition)
             .map_err(|error| about(&partition, error))?
@@ -196,7 +203,11 @@ async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
 /// A hash of the group's state for these topics, by which `commit` notices a change since the preview. It
 /// includes the topic ids, because the offsets of a preview mean nothing in a topic that was created again.
 fn fingerprint(group: &Group, topics: &[&str], metadata: &Metadata) -> u64 {
-    let ids = Vec::from_iter(topics.iter().map(|it| metadata.topic(it).ok().map(|it| it.id)));
+    let ids = Vec::from_iter(
+        topics
+            .iter()
+            .map(|name| metadata.topic(name).ok().map(|topic| topic.id)),
+    );
     let topics = BTreeSet::from_iter(topics.iter().copied());
     confirmation::fingerprint((ids, group.fingerprint(|topic| topics.contains(topic))))
 }
@@ -207,37 +218,27 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         Ok(plan) => plan,
         Err(problem) => return Ok(form_page(visit, &group, None).failed(problem).into()),
     };
-    // With 1 it sums the skipped records, and with -1 those that are read again.
-    let sum = |sign: i128| {
-        let distances = rows
-            .iter()
-            .filter_map(Row::distance)
-            .map(|it| (sign * i128::from(it)).max(0));
-        html! { (text::number(distances.sum::<i128>())) }
-    };
-    let new = rows.iter().filter(|it| it.old.is_none()).count();
-    let table = visit
-        .table(["Topic", "#Partition", "#Now", "#Afterwards", "Effect"])
-        .given_by("topic");
-    let keys = |it: &&Row| {
-        keys![
-            &*it.partition.topic,
-            it.partition.partition,
-            it.old,
-            it.step.offset,
-            it.distance()
+    let columns = [
+        TableColumn::text("Topic"),
+        TableColumn::number("Partition"),
+        TableColumn::number("Now"),
+        TableColumn::number("Afterwards"),
+        TableColumn::text("Effect"),
+    ];
+    let table = visit.table(columns).already_sorted_by("Topic");
+    let keys = |row: &&Row| {
+        sort_keys![
+            &*row.partition.topic,
+            row.partition.partition,
+            row.old,
+            row.step.offset,
+            row.distance()
         ]
     };
     let back = Link::to("group-reset").with_all(visit.query.pairs().to_vec());
     let body = html! {
-        (widgets::figures(&[
-            ("Partitions", html! { (text::number(rows.len())) }, html! {
-                @if new > 0 { (text::number(new)) " without an offset so far" }
-            }),
-            ("Skipped", sum(1), html! { "records that the group will not read" }),
-            ("Read again", sum(-1), html! { "records that it will read once more" }),
-        ]))
-        .card { (table.paged(Vec::from_iter(&rows), keys, |it| row(it))) }
+        (totals(&rows))
+        .card { (table.paged(Vec::from_iter(&rows), keys, |each| row(each))) }
         @match group.kind {
             Kind::Share => p.muted { "The group also forgets which later records it has acknowledged." },
             Kind::Streams => p.muted {
@@ -246,12 +247,44 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             Kind::Consumer => {},
         }
         (forms::post(visit, &link("group-reset", &group.id), html! {
+            // These hidden fields carry the fingerprint and the new offsets to `commit`.
             (confirmation::seen(seen))
-            @for it in &rows { (confirmation::entry(&it.partition, it.step.offset)) }
+            @for row in &rows { (confirmation::entry(&row.partition, row.step.offset)) }
             (forms::confirm(&format!("Reset {}", text::counted(rows.len(), "offset")), &back))
         }))
     };
     Ok(page_under(&group.id, "Reset these offsets?", body).into())
+}
+
+fn totals(rows: &[Row]) -> Markup {
+    let (mut skipped, mut read_again) = (0_i128, 0_i128);
+    for distance in rows.iter().filter_map(Row::distance) {
+        if distance > 0 {
+            skipped += i128::from(distance);
+        } else {
+            read_again += i128::from(distance.unsigned_abs());
+        }
+    }
+    let without_offset = rows.iter().filter(|row| row.old.is_none()).count();
+    widgets::figures(&[
+        (
+            "Partitions",
+            html! { (text::number(rows.len())) },
+            html! {
+                @if without_offset > 0 { (text::number(without_offset)) " without an offset so far" }
+            },
+        ),
+        (
+            "Skipped",
+            html! { (text::number(skipped)) },
+            html! { "records that the group will not read" },
+        ),
+        (
+            "Read again",
+            html! { (text::number(read_again)) },
+            html! { "records that it will read once more" },
+        ),
+    ])
 }
 
 fn row(row: &Row) -> Markup {
@@ -287,7 +320,7 @@ pub(super) async fn commit(visit: &Visit) -> ConsoleResult {
     }
     let group = reading::named(visit).await?;
     require_resettable(&group)?;
-    let topics = confirmation::topics_of(offsets.iter().map(|(it, _)| it));
+    let topics = confirmation::topics_of(offsets.iter().map(|(partition, _)| partition));
     let metadata = visit.cluster.metadata(Some(&topics)).await?;
     confirmation::require_unchanged(&visit.form, fingerprint(&group, &topics, &metadata))?;
     let results = match group.kind {
@@ -295,7 +328,7 @@ pub(super) async fn commit(visit: &Visit) -> ConsoleResult {
         _ => visit.cluster.alter_committed_offsets(&group.id, &offsets).await,
     };
     let on_group = Need::Group(Read, &group.id);
-    confirmation::require_all(&results.needing(&[on_group])?, Read, on_group)?;
+    confirmation::require_all(&results.explain_denial(&[on_group])?, Read, on_group)?;
     let done = format!(
         "The group was reset for {}.",
         text::counted(offsets.len(), "partition")

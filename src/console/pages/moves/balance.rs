@@ -13,7 +13,7 @@ use crate::balance::{MIN_DIFFERENCE_BYTES, report, survey};
 use crate::console::link::Link;
 use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::Describe;
@@ -24,15 +24,14 @@ const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLICAS_MAX: usize = 300_000;
 const UNMET_SHOWN_MAX: usize = 20;
 
+/// Returns where the replicas lie now, and the plan that balances them.
 async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
-    let _turn = visit.turn_at_heavy_work().await?;
+    // Only a few plans are made at a time.
+    let _permit = visit.turn_at_heavy_work().await?;
     let too_large = || Problem::invalid("This cluster is too large to plan here. Run `kavka balance`.");
-    let metadata = visit.cluster.metadata(None).await?;
-    let partitions = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
-    if partitions.map(|it| it.replicas.len()).sum::<usize>() > REPLICAS_MAX {
+    if count_replicas(visit).await? > REPLICAS_MAX {
         return Err(too_large());
     }
-    drop(metadata);
     let layout = survey::look(&visit.cluster).await.map_err(|error| match error {
         ToolError::Cluster(error) => refusal::problem(&error, &[Need::Cluster(Describe)]),
         error => error.into(),
@@ -56,8 +55,18 @@ async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
     }
 }
 
+async fn count_replicas(visit: &Visit) -> ConsoleResult<usize> {
+    let metadata = visit.cluster.metadata(None).await?;
+    let partitions = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
+    let count = partitions
+        .map(|partition| partition.replicas.len())
+        .sum::<usize>();
+    Ok(count)
+}
+
 pub(super) async fn download(visit: &Visit) -> ConsoleResult {
-    let document = report::reassignment_json(&plan(visit).await?.1);
+    let (_, plan) = plan(visit).await?;
+    let document = report::reassignment_json(&plan);
     Ok(Reply::Download(
         "reassignment.json".to_owned(),
         format!("{document}\n").into_bytes(),
@@ -70,6 +79,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         Err(problem) => return Ok(page("Balance", html! {}).failed(problem).into()),
     };
     let count = |count: usize| html! { (text::number(count)) };
+    // A `Drain` names the brokers that are to be emptied. A balance empties none.
     let elections = layout.due_elections(&Drain::default()).len();
     let body = html! {
         @if plan.changes.is_empty() {
@@ -90,7 +100,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         (disks(visit, &layout, &plan))
         @if !plan.unmet.is_empty() {
             (widgets::card("Goals that the plan misses", html! { .padded { ul {
-                @for it in plan.unmet.iter().take(UNMET_SHOWN_MAX) { li { (text::name(&it.explanation)) } }
+                @for goal in plan.unmet.iter().take(UNMET_SHOWN_MAX) { li { (text::name(&goal.explanation)) } }
                 @if plan.unmet.len() > UNMET_SHOWN_MAX {
                     li {
                         code { "kavka balance --output json" } " lists all " (text::number(plan.unmet.len()))
@@ -143,15 +153,19 @@ fn percent(percent: Option<u64>) -> String {
     percent.map_or("–".to_owned(), |percent| format!("{percent} %"))
 }
 
-/// Like the table of brokers, it sorts by the values afterwards.
+/// A table of the disks, with their data now and afterwards. Its columns sort by the values afterwards.
 fn disks(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
     let mut disks = report::changed_disks(layout, plan);
-    let table = visit
-        .table(["Broker", "Log directory", "#Data", "#Full"])
-        .named("disks")
-        .given_by("broker");
-    table.sort(&mut disks, |it| {
-        keys![it.broker, it.path, it.bytes[1], it.percent[1]]
+    let columns = [
+        TableColumn::text("Broker"),
+        TableColumn::text("Log directory"),
+        TableColumn::number("Data"),
+        TableColumn::number("Full"),
+    ];
+    let table = visit.table(columns).named("disks").already_sorted_by("Broker");
+    table.sort(&mut disks, |disk| {
+        let ([_, bytes_after], [_, percent_after]) = (disk.bytes, disk.percent);
+        sort_keys![disk.broker, disk.path, bytes_after, percent_after]
     });
     let rows = html! {
         @for disk in &disks {
@@ -170,20 +184,21 @@ fn disks(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
     html! { @if !disks.is_empty() { (widgets::card("Disks, now and afterwards", table)) } }
 }
 
+/// A table of the brokers, with their loads now and afterwards. Its columns sort by the values afterwards.
 fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
     let change = |loads: &[Load; 2], show: fn(Load) -> String| before_and_after(loads.map(show));
     let columns = [
-        "Broker",
-        "Rack",
-        "#Replicas",
-        "#Leaders",
-        "#Data",
-        "#Fullest disk",
+        TableColumn::text("Broker"),
+        TableColumn::text("Rack"),
+        TableColumn::number("Replicas"),
+        TableColumn::number("Leaders"),
+        TableColumn::number("Data"),
+        TableColumn::number("Fullest disk"),
     ];
-    let table = visit.table(columns).named("brokers").given_by("broker");
+    let table = visit.table(columns).named("brokers").already_sorted_by("Broker");
     let mut all = Vec::from_iter(layout.brokers.iter().zip(&plan.loads));
     table.sort(&mut all, |(broker, [_, after])| {
-        keys![
+        sort_keys![
             broker.id,
             broker.rack.as_deref(),
             after.replicas,
@@ -201,9 +216,9 @@ fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
                     @if state != "up" { " " (widgets::badge(Tone::Warn, state)) }
                 }
                 td { (text::or_unknown(broker.rack.as_deref().map(text::name))) }
-                (change(loads, |it| text::number(it.replicas)))
-                (change(loads, |it| text::number(it.leaders)))
-                (change(loads, |it| text::bytes(it.bytes)))
+                (change(loads, |load| text::number(load.replicas)))
+                (change(loads, |load| text::number(load.leaders)))
+                (change(loads, |load| text::bytes(load.bytes)))
                 (change(loads, |load| percent(load.fullest_disk_percent)))
             }
         }
@@ -212,23 +227,31 @@ fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
 }
 
 fn moves(visit: &Visit, plan: &Plan) -> Markup {
+    // A `Change` has all that happens to one partition, and each `Move` of one of its replicas gets a row.
     // A row without a `Move` only reorders the replicas, for another preferred leader.
-    let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan).map(|(it, a)| (it, Some(a))).collect();
+    let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan)
+        .map(|(change, step)| (change, Some(step)))
+        .collect();
     all.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     all.extend(report::reorders(plan).map(|change| (change, None)));
-    let place = |it: &Place| {
+    let place = |place: &Place| {
         html! {
             td {
-                (brokers(&[it.broker])) @if let Some(path) = &it.log_dir { span.muted { (text::name(path)) } }
+                (brokers(&[place.broker]))
+                @if let Some(path) = &place.log_dir { span.muted { (text::name(path)) } }
             }
         }
     };
-    let reason = |step: Option<&Move>| report::reason(step.map_or(Goal::Leaders, |it| it.reason));
+    let reason = |step: Option<&Move>| report::reason(step.map_or(Goal::Leaders, |step| step.reason));
     let keys = |&(change, step): &(&Change, Option<&Move>)| {
-        let (from, to) = step.map_or((&*change.before, &*change.after), |it| {
-            (slice::from_ref(&it.from.broker), slice::from_ref(&it.to.broker))
-        });
-        keys![
+        let (from, to) = match step {
+            Some(step) => (
+                slice::from_ref(&step.from.broker),
+                slice::from_ref(&step.to.broker),
+            ),
+            None => (&*change.before, &*change.after),
+        };
+        sort_keys![
             &change.partition,
             step.map(|_| change.bytes),
             from,
@@ -242,13 +265,22 @@ fn moves(visit: &Visit, plan: &Plan) -> Markup {
                 td.wide { (partition_link(&change.partition)) }
                 td.number { (text::or_unknown(step.map(|_| text::bytes(change.bytes)))) }
                 @match step {
-                    Some(it) => { (place(&it.from)) (place(&it.to)) },
+                    Some(step) => { (place(&step.from)) (place(&step.to)) },
                     None => { td { (brokers(&change.before)) } td { (brokers(&change.after)) } },
                 }
                 td.wide { (reason(step)) }
             }
         }
     };
-    let table = visit.table(["Partition", "#To copy", "From", "To", "Reason"]);
-    table.given_by("-to-copy").paged(all, keys, row)
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::number("To copy"),
+        TableColumn::text("From"),
+        TableColumn::text("To"),
+        TableColumn::text("Reason"),
+    ];
+    let table = visit.table(columns);
+    table
+        .already_sorted_descending_by("To copy")
+        .paged(all, keys, row)
 }

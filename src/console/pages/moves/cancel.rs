@@ -1,22 +1,25 @@
 //! Cancels reassignments. One that has begun, or got another target, since the preview is left alone.
+//!
+//! A *move* is the reassignment of one partition.
 
 use std::collections::BTreeMap;
 
-use maud::html;
+use maud::{Markup, html};
 
 use super::{brokers, ends_of, partition_link};
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::{Alter, Describe};
 use crate::stable_sort::CollectByInsert;
 
+/// A message names at most this many partitions.
 const NAMED_MAX: usize = 5;
 
 /// A hash of the replicas before and after the move. The preview's form carries it to `cancel`.
@@ -26,20 +29,21 @@ fn fingerprint(reassignment: &Reassignment) -> u64 {
 
 /// Takes out the moves of which no old replica is known to be in sync. To cancel one may delete the only
 /// copies of its last records, and Kafka does that for a topic that allows unclean elections.
+/// Returns the names of their partitions.
 async fn take_out_lossy(
     visit: &Visit,
     moves: &mut BTreeMap<TopicPartition, Reassignment>,
 ) -> ConsoleResult<Vec<String>> {
     let topics = confirmation::topics_of(moves.keys());
     let metadata = visit.cluster.metadata(Some(&topics)).await?;
-    let is_lossy = |partition: &TopicPartition, it: &Reassignment| {
+    let has_old_replica_in_sync = |partition: &TopicPartition, reassignment: &Reassignment| {
         let state = metadata.partition(partition);
-        !state.is_ok_and(|state| state.isr.iter().any(|id| !it.adding.contains(id)))
+        state.is_ok_and(|state| state.isr.iter().any(|id| !reassignment.adding.contains(id)))
     };
-    let lossy: BTreeMap<_, _>;
-    (lossy, *moves) = std::mem::take(moves)
+    let (safe, lossy): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(moves)
         .into_iter()
-        .partition(|(partition, it)| is_lossy(partition, it));
+        .partition(|(partition, reassignment)| has_old_replica_in_sync(partition, reassignment));
+    *moves = safe;
     Ok(lossy.keys().map(ToString::to_string).collect())
 }
 
@@ -56,14 +60,42 @@ fn about_lossy(partitions: &[String]) -> String {
     )
 }
 
+fn table(visit: &Visit, moves: &[(TopicPartition, Reassignment)]) -> Markup {
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::text("Stays on"),
+        TableColumn::text("Copy deleted on"),
+    ];
+    let table = visit.table(columns).already_sorted_by("Partition");
+    table.paged(
+        Vec::from_iter(moves),
+        |(partition, reassignment)| {
+            let [old_replicas, _] = ends_of(reassignment);
+            sort_keys![partition, &old_replicas, &reassignment.adding]
+        },
+        |(partition, reassignment)| {
+            let [old_replicas, _] = ends_of(reassignment);
+            html! {
+                tr {
+                    td.wide { (partition_link(partition)) }
+                    td { (brokers(&old_replicas)) }
+                    td { (brokers(&reassignment.adding)) }
+                }
+            }
+        },
+    )
+}
+
+/// Offers to cancel the move of the partition that the URL names, or else all moves.
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
-    let only = visit.query.exact("partition");
     let mut all = visit
         .cluster
         .list_reassignments()
         .await
-        .needing(&[Need::Cluster(Describe)])?;
-    all.retain(|it, _| only.is_none_or(|only| it.to_string() == only));
+        .explain_denial(&[Need::Cluster(Describe)])?;
+    if let Some(only) = visit.query.exact("partition") {
+        all.retain(|partition, _| partition.to_string() == only);
+    }
     if all.is_empty() {
         return Err(Problem::not_found(
             "There is nothing to cancel. The move may have ended.",
@@ -74,22 +106,10 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         return Err(Problem::invalid(about_lossy(&lossy)));
     }
     let mut all = Vec::from_iter(all);
+    // The form has a hidden field for each move, and can hold only so many.
     let beyond = all.len().saturating_sub(PARTITIONS_MAX);
     all.truncate(PARTITIONS_MAX);
     let count = text::counted(all.len(), "move");
-    let table = visit.table(["Partition", "Stays on", "Copy deleted on"]).given_by("partition").paged(
-        Vec::from_iter(&all),
-        |(partition, it)| {
-            let [from, _] = ends_of(it);
-            keys![partition, &from, &it.adding]
-        },
-        |(partition, it)| {
-            let [from, _] = ends_of(it);
-            html! {
-                tr { td.wide { (partition_link(partition)) } td { (brokers(&from)) } td { (brokers(&it.adding)) } }
-            }
-        },
-    );
     let body = html! {
         (widgets::notice(Tone::Warn, html! {
             strong { "Each partition stays on its old brokers." }
@@ -97,7 +117,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             @if beyond > 0 { " The console leaves " (text::counted(beyond, "move")) " for a second round." }
         }))
         @if !lossy.is_empty() { (widgets::notice(Tone::Bad, html! { (about_lossy(&lossy)) })) }
-        .card { (table) }
+        .card { (table(visit, &all)) }
         p.muted {
             "Throttles stay as they are. " code { "kavka reassign-partitions --verify" }
             " with the plan's file "
@@ -105,7 +125,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             " may start the moves again, so stop it first. Its " code { "--cancel" } " removes its throttles."
         }
         (forms::post(visit, &Link::to("moves-cancel"), html! {
-            @for (partition, it) in &all { (confirmation::entry(partition, fingerprint(it))) }
+            @for (partition, reassignment) in &all { (confirmation::entry(partition, fingerprint(reassignment))) }
             .buttons {
                 button.danger { "Cancel " (count) } a.button href=(Link::to("moves")) { "Keep moving" }
             }
@@ -122,26 +142,34 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
         .cluster
         .list_reassignments()
         .await
-        .needing(&[Need::Cluster(Describe)])?;
-    running.retain(|partition, it| shown.get(partition) == Some(&fingerprint(it)));
+        .explain_denial(&[Need::Cluster(Describe)])?;
+    running.retain(|partition, reassignment| shown.get(partition) == Some(&fingerprint(reassignment)));
+    // A move that has become lossy since the preview is left alone too, and is reported as changed.
     take_out_lossy(visit, &mut running).await?;
-    // A target of `None` cancels. The `true` below allows the replication factor to change.
-    let targets: BTreeMap<_, _> = running.into_keys().map(|it| (it, None)).collect_by_insert();
+    // A target of `None` cancels.
+    let targets: BTreeMap<_, _> = running
+        .into_keys()
+        .map(|partition| (partition, None))
+        .collect_by_insert();
     if targets.is_empty() {
         return Err(Problem::invalid(
             "These moves have ended or changed since, so none was cancelled.",
         ));
     }
+    // With `false`, `reassign` would fail on a broker that has only version 0 of the request.
+    let allows_replication_factor_change = true;
     let results = visit
         .cluster
-        .reassign(&targets, true)
+        .reassign(&targets, allows_replication_factor_change)
         .await
-        .needing(&[Need::Cluster(Alter)])?;
+        .explain_denial(&[Need::Cluster(Alter)])?;
     // The next page must show the change, so this waits until the brokers know of it.
     visit.cluster.settle().await;
-    confirmation::require_all(&results, Describe, Need::Cluster(Alter))?;
+    let needed_on_topics = Describe;
+    confirmation::require_all(&results, needed_on_topics, Need::Cluster(Alter))?;
     let mut done = format!("Cancelled {}.", text::counted(targets.len(), "move"));
-    if let others @ 1.. = shown.len() - targets.len() {
+    let others = shown.len() - targets.len();
+    if others > 0 {
         done += &format!(
             " Another {} had ended or changed since the preview.",
             text::number(others)

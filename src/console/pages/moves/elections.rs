@@ -3,51 +3,75 @@
 use maud::html;
 
 use super::{brokers, page, partition_link};
+use crate::cluster_client::Metadata;
 use crate::cluster_client::admin::reassignments::ElectionType;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::security::acl::AclOperation::{Alter, Describe};
 
-pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
-    let metadata = visit.cluster.metadata(None).await?;
-    // Of the partitions that their first replica does not lead, those are due in which it could lead now.
+/// A partition whose preferred leader, which is its first replica, does not lead it but could now.
+struct DueElection {
+    partition: TopicPartition,
+    leader: Option<i32>,
+    preferred: i32,
+}
+
+/// Also returns the number of partitions whose preferred leader is down or out of sync.
+fn due_elections(metadata: &Metadata) -> (Vec<DueElection>, usize) {
     let (mut due, mut unready) = (Vec::new(), 0_usize);
     for (name, topic) in metadata.known_topics() {
-        for it in &topic.partitions {
-            match it.replicas.first().filter(|first| it.leader != Some(**first)) {
-                Some(first) if it.isr.contains(first) && !it.offline_replicas.contains(first) => {
-                    due.push((TopicPartition::new(name, it.index), it.leader, *first));
-                }
-                Some(_) => unready += 1,
-                None => {}
+        for partition in &topic.partitions {
+            let Some(&preferred) = partition.replicas.first() else {
+                continue;
+            };
+            if partition.leader == Some(preferred) {
+                continue;
+            }
+            if partition.isr.contains(&preferred) && !partition.offline_replicas.contains(&preferred) {
+                due.push(DueElection {
+                    partition: TopicPartition::new(name, partition.index),
+                    leader: partition.leader,
+                    preferred,
+                });
+            } else {
+                unready += 1;
             }
         }
     }
-    let beyond = due.len().saturating_sub(PARTITIONS_MAX);
+    (due, unready)
+}
+
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
+    let metadata = visit.cluster.metadata(None).await?;
+    let (mut due, unready) = due_elections(&metadata);
+    // No more partitions than this fit into the form.
+    let postponed = due.len().saturating_sub(PARTITIONS_MAX);
     due.truncate(PARTITIONS_MAX);
-    let table = visit
-        .table(["Partition", "Leader", "Preferred leader"])
-        .given_by("partition")
-        .paged(
-            Vec::from_iter(&due),
-            |(partition, leader, preferred)| keys![partition, *leader, *preferred],
-            |(partition, leader, preferred)| {
-                html! {
-                    tr {
-                        td.wide { (partition_link(partition)) }
-                        td { (brokers(leader.as_slice())) }
-                        td { (brokers(&[*preferred])) }
-                    }
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::text("Leader"),
+        TableColumn::text("Preferred leader"),
+    ];
+    let table = visit.table(columns).already_sorted_by("Partition").paged(
+        Vec::from_iter(&due),
+        |election| sort_keys![&election.partition, election.leader, election.preferred],
+        |election| {
+            html! {
+                tr {
+                    td.wide { (partition_link(&election.partition)) }
+                    td { (brokers(election.leader.as_slice())) }
+                    td { (brokers(&[election.preferred])) }
                 }
-            },
-        );
+            }
+        },
+    );
     let body = html! {
         @if due.is_empty() {
             .card { (widgets::empty("No election is due", html! {
@@ -67,12 +91,12 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
                 "The preferred leader of " (text::counted(unready, "partition")) " is down or out of sync."
             }
         }
-        @if beyond > 0 {
-            p.muted { "The console leaves " (text::counted(beyond, "election")) " for a second round." }
+        @if postponed > 0 {
+            p.muted { "The console leaves " (text::counted(postponed, "election")) " for a second round." }
         }
         @if visit.may_change() && !due.is_empty() {
             (forms::post(visit, &Link::to("leaders"), html! {
-                @for (partition, _, preferred) in &due { (confirmation::entry(partition, preferred)) }
+                @for election in &due { (confirmation::entry(&election.partition, election.preferred)) }
                 (forms::submit(&format!("Elect {}", text::counted(due.len(), "leader")), &Link::to("moves")))
             }))
         }
@@ -88,10 +112,9 @@ pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
         .cluster
         .metadata(Some(&confirmation::topics_of(shown.keys())))
         .await?;
-    shown.retain(|it, preferred| {
-        metadata
-            .partition(it)
-            .is_ok_and(|it| it.replicas.first() == Some(preferred))
+    shown.retain(|id, preferred| {
+        let partition = metadata.partition(id);
+        partition.is_ok_and(|partition| partition.replicas.first() == Some(preferred))
     });
     if shown.is_empty() {
         return Err(Problem::invalid(
@@ -103,15 +126,17 @@ pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
         .cluster
         .elect_leaders(ElectionType::Preferred, Some(&partitions))
         .await
-        .needing(&[Need::Cluster(Alter)])?;
+        .explain_denial(&[Need::Cluster(Alter)])?;
     // A partition that already had its preferred leader counts neither as elected nor as failed.
-    results.retain(|_, it| {
-        !it.as_ref()
-            .is_err_and(|error| error.code() == ErrorCode::ElectionNotNeeded)
+    results.retain(|_, result| match result {
+        Ok(_) => true,
+        Err(error) => error.code() != ErrorCode::ElectionNotNeeded,
     });
     // Wait until all nodes know the new leaders, so that the next page shows them.
     visit.cluster.settle().await;
-    confirmation::require_all(&results, Describe, Need::Cluster(Alter))?;
+    // The two permissions only serve to explain a denial.
+    let (on_topics, on_cluster) = (Describe, Need::Cluster(Alter));
+    confirmation::require_all(&results, on_topics, on_cluster)?;
     let done = format!("Elected {}.", text::counted(results.len(), "preferred leader"));
     Ok(Reply::Done(Link::to("leaders"), done))
 }

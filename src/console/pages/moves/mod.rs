@@ -51,14 +51,13 @@ fn brokers(ids: &[i32]) -> Markup {
     widgets::brokers(ids, |_| false)
 }
 
-/// The replicas before a reassignment, which lack those that it adds, and after it, which lack those that it
-/// removes.
-fn ends_of(it: &Reassignment) -> [Vec<i32>; 2] {
-    [&it.adding, &it.removing].map(|others| {
-        it.replicas
-            .iter()
-            .copied()
-            .filter(|id| !others.contains(id))
-            .collect()
-    })
+/// The replicas before a reassignment, and those after it. While it runs, `replicas` holds both.
+fn ends_of(reassignment: &Reassignment) -> [Vec<i32>; 2] {
+    let replicas_without = |left_out: &[i32]| -> Vec<i32> {
+        let replicas = reassignment.replicas.iter().copied();
+        replicas.filter(|id| !left_out.contains(id)).collect()
+    };
+    let before = replicas_without(&reassignment.adding);
+    let after = replicas_without(&reassignment.removing);
+    [before, after]
 }

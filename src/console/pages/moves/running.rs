@@ -11,55 +11,88 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{ClusterResult, Node};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::ConsoleResult;
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::Describe;
 
 const COPIES_SHOWN_MAX: usize = 50;
 
-/// The path and the size of each replica, by its broker, its partition, and whether it is a future one.
-type Stored<'a> = BTreeMap<(i32, &'a TopicPartition, bool), (&'a str, u64)>;
+struct ReplicaOnDisk<'a> {
+    /// The path of its log directory.
+    path: &'a str,
+    size: u64,
+}
+
+/// The replicas that the brokers have described, by broker id and partition.
+#[derive(Default)]
+struct DescribedReplicas<'a> {
+    current: BTreeMap<(i32, &'a TopicPartition), ReplicaOnDisk<'a>>,
+    /// Each is a copy in another directory of the same broker, which will replace the current replica.
+    future: BTreeMap<(i32, &'a TopicPartition), ReplicaOnDisk<'a>>,
+}
+
+impl<'a> DescribedReplicas<'a> {
+    fn add(&mut self, broker_id: i32, directory: &'a LogDir) {
+        for replica in &directory.replicas {
+            let key = (broker_id, &replica.partition);
+            let on_disk = ReplicaOnDisk {
+                path: &directory.path,
+                size: replica.size_bytes.max(0).cast_unsigned(),
+            };
+            if replica.is_future {
+                self.future.insert(key, on_disk);
+            } else {
+                self.current.insert(key, on_disk);
+            }
+        }
+    }
+}
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let mut all = match visit
         .cluster
         .list_reassignments()
         .await
-        .needing(&[Need::Cluster(Describe)])
+        .explain_denial(&[Need::Cluster(Describe)])
     {
         Ok(all) => Vec::from_iter(all),
         Err(problem) => return Ok(page("Running", html! {}).failed(problem).into()),
     };
-    let table = visit
-        .table(["Partition", "From", "To", "Copied*", "#"])
-        .given_by("partition");
-    table.sort(&mut all, |(partition, it)| keys_of(partition, it, &Stored::new()));
-    // One request to each broker brings the sizes, however many are asked for.
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::text("From"),
+        TableColumn::text("To"),
+        TableColumn::text("Copied").measured_on_demand(),
+        TableColumn::actions(),
+    ];
+    let table = visit.table(columns).already_sorted_by("Partition");
+    // The rows are first sorted without sizes, to learn which are on this page. Only their sizes are asked
+    // for, unless the table is sorted by "Copied", which needs those of all rows.
+    table.sort(&mut all, |(partition, reassignment)| {
+        keys_of(partition, reassignment, &DescribedReplicas::default())
+    });
     let measured = if table.is_sorted_by_a_measure() {
         &all
     } else {
         table.listing().shown(&all)
     };
-    let partitions = Vec::from_iter(measured.iter().map(|(it, _)| it));
+    let partitions = Vec::from_iter(measured.iter().map(|(partition, _)| partition));
     let nodes = visit.cluster.nodes().await?;
     let answers = join_all(nodes.iter().map(|node| log_dirs(visit, node, &partitions))).await;
-    let mut stored = Stored::new();
+    let mut stored = DescribedReplicas::default();
     for (node, directories) in nodes.iter().zip(&answers) {
         for directory in directories.iter().flatten() {
-            for it in &directory.replicas {
-                let size = it.size_bytes.max(0).cast_unsigned();
-                stored.insert((node.id, &it.partition, it.is_future), (&directory.path, size));
-            }
+            stored.add(node.id, directory);
         }
     }
     let is_down = |id| !nodes.iter().any(|node| node.id == id);
     let table = table.paged(
         Vec::from_iter(&all),
-        |(partition, it)| keys_of(partition, it, &stored),
-        |(partition, it)| row(visit, partition, it, &stored, is_down),
+        |(partition, reassignment)| keys_of(partition, reassignment, &stored),
+        |(partition, reassignment)| row(visit, partition, reassignment, &stored, is_down),
     );
     let cancel =
         html! { @if visit.may_change() { a.danger href=(Link::to("moves-cancel")) { "Cancel all" } } };
@@ -71,7 +104,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         } @else {
             (widgets::card_with(text::counted(all.len(), "reassignment"), cancel, table))
         }
-        (copies(visit, &stored))
+        (directory_copies(visit, &stored))
         @for (node, _) in nodes.iter().zip(&answers).filter(|(_, answer)| answer.is_err()) {
             p.muted { "Broker " (node.id) " has not described its disks, so its copies are unknown." }
         }
@@ -81,9 +114,11 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-/// Only a broker with several directories can copy between them, so only it is asked for all its replicas.
+/// Asks a broker for its log directories, with the replicas of `partitions`. A broker that turns out to have
+/// several directories may be copying any other replica between them. The page lists those copies too, so
+/// that broker is asked a second time, for all its replicas.
 async fn log_dirs(visit: &Visit, node: &Node, partitions: &[&TopicPartition]) -> ClusterResult<Vec<LogDir>> {
-    // This client asks only that broker, and only once.
+    // This client asks only that broker, and does not retry.
     let broker = visit.cluster.only_at(node.address.clone());
     match broker.describe_log_dirs_with(node.id, partitions).await? {
         several if several.len() > 1 => broker.describe_log_dirs(node.id).await,
@@ -91,30 +126,36 @@ async fn log_dirs(visit: &Visit, node: &Node, partitions: &[&TopicPartition]) ->
     }
 }
 
-/// The size of the largest of these replicas, which shows how much is to be copied.
-fn largest(stored: &Stored<'_>, partition: &TopicPartition, brokers: &[i32]) -> Option<u64> {
-    let sizes = brokers
-        .iter()
-        .filter_map(|id| stored.get(&(*id, partition, false)));
-    sizes.map(|(_, size)| *size).max()
+fn size_on(stored: &DescribedReplicas<'_>, partition: &TopicPartition, broker_id: i32) -> Option<u64> {
+    Some(stored.current.get(&(broker_id, partition))?.size)
 }
 
-/// A reassignment has come as far as its slowest copy.
-fn keys_of(partition: &TopicPartition, reassignment: &Reassignment, stored: &Stored<'_>) -> [Key; 5] {
+/// How much each new replica has to copy, which is the size of the largest replica on the brokers `from`.
+fn size_to_copy(stored: &DescribedReplicas<'_>, partition: &TopicPartition, from: &[i32]) -> Option<u64> {
+    from.iter().filter_map(|id| size_on(stored, partition, *id)).max()
+}
+
+/// The values by which the row of a reassignment is sorted. It has come as far as its slowest new replica.
+fn keys_of(
+    partition: &TopicPartition,
+    reassignment: &Reassignment,
+    stored: &DescribedReplicas<'_>,
+) -> [Key; 5] {
     let [from, to] = ends_of(reassignment);
-    let copies = reassignment
+    let new_sizes = reassignment
         .adding
         .iter()
-        .map(|id| largest(stored, partition, &[*id]));
-    let share = copies
-        .min()
-        .flatten()
-        .zip(largest(stored, partition, &from))
-        .map(share);
-    keys![partition, &from, &to, share, Key::Unknown]
+        .map(|id| size_on(stored, partition, *id));
+    // `None` is less than any size, so one unknown size makes the progress unknown.
+    let slowest = new_sizes.min().flatten();
+    let copied_share = match (slowest, size_to_copy(stored, partition, &from)) {
+        (Some(copied), Some(whole)) => Some(share(copied, whole)),
+        _ => None,
+    };
+    sort_keys![partition, &from, &to, copied_share, Key::NOT_SORTABLE]
 }
 
-fn share((copied, whole): (u64, u64)) -> f64 {
+fn share(copied: u64, whole: u64) -> f64 {
     copied as f64 / whole.max(1) as f64
 }
 
@@ -122,13 +163,13 @@ fn row(
     visit: &Visit,
     partition: &TopicPartition,
     reassignment: &Reassignment,
-    stored: &Stored<'_>,
+    stored: &DescribedReplicas<'_>,
     is_down: impl Fn(i32) -> bool,
 ) -> Markup {
     // These are the replicas before the reassignment and after it.
     let [from, to] = ends_of(reassignment);
-    let size_on = |id: &i32| largest(stored, partition, &[*id]);
-    let whole = largest(stored, partition, &from);
+    let whole = size_to_copy(stored, partition, &from);
+    let progress_on = |id: i32| Some(progress(size_on(stored, partition, id)?, whole?));
     let cancel = Link::to("moves-cancel").with("partition", partition);
     html! {
         tr {
@@ -142,7 +183,7 @@ fn row(
                         @if is_down(*id) {
                             span.muted { "It waits for this broker, which is down." }
                         } @else {
-                            (text::or_unknown(size_on(id).zip(whole).map(progress)))
+                            (text::or_unknown(progress_on(*id)))
                         }
                     }
                 }
@@ -157,36 +198,41 @@ fn row(
     }
 }
 
-fn progress((copied, whole): (u64, u64)) -> Markup {
+fn progress(copied: u64, whole: u64) -> Markup {
     let label = format!("{} of {}", text::bytes(copied), text::bytes(whole));
-    widgets::meter(Tone::Plain, share((copied, whole)), label)
+    widgets::meter(Tone::Plain, share(copied, whole), label)
 }
 
-fn copies(visit: &Visit, stored: &Stored<'_>) -> Markup {
-    let mut copies = Vec::from_iter(stored.iter().filter(|((_, _, is_future), _)| *is_future));
-    let table = visit
-        .table(["Partition", "Broker", "From", "To", "Copied"])
-        .named("copies")
-        .given_by("broker");
-    table.sort(&mut copies, |((id, partition, _), (path, copied))| {
-        let (source, whole) = stored.get(&(*id, *partition, false)).copied().unzip();
-        keys![
+fn directory_copies(visit: &Visit, stored: &DescribedReplicas<'_>) -> Markup {
+    let mut copies = Vec::from_iter(&stored.future);
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::text("Broker"),
+        TableColumn::text("From"),
+        TableColumn::text("To"),
+        TableColumn::text("Copied"),
+    ];
+    let table = visit.table(columns).named("copies").already_sorted_by("Broker");
+    table.sort(&mut copies, |((id, partition), copy)| {
+        let source = stored.current.get(&(*id, *partition));
+        let copied_share = source.map(|source| share(copy.size, source.size));
+        sort_keys![
             *partition,
             *id,
-            source,
-            *path,
-            whole.map(|whole| share((*copied, whole)))
+            source.map(|source| source.path),
+            copy.path,
+            copied_share
         ]
     });
     let rows = html! {
-        @for ((id, partition, _), (path, copied)) in copies.iter().take(COPIES_SHOWN_MAX) {
-            @let source = stored.get(&(*id, *partition, false));
+        @for ((id, partition), copy) in copies.iter().take(COPIES_SHOWN_MAX) {
+            @let source = stored.current.get(&(*id, *partition));
             tr {
                 td.wide { (partition_link(partition)) }
                 td { (brokers(&[*id])) }
-                td.wide { (text::or_unknown(source.map(|(path, _)| text::name(path)))) }
-                td.wide { (text::name(path)) }
-                td { (text::or_unknown(source.map(|(_, whole)| progress((*copied, *whole))))) }
+                td.wide { (text::or_unknown(source.map(|source| text::name(source.path)))) }
+                td.wide { (text::name(copy.path)) }
+                td { (text::or_unknown(source.map(|source| progress(copy.size, source.size)))) }
             }
         }
     };

@@ -1,9 +1,11 @@
 //! The list of records, and the piece of it that the script asks for while it follows a topic.
 //!
-//! A page is one search: from a *start* in each partition, towards older or newer records, until it has
-//! `ROWS` matches or has read all. A *cursor* in the address holds the starts of a later page. A long search
-//! takes several requests, its *steps*, whose rows the script puts together. The search has one *lane* for
-//! each partition, whose `left` are the offsets that it has not dealt with.
+//! A page is one search: from a start offset in each partition, towards older or newer records, until it has
+//! `ROWS` matches or has read all. The first page starts at the *origin* that the user has chosen. A later
+//! page starts at the offsets of the *cursor* in its URL.
+//!
+//! A long search takes several requests, its *steps*, whose rows the browser's script puts together. Each
+//! step reads one *block* of at most `PARTITIONS_MAX` partitions, and hands its totals (`SoFar`) to the next.
 
 use std::ops::Range;
 
@@ -26,103 +28,131 @@ const ROWS: usize = 50;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
-    let list = async {
-        let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
-        let (starts, decoder) = tokio::join!(starts(visit, &subject, &choice), reading::decoder(visit));
-        let ranges = starts
-            .iter()
-            .map(|it| (it.partition.clone(), it.towards(choice.direction)));
-        choice.query.seen_fields.set(choice.so_far.seen_fields);
-        let room = ROWS.saturating_sub(choice.so_far.matches as usize).max(1);
-        let search = Search::new(
-            ranges.collect(),
-            choice.direction,
-            choice.query.clone(),
-            decoder,
-            room,
-        );
-        let (search, was_stopped) = reading::run(
-            visit,
-            &subject,
-            search,
-            choice.isolation_level,
-            &Bounds::OF_A_PAGE,
-        )
-        .await?;
-        ConsoleResult::Ok(list(
-            visit,
-            &subject,
-            &choice,
-            &Found {
-                starts,
-                search,
-                was_stopped,
-            },
-        ))
-    };
     let controls = controls(visit, &subject);
-    Ok(match list.await {
-        Ok(list) => subject.tab(visit, "Records", html! { (controls) (list) }),
+    let page = match search_one_step(visit, &subject).await {
+        Ok((choice, found)) => {
+            let list = list(visit, &subject, &choice, &found);
+            subject.tab(visit, "Records", html! { (controls) (list) })
+        }
         Err(problem) => subject.tab(visit, "Records", controls).failed(problem),
-    }
-    .into())
+    };
+    Ok(page.into())
+}
+
+/// Returns what the URL asks for, and what was found of it within the bounds of one request.
+async fn search_one_step(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<(Choice, Found)> {
+    let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
+    let (starts, decoder) = tokio::join!(starts(visit, subject, &choice), reading::decoder(visit));
+    let ranges = starts
+        .iter()
+        .map(|start| (start.partition.clone(), start.towards(choice.direction)));
+    // The query notes which of the sought JSON fields have occurred, to point out a mistyped one. It goes on
+    // with the notes of the earlier steps.
+    choice.query.seen_fields.set(choice.so_far.seen_fields);
+    // The earlier steps have filled some rows. Their count comes from the URL, and so may be any number.
+    let free_rows = ROWS.saturating_sub(choice.so_far.matches as usize).max(1);
+    let search = Search::new(
+        ranges.collect(),
+        choice.direction,
+        choice.query.clone(),
+        decoder,
+        free_rows,
+    );
+    let (search, was_stopped) =
+        reading::run(visit, subject, search, choice.isolation_level, &Bounds::OF_A_PAGE).await?;
+    let found = Found {
+        starts,
+        search,
+        was_stopped,
+    };
+    Ok((choice, found))
 }
 
 /// The first page of the search that `page` belongs to, at another route.
 fn first_page_at(path: &'static str, page: &Link) -> Link {
     let link = Link::to(path).with_all(page.query().iter().cloned());
-    [BEFORE, AFTER, SO_FAR, "follow"]
-        .into_iter()
-        .fold(link, Link::without)
+    link.without(BEFORE)
+        .without(AFTER)
+        .without(SO_FAR)
+        .without("follow")
 }
 
+/// True if the search runs back towards the origin, as for the page "Newer" of a list with the newest first.
+/// It then finds the rows from the bottom of the page upwards.
+fn goes_up(choice: &Choice) -> bool {
+    match choice.origin {
+        Origin::Newest => choice.direction == Direction::Newer,
+        Origin::Beginning | Origin::Offset(_) | Origin::Time(_) => choice.direction == Direction::Older,
+    }
+}
+
+/// The rows that this step has found, below the warnings about what was not read and the search's progress.
+/// `#gaps-since` starts empty: the script fills it with the warnings of `follow`.
 fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) -> Markup {
-    // The start decides the order of the rows on all pages, but the search for this page may have gone either
-    // way.
-    let is_newest_first = choice.origin == Origin::Newest;
-    let goes_up = is_newest_first != (choice.direction == Direction::Older);
-    let mut rows = Vec::from_iter(found.search.rows());
-    if goes_up {
-        rows.reverse();
-    }
-    let (first_page, count) = (
-        first_page_at("records", &visit.here),
-        subject.topic.partitions.len(),
-    );
-    let reversed = match choice.origin {
-        Origin::Newest => Some(first_page.clone().with("from", "beginning")),
-        Origin::Beginning => Some(first_page.clone().with("from", "newest")),
-        Origin::Offset(_) | Origin::Time(_) => None,
-    };
-    let (next_step, total) = (found.next_step(choice, &first_page, count), found.so_far(choice));
-    let elsewhere = other_partitions(subject, choice, &first_page);
+    let first_page = first_page_at("records", &visit.here);
+    let partition_count = subject.topic.partitions.len();
+    let next_step = found.next_step(choice, &first_page, partition_count);
+    let total = found.so_far(choice);
+    let mut read_partitions = choice.partitions.clone();
     // A search of all partitions has been through the earlier blocks too.
-    let mut read = choice.partitions.clone();
     if total.has(SoFar::IS_FOR_ALL) {
-        read.start = 0;
+        read_partitions.start = 0;
     }
-    let elsewhere = elsewhere.filter(|_| read.len() < count && next_step.is_none());
+    // Once the search has ended, a link leads to the partitions that it has not read.
+    let elsewhere = if read_partitions.len() < partition_count && next_step.is_none() {
+        other_partitions(subject, choice, &first_page)
+    } else {
+        None
+    };
+    let is_one_of_several_blocks = partition_count > PARTITIONS_MAX && choice.partitions.len() > 1;
+    let title = if choice.origin == Origin::Newest {
+        "Newest first"
+    } else {
+        "Oldest first"
+    };
     let content = html! {
-        .records.goes-up[goes_up] hidden[rows.is_empty()] {
-            (widgets::table_below(titles(is_newest_first, reversed), html! {
-                @for row in &rows { (row.in_table(subject.name, &visit.query)) }
-            }))
-        }
+        (table(visit, subject, choice, found, &first_page))
         #nothing {
-            @if total.matches == 0 { (nothing(choice, found, &read, count, elsewhere.as_ref())) }
+            @if total.matches == 0 {
+                (nothing(choice, found, &read_partitions, partition_count, elsewhere.as_ref()))
+            }
         }
-        (pager(choice, found, &first_page, goes_up, next_step.is_some()))
+        (pager(choice, found, &first_page, next_step.is_some()))
     };
     html! {
         .live #gaps {
-            @if count > PARTITIONS_MAX && choice.partitions.len() > 1 && elsewhere.is_some() {
-                p.muted { "This page has read only " (named(&read)) ". " (text::or_unknown(elsewhere)) }
+            @if is_one_of_several_blocks && elsewhere.is_some() {
+                p.muted {
+                    "This page has read only " (named(&read_partitions)) ". " (text::or_unknown(elsewhere))
+                }
             }
             (found.gaps(choice))
         }
         .live #gaps-since {}
-        .live #progress { @if let Some(link) = next_step { (progress(choice, found, count, &link)) } }
-        (widgets::card_with(if is_newest_first { "Newest first" } else { "Oldest first" }, aside(visit, choice, found), content))
+        .live #progress {
+            @if let Some(link) = next_step { (progress(choice, found, partition_count, &link)) }
+        }
+        (widgets::card_with(title, aside(visit, choice, found), content))
+    }
+}
+
+fn table(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found, first_page: &Link) -> Markup {
+    let is_upwards = goes_up(choice);
+    let mut rows = Vec::from_iter(found.search.rows());
+    if is_upwards {
+        rows.reverse();
+    }
+    let in_reverse_order = match choice.origin {
+        Origin::Newest => Some(first_page.clone().with("from", "beginning")),
+        Origin::Beginning => Some(first_page.clone().with("from", "newest")),
+        Origin::Offset(_) | Origin::Time(_) => None,
+    };
+    html! {
+        .records.goes-up[is_upwards] hidden[rows.is_empty()] {
+            (widgets::table_below(titles(choice.origin == Origin::Newest, in_reverse_order), html! {
+                @for row in &rows { (row.in_table(subject.name, &visit.query)) }
+            }))
+        }
     }
 }
 
@@ -142,25 +172,29 @@ fn aside(visit: &Visit, choice: &Choice, found: &Found) -> Markup {
 }
 
 /// The link onward continues in the direction of the search, and the link backward leads the other way.
-fn pager(choice: &Choice, found: &Found, first_page: &Link, goes_up: bool, goes_on: bool) -> Markup {
+fn pager(choice: &Choice, found: &Found, first_page: &Link, has_next_step: bool) -> Markup {
     let total = found.so_far(choice);
-    let labels = match choice.direction {
-        Direction::Older => ["Newer", "Older"],
-        Direction::Newer => ["Older", "Newer"],
+    let (backward_label, onward_label) = match choice.direction {
+        Direction::Older => ("Newer", "Older"),
+        Direction::Newer => ("Older", "Newer"),
     };
+    let backward = found.backward(choice, first_page);
+    // Where the next page begins is known only after the last step of this one.
+    let onward = if has_next_step {
+        None
+    } else {
+        found.onward(choice, first_page)
+    };
+    let is_hidden = total.offsets == 0 && backward.is_none() && onward.is_none();
     let mut links = [
-        ("backward", labels[0], found.backward(choice, first_page)),
-        (
-            "onward",
-            labels[1],
-            found.onward(choice, first_page).filter(|_| !goes_on),
-        ),
+        ("backward", backward_label, backward),
+        ("onward", onward_label, onward),
     ];
-    if goes_up {
+    if goes_up(choice) {
         links.reverse();
     }
     html! {
-        nav.pager aria-label="Pages" hidden[total.offsets == 0 && links.iter().all(|link| link.2.is_none())] {
+        nav.pager aria-label="Pages" hidden[is_hidden] {
             span.muted {
                 (text::counted(total.matches, "record"))
                 @if !choice.query.is_empty() { " in " (text::counted(total.offsets, "offset")) }
@@ -177,8 +211,10 @@ fn progress(choice: &Choice, found: &Found, partition_count: usize, next_step: &
     let mut left = found.search.offsets_left() as f64;
     // The blocks that are still to come are taken to be as large as those so far.
     if total.has(SoFar::IS_FOR_ALL) {
-        let to_come = (partition_count - choice.partitions.end) as f64 / choice.partitions.end as f64;
-        left += (total.offsets as f64 + left) * to_come;
+        let partitions_so_far = choice.partitions.end;
+        let partitions_to_come = partition_count - partitions_so_far;
+        let offsets_in_blocks_so_far = total.offsets as f64 + left;
+        left += offsets_in_blocks_so_far * (partitions_to_come as f64 / partitions_so_far as f64);
     }
     widgets::notice(
         Tone::Plain,
@@ -212,8 +248,8 @@ fn other_partitions(subject: &Subject<'_>, choice: &Choice, first_page: &Link) -
     Some(html! { a href=(link) { "Look in " (named(&next)) } })
 }
 
-/// What a page without rows says. It denies a record only if the search has read the whole topic.
-/// `read` are the partitions that it has looked at, and `elsewhere` leads to the others.
+/// What a page without rows says. It claims that there is no such record only if the search has read the
+/// whole topic. `read` are the partitions that it has looked at, and `elsewhere` leads to the others.
 fn nothing(
     choice: &Choice,
     found: &Found,
@@ -221,48 +257,58 @@ fn nothing(
     partition_count: usize,
     elsewhere: Option<&Markup>,
 ) -> Markup {
-    let (total, in_these) = (
-        found.so_far(choice),
-        format!("No record was found in {}", named(read)),
-    );
+    let total = found.so_far(choice);
+    let has_unread_offsets = found.was_stopped || total.gaps > 0 || found.search.offsets_left() > 0;
     let began_within = total.has(SoFar::BEGAN_WITHIN);
-    let (title, advice) = match choice.query.is_empty() {
-        _ if found.was_stopped || total.gaps > 0 || found.search.offsets_left() > 0 => {
-            ("No record was found so far", "Not all offsets were read.")
-        }
-        _ if total.undecided > 0 => ("No record was found so far", "Not all records could be decoded."),
-        _ if total.has(SoFar::WAS_HELD_BACK) => (
+    let none_in_these = format!("No record was found in {}", named(read));
+    let (title, advice) = if has_unread_offsets {
+        ("No record was found so far", "Not all offsets were read.")
+    } else if total.undecided > 0 {
+        ("No record was found so far", "Not all records could be decoded.")
+    } else if total.has(SoFar::WAS_HELD_BACK) {
+        (
             "No committed record was found so far",
             "The records from an open transaction on were not read.",
-        ),
-        false if began_within => (
-            "No record was found from here on",
-            "The search began within the log. To search all of it, start at the newest or at the beginning.",
-        ),
-        true if began_within => (
+        )
+    } else if began_within && choice.query.is_empty() {
+        (
             "There are no further records",
             "Go back a page, or choose another start.",
-        ),
-        _ if read.len() < partition_count => {
-            (in_these.as_str(), "The topic's other partitions were not read.")
-        }
-        true => (
+        )
+    } else if began_within {
+        (
+            "No record was found from here on",
+            "The search began within the log. To search all of it, start at the newest or at the beginning.",
+        )
+    } else if read.len() < partition_count {
+        (
+            none_in_these.as_str(),
+            "The topic's other partitions were not read.",
+        )
+    } else if choice.query.is_empty() {
+        (
             "There are no records to show",
             "They appear here when a producer sends some.",
-        ),
-        false if choice.query.is_text_alone() => (
+        )
+    } else if choice.query.is_text_alone() {
+        (
             "No record holds this text",
             "All keys, values and headers were searched.",
-        ),
-        false => (
+        )
+    } else {
+        (
             "No record matches",
             "All were searched. A key, a header and a field must match as a whole, and their case counts.",
-        ),
+        )
     };
-    widgets::empty(
-        title,
-        html! { p { @if let Some(hint) = found.search.query.unseen_field() { strong { (text::name(&hint)) } " " } (advice) @if let Some(link) = elsewhere { " " (link) } } },
-    )
+    let explanation = html! {
+        p {
+            @if let Some(hint) = found.search.query.unseen_field() { strong { (text::name(&hint)) } " " }
+            (advice)
+            @if let Some(link) = elsewhere { " " (link) }
+        }
+    };
+    widgets::empty(title, explanation)
 }
 
 /// The newest records since the cursor. What does not fit is skipped, so the page never falls behind.
@@ -272,9 +318,9 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
     let starts = starts(visit, &subject, &choice).await;
     let ranges = starts
         .iter()
-        .map(|it| (it.partition.clone(), it.towards(Direction::Newer)));
-    // The offsets behind the cursor are searched from their end, so that the newest records are kept.
+        .map(|start| (start.partition.clone(), start.towards(Direction::Newer)));
     let decoder = reading::decoder(visit).await;
+    // The new offsets are searched from their end backwards, so that the newest records are the ones shown.
     let search = Search::new(
         ranges.collect(),
         Direction::Older,
@@ -290,26 +336,15 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
         &Bounds::OF_A_POLL,
     )
     .await?;
-    // `next` becomes the cursor of the next poll, and `skipped` counts the offsets that no poll will show.
-    let (mut next, mut skipped) = (Vec::new(), 0_i64);
-    for (start, lane) in starts.iter().zip(&search.lanes) {
-        let range = start.towards(Direction::Newer);
-        // A partition that has failed outright gets another try at the same offsets.
-        if start.span.is_none() || (lane.failure.is_some() && lane.left == range) {
-            next.push(start.offset);
-        } else {
-            next.push(Some(range.end));
-            skipped = skipped.saturating_add(lane.left.end - lane.left.start);
-        }
-    }
     let found = Found {
         starts,
         search,
         was_stopped,
     };
+    let (next, skipped) = cursor_of_next_poll(&found);
     Ok(Reply::Fragment(html! {
         .live #gaps-since { (found.gaps(&choice)) }
-        table #arrived data-next=(visit.here.clone().with(AFTER, Cursor(next))) {
+        table #arrived data-next=(visit.here.clone().with(AFTER, next)) {
             tbody {
                 @for row in found.search.rows() { (row.in_table(subject.name, &visit.query)) }
                 @if skipped > 0 {
@@ -321,4 +356,22 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
             }
         }
     }))
+}
+
+/// Also returns the number of offsets that this poll has not got to, and that no later one will show.
+fn cursor_of_next_poll(found: &Found) -> (Cursor, i64) {
+    let (mut next, mut skipped) = (Vec::new(), 0_i64);
+    // The search has a lane for each partition, whose `left` are the offsets that it has not dealt with.
+    for (start, lane) in found.starts.iter().zip(&found.search.lanes) {
+        let new_offsets = start.towards(Direction::Newer);
+        let has_failed_at_once = lane.failure.is_some() && lane.left == new_offsets;
+        // A partition of which nothing could be read gets another try at the same offsets.
+        if start.span.is_none() || has_failed_at_once {
+            next.push(start.offset);
+        } else {
+            next.push(Some(new_offsets.end));
+            skipped = skipped.saturating_add(lane.left.end - lane.left.start);
+        }
+    }
+    (Cursor(next), skipped)
 }

@@ -11,7 +11,8 @@ use crate::console::reply::{ConsoleResult, Problem};
 use crate::tools::records::{Criteria, Format, Query};
 use crate::tools::shell::time;
 
-/// An address holds an offset for each partition, and must pass through proxies.
+/// A page reads one *block* of at most this many partitions. Its address holds an offset for each of them,
+/// and must stay short enough to pass through proxies.
 pub(super) const PARTITIONS_MAX: usize = 500;
 /// The parameters that hold a cursor, from which the page goes to older or to newer records.
 pub(super) const BEFORE: &str = "before";
@@ -19,6 +20,7 @@ pub(super) const AFTER: &str = "after";
 /// The parameters for the formats of the key and of the value.
 pub(super) const FORMATS: [&str; 2] = ["key-format", "value-format"];
 
+/// Where the user wants the first page to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     Newest,
@@ -34,11 +36,15 @@ pub(super) struct Cursor(pub(super) Vec<Option<i64>>);
 
 impl Cursor {
     fn parse(text: &str) -> Option<Self> {
-        let offset = |text: &str| match text {
-            "_" => Some(None),
-            _ => text.parse().ok().filter(|offset: &i64| *offset >= 0).map(Some),
-        };
-        text.split('.').map(offset).collect::<Option<_>>().map(Self)
+        let mut offsets = Vec::new();
+        for part in text.split('.') {
+            let offset = match part {
+                "_" => None,
+                _ => Some(part.parse::<i64>().ok().filter(|offset| *offset >= 0)?),
+            };
+            offsets.push(offset);
+        }
+        Some(Self(offsets))
     }
 
     /// A partition that was added since the cursor was made has only newer records, so it gets offset 0.
@@ -52,7 +58,7 @@ impl Display for Cursor {
         let offsets = self
             .0
             .iter()
-            .map(|it| it.map_or("_".to_owned(), |offset| offset.to_string()));
+            .map(|offset| offset.map_or("_".to_owned(), |offset| offset.to_string()));
         formatter.write_str(&Vec::from_iter(offsets).join("."))
     }
 }
@@ -67,46 +73,36 @@ pub(super) struct Choice {
     /// True if both a start and an end of the time are given, so that nothing before the start is wanted.
     pub(super) is_between_times: bool,
     pub(super) isolation_level: IsolationLevel,
-    /// What the earlier steps of this search have come to.
+    /// A long search takes several requests. These are the totals of the earlier ones.
     pub(super) so_far: SoFar,
 }
 
 impl Choice {
     pub(super) fn of(query: &Fields, partition_count: usize) -> ConsoleResult<Self> {
-        let origin = match query.text("from").unwrap_or("newest") {
-            "newest" => Some(Origin::Newest),
-            "beginning" => Some(Origin::Beginning),
-            "offset" => query
-                .number("at")
-                .ok()
-                .flatten()
-                .filter(|it: &i64| *it >= 0)
-                .map(Origin::Offset),
-            "time" => query.text("at").and_then(time::parse_ms).map(Origin::Time),
-            _ => None,
-        };
-        let advice = "Say where to start: at an offset such as 1200, or at a time such as 2026-01-31 14:30.";
-        let origin = origin.ok_or_else(|| Problem::invalid(advice))?;
+        let origin = origin_of(query)?;
         let (direction, cursor) = match (query.text(BEFORE), query.text(AFTER)) {
             (_, Some(cursor)) => (Direction::Newer, Some(cursor)),
-            (None, None) if origin != Origin::Newest => (Direction::Newer, None),
-            (cursor, None) => (Direction::Older, cursor),
+            (Some(cursor), None) => (Direction::Older, Some(cursor)),
+            (None, None) if origin == Origin::Newest => (Direction::Older, None),
+            (None, None) => (Direction::Newer, None),
         };
         let no_time = || Problem::invalid(format!("\"Until\" is not a time. {}", time::ADVICE));
         let until_ms = query
             .text("until")
             .map(|text| time::parse_ms(text).ok_or_else(no_time))
             .transpose()?;
+        // A start time alone only says where the first page begins. With an end, it also excludes records.
         let since_ms = match origin {
-            Origin::Time(time_ms) => until_ms.and(Some(time_ms)),
+            Origin::Time(time_ms) if until_ms.is_some() => Some(time_ms),
             _ => None,
         };
         let damaged = || Problem::invalid("The offsets in this address are damaged.");
+        let is_for_all_partitions = query.text("partition").is_none();
         Ok(Self {
             partitions: partitions(query.text("partition"), partition_count)?,
             origin,
             cursor: cursor
-                .map(|it| Cursor::parse(it).ok_or_else(damaged))
+                .map(|text| Cursor::parse(text).ok_or_else(damaged))
                 .transpose()?,
             direction,
             query: query_of(query, since_ms, until_ms)?,
@@ -117,21 +113,43 @@ impl Choice {
             },
             so_far: match query.text(SO_FAR) {
                 Some(text) => SoFar::parse(text).ok_or_else(damaged)?,
-                None => SoFar::at_first(query.text("partition").is_none()),
+                None => SoFar::at_first(is_for_all_partitions),
             },
         })
     }
 
-    /// The partitions to look at next, unless all `count` are chosen: the following block after a block, and
-    /// otherwise the first.
+    /// The block of partitions that the page offers to search next, or `None` if all `count` partitions of
+    /// the topic are chosen. After a block comes the following block. After the last block, and after a
+    /// single partition, comes the first block.
     pub(super) fn other_partitions(&self, count: usize) -> Option<Range<usize>> {
         let Range { start, end } = self.partitions;
-        let first = if end - start > 1 && end < count { end } else { 0 };
-        (end - start < count).then(|| first..count.min(first + PARTITIONS_MAX))
+        let chosen_count = end - start;
+        if chosen_count >= count {
+            return None;
+        }
+        let has_following_block = chosen_count > 1 && end < count;
+        let first = if has_following_block { end } else { 0 };
+        Some(first..count.min(first + PARTITIONS_MAX))
     }
 }
 
-/// The parameters that go on to the page of one record, so that it looks as its row does, and back.
+fn origin_of(query: &Fields) -> ConsoleResult<Origin> {
+    let origin = match query.text("from").unwrap_or("newest") {
+        "newest" => Some(Origin::Newest),
+        "beginning" => Some(Origin::Beginning),
+        "offset" => match query.number::<i64>("at") {
+            Ok(Some(offset)) if offset >= 0 => Some(Origin::Offset(offset)),
+            _ => None,
+        },
+        "time" => query.text("at").and_then(time::parse_ms).map(Origin::Time),
+        _ => None,
+    };
+    let advice = "Say where to start: at an offset such as 1200, or at a time such as 2026-01-31 14:30.";
+    origin.ok_or_else(|| Problem::invalid(advice))
+}
+
+/// The parameters that decide how a record looks: its formats, and the search whose matches are marked. The
+/// links between the list and the page of one record keep them.
 pub(super) fn looks_of(query: &Fields) -> impl Iterator<Item = (String, String)> {
     let names = ["q", "key", "header", "field", "format", FORMATS[0], FORMATS[1]];
     let is_kept =
@@ -139,7 +157,7 @@ pub(super) fn looks_of(query: &Fields) -> impl Iterator<Item = (String, String)>
     query.pairs().iter().filter(is_kept).cloned()
 }
 
-/// The parameter `format` sets both.
+/// The formats of the key and of the value. The parameter `format` is the default for both.
 pub(super) fn formats_of(query: &Fields) -> [Format; 2] {
     FORMATS.map(|name| {
         query
@@ -150,6 +168,7 @@ pub(super) fn formats_of(query: &Fields) -> [Format; 2] {
     })
 }
 
+/// Turns the URL's parameters, `query`, into the conditions that a record must meet.
 pub(super) fn query_of(query: &Fields, since_ms: Option<i64>, until_ms: Option<i64>) -> ConsoleResult<Query> {
     let all = |name| Vec::from_iter(query.all(name).filter(|text| !text.is_empty()));
     let criteria = Criteria {
@@ -160,9 +179,11 @@ pub(super) fn query_of(query: &Fields, since_ms: Option<i64>, until_ms: Option<i
         since_ms,
         until_ms,
     };
-    Query::new(&criteria, formats_of(query)[0]).map_err(|error| Problem::invalid(error.to_string()))
+    let [key_format, _] = formats_of(query);
+    Query::new(&criteria, key_format).map_err(|error| Problem::invalid(error.to_string()))
 }
 
+/// Writes `500..1000` as `500-999`.
 pub(super) fn block_name(block: &Range<usize>) -> String {
     format!("{}-{}", block.start, block.end - 1)
 }

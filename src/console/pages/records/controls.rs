@@ -21,10 +21,13 @@ pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
     let select = |label, name: &str, options: &[(&str, &str)]| {
         forms::field(label, None, forms::select(name, options, visit.query.text(name)))
     };
-    // An address may repeat a field, and the form keeps each.
+    // A parameter such as `header` may be repeated in the URL. Each of its values gets an input of its own,
+    // and a parameter without a value gets an empty one.
     let input = |label, name: &str, example: &str| {
         let mut values = Vec::from_iter(visit.query.all(name).filter(|value| !value.is_empty()));
-        values.resize(values.len().max(1), "");
+        if values.is_empty() {
+            values.push("");
+        }
         html! {
             @for value in values {
                 (forms::field(label, None, html! {
@@ -34,8 +37,9 @@ pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
             }
         }
     };
-    let partitions = partition_names(subject.topic.partitions.len(), visit.query.text("partition"));
-    let partitions = partitions.iter().map(|name| (name.as_str(), name.as_str()));
+    let names = partition_names(subject.topic.partitions.len(), visit.query.text("partition"));
+    let mut partition_options = vec![("", "All")];
+    partition_options.extend(names.iter().map(|name| (name.as_str(), name.as_str())));
     html! {
         form.finder role="search" action=(Link::to("records")) {
             input type="hidden" name="topic" value=(subject.name);
@@ -46,7 +50,7 @@ pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
                 (input("Field of the value", "field", "path.to.field=value"))
             }
             .controls {
-                (select("Partition", "partition", &Vec::from_iter([("", "All")].into_iter().chain(partitions))))
+                (select("Partition", "partition", &partition_options))
                 (select("Start at", "from", &ORIGINS))
                 (input("Offset or time (UTC)", "at", ""))
                 (input("Until (UTC)", "until", "2026-01-31 14:30"))
@@ -61,13 +65,18 @@ pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
 /// A topic with too many partitions for one page also offers blocks, such as `0-499`. A choice that the
 /// address holds and the list lacks is offered too, so that the form keeps it.
 fn partition_names(count: usize, chosen: Option<&str>) -> Vec<String> {
-    let firsts = (0..count)
-        .step_by(PARTITIONS_MAX)
-        .filter(|_| count > PARTITIONS_MAX);
-    let blocks = firsts.map(|first| block_name(&(first..count.min(first + PARTITIONS_MAX))));
-    let mut names = Vec::from_iter(blocks.chain((0..count).map(|index| index.to_string())));
-    let other = chosen.filter(|chosen| !names.iter().any(|name| name == chosen));
-    names.extend(other.map(str::to_owned));
+    let mut names = Vec::new();
+    if count > PARTITIONS_MAX {
+        for first in (0..count).step_by(PARTITIONS_MAX) {
+            names.push(block_name(&(first..count.min(first + PARTITIONS_MAX))));
+        }
+    }
+    names.extend((0..count).map(|index| index.to_string()));
+    if let Some(chosen) = chosen
+        && !names.iter().any(|name| name == chosen)
+    {
+        names.push(chosen.to_owned());
+    }
     names
 }
 

@@ -18,87 +18,113 @@ use crate::io::http::ConnectionPulse;
 use crate::protocol::ErrorCode;
 use crate::tools::records::{Layout, Scan, ScanStart};
 
+/// The search waits when this many pieces of the file have not been taken by the HTTP server yet.
 const PIECES_AHEAD_MAX: usize = 2;
 
 pub(super) async fn start(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
-    let (layout, ending) = match visit.query.text("as") {
+    let (layout, extension) = match visit.query.text("as") {
         Some("csv") => (Layout::Csv, "csv"),
         _ => (Layout::Json, "jsonl"),
     };
     let scan = scan_of(visit, &subject, layout).await?;
     let busy = |_| Problem::unavailable("Other exports are running. Try again when one has ended.");
-    let turn = visit.console.exports.clone().try_acquire_owned().map_err(busy)?;
+    let permit = visit.console.exports.clone().try_acquire_owned().map_err(busy)?;
     let (sender, mut pieces) = mpsc::channel::<io::Result<Bytes>>(PIECES_AHEAD_MAX);
     let (console, session, pulse) = (visit.console.clone(), visit.session.clone(), visit.pulse.clone());
-    let (to_browser, pulse_of_sink) = (sender.clone(), pulse.clone());
-    let sink = move |piece: Vec<u8>| {
-        pulse_of_sink.iter().for_each(ConnectionPulse::beat);
-        to_browser
-            .blocking_send(Ok(piece.into()))
-            .map_err(|_| io::ErrorKind::BrokenPipe.into())
-    };
+    let sink = sink_into(sender.clone(), pulse.clone());
     spawn_local(async move {
-        let mut watch = |_: &_| {
-            pulse.iter().for_each(ConnectionPulse::beat);
+        // The scan calls this while it runs, and stops at an error.
+        let mut check_still_wanted = |_: &_| {
+            keep_connection_open(pulse.as_ref());
             let is_logged_in = console.shared_session.is_some() || console.sessions.holds(&session);
             match is_logged_in && !sender.is_closed() {
                 true => Ok(()),
                 false => Err(io::Error::other("The session or the download has ended.")),
             }
         };
-        let outcome = scan.run(Box::new(sink), &mut watch).await;
-        let gaps = outcome
-            .as_ref()
-            .map_or_else(ToString::to_string, |tally| tally.gaps().join(" "));
+        let outcome = scan.run(Box::new(sink), &mut check_still_wanted).await;
+        // If records may be missing, the last line of the file says why.
+        let gaps = match &outcome {
+            Ok(tally) => tally.gaps().join(" "),
+            Err(error) => error.to_string(),
+        };
         if !gaps.is_empty() {
             let _ = sender.send(Ok(layout.incomplete(&gaps).into())).await;
         }
-        // An error also breaks the connection. That alone would not show behind a proxy that speaks HTTP/1.0.
         if outcome.is_err() {
-            // The server must first take and write the last line, or the error would discard it.
-            let _ = sender.reserve_many(PIECES_AHEAD_MAX).await;
-            tokio::task::yield_now().await;
-            let _ = sender.send(Err(io::Error::other(gaps))).await;
+            break_connection(&sender, gaps).await;
         }
-        drop(turn);
+        drop(permit);
     });
     let body = Body::from_stream(poll_fn(move |context| pieces.poll_recv(context)));
-    Ok(Reply::Stream(format!("{}.{ending}", subject.name), body))
+    Ok(Reply::Stream(format!("{}.{extension}", subject.name), body))
+}
+
+/// Returns the function through which the scan passes each piece of the file to the response.
+fn sink_into(
+    sender: mpsc::Sender<io::Result<Bytes>>,
+    pulse: Option<ConnectionPulse>,
+) -> impl Fn(Vec<u8>) -> io::Result<()> + Send {
+    move |piece: Vec<u8>| {
+        keep_connection_open(pulse.as_ref());
+        sender
+            .blocking_send(Ok(piece.into()))
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// Tells the HTTP server that the response still advances, so that it does not close the connection.
+fn keep_connection_open(pulse: Option<&ConnectionPulse>) {
+    if let Some(pulse) = pulse {
+        pulse.beat();
+    }
+}
+
+/// Makes the download fail. A proxy that speaks HTTP/1.0 would hide that, so the file's last line tells too.
+async fn break_connection(sender: &mpsc::Sender<io::Result<Bytes>>, reason: String) {
+    // The error would discard a line that is not written yet. So this waits until the server has emptied the
+    // channel, and then yields so that the server can write.
+    let _ = sender.reserve_many(PIECES_AHEAD_MAX).await;
+    tokio::task::yield_now().await;
+    let _ = sender.send(Err(io::Error::other(reason))).await;
+}
+
+/// Makes a trial fetch. A refusal must be shown as a page, which is no longer possible once the file has
+/// begun.
+async fn require_read_permission(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<()> {
+    let partitions = &subject.topic.partitions;
+    let with_leader = partitions.iter().find(|partition| partition.leader.is_some());
+    let index = with_leader.map_or(0, |partition| partition.index);
+    let (offset, bytes_max) = (0, 1);
+    match fetch(
+        visit,
+        subject,
+        index,
+        offset,
+        bytes_max,
+        IsolationLevel::ReadCommitted,
+    )
+    .await
+    {
+        Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Err(problem_of(&error, subject)),
+        _ => Ok(()),
+    }
 }
 
 async fn scan_of(visit: &Visit, subject: &Subject<'_>, layout: Layout) -> ConsoleResult<Scan> {
-    let all = &subject.topic.partitions;
+    let all = subject.topic.partitions.as_slice();
     let choice = Choice::of(&visit.query, all.len())?;
-    // A refusal must come as a page, which it no longer can once the file has begun.
-    let led = all.iter().find(|partition| partition.leader.is_some());
-    let trial = fetch(
-        visit,
-        subject,
-        led.map_or(0, |it| it.index),
-        0,
-        1,
-        IsolationLevel::ReadCommitted,
-    )
-    .await;
-    if let Some(error) = trial
-        .err()
-        .filter(|error| error.code() == ErrorCode::TopicAuthorizationFailed)
-    {
-        return Err(problem_of(&error, subject));
-    }
-    let chosen = visit
-        .query
-        .text("partition")
-        .and_then(|_| all.get(choice.partitions));
+    require_read_permission(visit, subject).await?;
+    // If the user has chosen no partition, `choice` has only as many as one page reads. An export reads all.
+    let chosen = match visit.query.text("partition") {
+        Some(_) => all.get(choice.partitions).unwrap_or(all),
+        None => all,
+    };
     Ok(Scan {
         cluster: visit.cluster.clone(),
         topic: subject.topic.clone(),
-        partitions: chosen
-            .unwrap_or(all)
-            .iter()
-            .map(|partition| subject.id_of(partition))
-            .collect(),
+        partitions: chosen.iter().map(|partition| subject.id_of(partition)).collect(),
         start: match choice.origin {
             Origin::Newest | Origin::Beginning => ScanStart::Offset(0),
             Origin::Offset(offset) => ScanStart::Offset(offset),

@@ -2,6 +2,9 @@
 //!
 //! A page of records is the result of one search. The search has a *lane* for each chosen partition, in the
 //! order of `starts`. A `Cursor` holds an offset for each of them, and goes into the links to other pages.
+//!
+//! A long search takes several requests, its *steps*. It reads the partitions of a large topic in *blocks*,
+//! one after the other. The link to the next step carries the totals and flags of the search, as a `SoFar`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,8 +31,9 @@ pub(super) struct Start {
     pub(super) partition: TopicPartition,
     /// The offsets of the partition's log. It is `None` if the partition cannot be read now.
     pub(super) span: Option<Range<i64>>,
+    /// It is `None` if no page could find out so far where to begin.
     pub(super) offset: Option<i64>,
-    /// How many offsets lie behind the span, because an open transaction holds them back.
+    /// How many offsets lie after the end of the span, because an open transaction holds them back.
     pub(super) held_back: i64,
 }
 
@@ -55,9 +59,15 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
         .partitions
         .get(choice.partitions.clone())
         .unwrap_or_default();
-    let chosen = Vec::from_iter(chosen.iter().map(|it| (subject.id_of(it), it)));
-    // The ends are read first, so a record that arrives in between is not taken for one that is held back.
-    let ends = match choice.isolation_level {
+    let chosen = Vec::from_iter(
+        chosen
+            .iter()
+            .map(|partition| (subject.id_of(partition), partition)),
+    );
+    // With read_committed, a span ends at the last stable offset, and the rest of the log is held back. The
+    // ends of the logs are read before the spans. In the other order, a record that arrives between the two
+    // reads would count as held back.
+    let log_ends = match choice.isolation_level {
         IsolationLevel::ReadCommitted => {
             offsets_at(visit, &chosen, LATEST, IsolationLevel::ReadUncommitted).await
         }
@@ -70,36 +80,68 @@ pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice
         }
     };
     let (mut spans, at_time) = tokio::join!(spans(visit, &chosen, choice.isolation_level), at_time);
-    let start = |(position, (partition, _))| {
+    let mut starts = Vec::with_capacity(chosen.len());
+    for (position, (partition, _)) in chosen.into_iter().enumerate() {
         let mut span = spans.remove(&partition);
-        let origin = span.as_ref().and_then(|span| match choice.origin {
-            Origin::Newest => Some(span.end),
-            Origin::Beginning => Some(span.start),
-            Origin::Offset(offset) => Some(offset.min(span.end)),
-            // The answer is negative if no record is that new.
-            Origin::Time(_) => at_time
-                .get(&partition)
-                .map(|it| if *it < 0 { span.end } else { *it }),
-        });
-        if choice.is_between_times {
-            span = span
-                .zip(origin)
-                .map(|(span, origin)| origin.min(span.end)..span.end);
-        }
-        let offset = choice
-            .cursor
+        let offset_at_time = at_time.get(&partition).copied();
+        let origin = span
             .as_ref()
-            .and_then(|it| it.offset(position))
-            .or(origin);
-        let held_back = span.as_ref().zip(ends.get(&partition));
-        Start {
-            held_back: held_back.map_or(0, |(span, end)| lag::length(&(span.end..*end))),
-            partition,
-            span: span.filter(|_| offset.is_some()),
-            offset,
+            .and_then(|span| origin_offset(choice.origin, span, offset_at_time));
+        // A search between two times wants nothing before its origin, so the span is cut to begin there.
+        if choice.is_between_times {
+            span = match (span, origin) {
+                (Some(span), Some(origin)) => Some(origin.min(span.end)..span.end),
+                _ => None,
+            };
         }
+        let from_cursor = choice.cursor.as_ref().and_then(|cursor| cursor.offset(position));
+        let offset = from_cursor.or(origin);
+        let held_back = match (&span, log_ends.get(&partition)) {
+            (Some(span), Some(log_end)) => lag::length(&(span.end..*log_end)),
+            _ => 0,
+        };
+        // A partition cannot be read without an offset to begin at.
+        if offset.is_none() {
+            span = None;
+        }
+        starts.push(Start {
+            partition,
+            span,
+            offset,
+            held_back,
+        });
+    }
+    starts
+}
+
+/// The offset of the origin in one log. `offset_at_time` is the leader's answer for an `Origin::Time`.
+fn origin_offset(origin: Origin, span: &Range<i64>, offset_at_time: Option<i64>) -> Option<i64> {
+    match origin {
+        Origin::Newest => Some(span.end),
+        Origin::Beginning => Some(span.start),
+        Origin::Offset(offset) => Some(offset.min(span.end)),
+        // The answer is negative if no record is that new.
+        Origin::Time(_) => offset_at_time.map(|offset| if offset < 0 { span.end } else { offset }),
+    }
+}
+
+/// The block in which a search goes on by itself when it has read all of the present one. Only a search for
+/// something in all partitions does that, and not the plain list of records.
+fn next_block(choice: &Choice, partition_count: usize) -> Option<Range<usize>> {
+    let searches_all = choice.so_far.has(SoFar::IS_FOR_ALL) && !choice.query.is_empty();
+    // A page that leads back towards the origin stays in its block, because the rows of the other blocks are
+    // on other pages.
+    let leads_away_from_origin = match choice.origin {
+        Origin::Newest => choice.direction == Direction::Older,
+        Origin::Beginning | Origin::Offset(_) | Origin::Time(_) => choice.direction == Direction::Newer,
     };
-    chosen.into_iter().enumerate().map(start).collect()
+    if !searches_all || !leads_away_from_origin {
+        return None;
+    }
+    // After the last block, `other_partitions` wraps around to the first.
+    choice
+        .other_partitions(partition_count)
+        .filter(|block| block.start > 0)
 }
 
 /// A search that has ended.
@@ -112,7 +154,7 @@ pub(super) struct Found {
 
 impl Found {
     pub(super) fn began(&self) -> Cursor {
-        Cursor(self.starts.iter().map(|it| it.offset).collect())
+        Cursor(self.starts.iter().map(|start| start.offset).collect())
     }
 
     /// The page that goes on where the search stands, if offsets are left.
@@ -130,7 +172,7 @@ impl Found {
         (self.search.offsets_left() > 0).then(|| first_page.clone().with(field, Cursor(reached.collect())))
     }
 
-    /// The page that goes the other way from where the search began, if there are offsets.
+    /// The page that goes the other way from where the search began, if any offsets lie that way.
     pub(super) fn backward(&self, choice: &Choice, first_page: &Link) -> Option<Link> {
         let field = match choice.direction {
             Direction::Older => AFTER,
@@ -145,7 +187,9 @@ impl Found {
             Direction::Older => Direction::Newer,
             Direction::Newer => Direction::Older,
         };
-        self.starts.iter().any(|it| !it.towards(other_way).is_empty())
+        self.starts
+            .iter()
+            .any(|start| !start.towards(other_way).is_empty())
     }
 
     /// The totals of the search, with this step.
@@ -155,23 +199,22 @@ impl Found {
         total.matches += self.search.rows().count() as u64;
         total.seen_fields = self.search.query.seen_fields.get();
         total.undecided += self.search.undecided.count;
-        // The next step in the same partitions tries those again that have failed.
-        let failures = if self.was_stopped {
-            0
-        } else {
-            self.failures().len()
-        };
-        total.gaps += (self.search.unread_batch_count + failures) as u64;
-        let began_within = !total.has(SoFar::IS_UNDER_WAY) && self.has_offsets_behind(choice);
+        total.gaps += self.search.unread_batch_count as u64;
+        // If a bound has stopped this step, the next one tries the failed partitions again, so they are no
+        // gaps yet.
+        if !self.was_stopped {
+            total.gaps += self.failures().len() as u64;
+        }
+        // Only the first step in a block can tell whether the search began in the middle of a log. A later
+        // step always has offsets behind it, namely those that the earlier steps have read.
+        let is_first_step = !total.has(SoFar::IS_UNDER_WAY);
+        if is_first_step && self.has_offsets_behind(choice) {
+            total = total.with(SoFar::BEGAN_WITHIN, true);
+        }
+        if self.held_back().count() > 0 {
+            total = total.with(SoFar::WAS_HELD_BACK, true);
+        }
         total
-            .with(
-                SoFar::BEGAN_WITHIN,
-                began_within || total.has(SoFar::BEGAN_WITHIN),
-            )
-            .with(
-                SoFar::WAS_HELD_BACK,
-                self.held_back().count() > 0 || total.has(SoFar::WAS_HELD_BACK),
-            )
     }
 
     /// The next step of the search, unless its page is full or it has reached its end.
@@ -181,28 +224,31 @@ impl Found {
         first_page: &Link,
         partition_count: usize,
     ) -> Option<Link> {
-        let (total, block) = (self.so_far(choice), choice.other_partitions(partition_count));
-        // A page that leads back towards the start has the rows of the other blocks on other pages.
-        let goes_onward = (choice.origin == Origin::Newest) == (choice.direction == Direction::Older);
-        let has_next_block = total.has(SoFar::IS_FOR_ALL) && !choice.query.is_empty() && goes_onward;
-        let link = match (self.search.is_full(), self.was_stopped) {
-            (true, _) => return None,
-            (false, true) => self.onward(choice, first_page)?,
-            (false, false) => {
-                let next = block.filter(|block| block.start > 0 && has_next_block)?;
-                first_page.clone().with("partition", block_name(&next))
-            }
+        if self.search.is_full() {
+            return None;
+        }
+        let total = self.so_far(choice);
+        let link = if self.was_stopped {
+            self.onward(choice, first_page)?
+        } else {
+            let block = next_block(choice, partition_count)?;
+            first_page.clone().with("partition", block_name(&block))
         };
-        Some(link.with(SO_FAR, total.with(SoFar::IS_UNDER_WAY, self.was_stopped)))
+        let stays_in_block = self.was_stopped;
+        Some(link.with(SO_FAR, total.with(SoFar::IS_UNDER_WAY, stays_in_block)))
     }
 
     /// The partitions that could not be read to their ends, each with the reason.
     fn failures(&self) -> Vec<(i32, &str)> {
-        let lanes = self.starts.iter().zip(&self.search.lanes);
-        Vec::from_iter(lanes.filter_map(|(start, lane)| {
-            let silent = start.span.is_none().then_some("It has no leader that answers.");
-            Some((start.partition.partition, silent.or(lane.failure.as_deref())?))
-        }))
+        let mut failures = Vec::new();
+        for (start, lane) in self.starts.iter().zip(&self.search.lanes) {
+            if start.span.is_none() {
+                failures.push((start.partition.partition, "It has no leader that answers."));
+            } else if let Some(reason) = &lane.failure {
+                failures.push((start.partition.partition, reason.as_str()));
+            }
+        }
+        failures
     }
 
     pub(super) fn held_back(&self) -> impl Iterator<Item = &Start> {
@@ -237,8 +283,9 @@ impl Found {
         let (failures, earlier) = (self.failures(), choice.so_far.gaps);
         let undecided = self.so_far(choice).undecided;
         let batches = &self.search.unread_batches;
-        let not_listed = failures.len().saturating_sub(NAMED_PARTITIONS_MAX) + self.search.unread_batch_count
-            - batches.len();
+        let unlisted_partitions = failures.len().saturating_sub(NAMED_PARTITIONS_MAX);
+        let unlisted_batches = self.search.unread_batch_count - batches.len();
+        let not_listed = unlisted_partitions + unlisted_batches;
         html! {
             (self.open_transactions())
             @if undecided > 0 {

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use crate::console::view::text;
 use crate::registry::formats::SchemaType;
-use crate::tools::records::json_text::{self, TokenKind, Tokens};
+use crate::tools::records::json_text::{self, Token, TokenKind, Tokens};
 use crate::tools::records::{Decoded, Form, Format, Part, Query, hex, readable, with_escapes};
 
 /// Deeper levels are neither indented nor folded, or a few brackets could fill the memory with blanks.
@@ -30,19 +30,63 @@ enum Style {
 pub(super) struct Payload {
     pub(super) text: String,
     style: Style,
+    /// The places in `text` that match the search.
     marks: Vec<Range<usize>>,
     /// True if the text lacks its beginning, so that it can show a match.
     is_excerpt: bool,
     pub(super) is_cut: bool,
-    /// The number of the bytes.
+    /// The size of the original bytes, also if the text is cut.
     pub(super) size: usize,
     /// How the bytes were decoded, unless that is plain to see.
     pub(super) label: Option<String>,
     pub(super) problem: Option<String>,
 }
 
+/// Bytes as text, before that is cut to the size that is shown.
+struct WholeText<'a> {
+    text: Cow<'a, str>,
+    style: Style,
+    /// True if only the first bytes were turned into text.
+    lacks_end: bool,
+}
+
+impl<'a> WholeText<'a> {
+    /// Of bytes that must be written in hex or with escapes, it takes only the first `binary_bytes_max`.
+    fn of(decoded: &'a Decoded<'_>, binary_bytes_max: usize) -> Self {
+        let complete = |text: &'a str, style: Style| Self {
+            text: Cow::Borrowed(text),
+            style,
+            lacks_end: false,
+        };
+        if let Some(json) = decoded.any_json() {
+            return complete(json, Style::Json);
+        }
+        let as_text = match decoded.format {
+            Format::Text => str::from_utf8(decoded.bytes).ok(),
+            Format::Hex => None,
+            _ => readable(decoded.bytes),
+        };
+        if let Some(text) = as_text {
+            return complete(text, Style::Text);
+        }
+        let head = decoded.bytes.get(..binary_bytes_max).unwrap_or(decoded.bytes);
+        let (text, style) = match decoded.format {
+            Format::Text => (spelled_out(head), Style::Text),
+            _ => (hex(head), Style::Hex),
+        };
+        Self {
+            text: Cow::Owned(text),
+            style,
+            lacks_end: head.len() < decoded.bytes.len(),
+        }
+    }
+}
+
 impl Payload {
-    /// `part` is `None` for a header. With `is_for_page`, JSON is indented and the text has its beginning.
+    /// Turns the bytes into text, cuts that to about `size_max`, and finds the matches of `query` in it.
+    ///
+    /// `part` is `None` for a header. `is_for_page` is true for the page of one record, where the text keeps
+    /// its beginning and JSON is always indented. A list indents only if the user has chosen the format JSON.
     pub(super) fn of(
         decoded: &Decoded<'_>,
         part: Option<Part>,
@@ -50,23 +94,13 @@ impl Payload {
         size_max: usize,
         is_for_page: bool,
     ) -> Self {
-        // A byte takes three letters in hex, and up to four if it is spelled out.
-        let head = decoded
-            .bytes
-            .get(..size_max / if is_for_page { 1 } else { 3 })
-            .unwrap_or(decoded.bytes);
-        let is_head_cut = head.len() < decoded.bytes.len();
-        let (whole, mut style, was_cut) = match (decoded.any_json(), decoded.format) {
-            (Some(json), _) => (json.into(), Style::Json, false),
-            (None, Format::Text) => match str::from_utf8(decoded.bytes) {
-                Ok(text) => (text.into(), Style::Text, false),
-                Err(_) => (spelled_out(head).into(), Style::Text, is_head_cut),
-            },
-            (None, format) => match readable(decoded.bytes).filter(|_| format != Format::Hex) {
-                Some(text) => (Cow::from(text), Style::Text, false),
-                None => (hex(head).into(), Style::Hex, is_head_cut),
-            },
-        };
+        // There are two cuts. The first limits the bytes that are turned into hex or escapes, so that a large
+        // value is not converted whole. A byte takes three letters in hex, so a list converts only a third as
+        // many bytes as it has room for. A page shows `size_max` bytes in hex too, so its text may be three
+        // times as long as `size_max`.
+        let binary_bytes_max = if is_for_page { size_max } else { size_max / 3 };
+        let whole = WholeText::of(decoded, binary_bytes_max);
+        let mut style = whole.style;
         let marks_of = |text: &str, style| {
             if style == Style::Hex {
                 Vec::new()
@@ -74,26 +108,32 @@ impl Payload {
                 query.marks(part, text)
             }
         };
-        let mut marks = marks_of(&whole, style);
-        let lies_beyond = |mark: &&Range<usize>| !is_for_page && mark.end > size_max;
-        let start = marks
-            .first()
-            .filter(lies_beyond)
-            .map_or(0, |mark| mark.start.saturating_sub(LEAD_BYTES));
-        let start = boundary_before(&whole, start);
-        let end = if style == Style::Hex {
-            whole.len()
-        } else {
-            boundary_before(&whole, start + size_max)
+        let mut marks = marks_of(&whole.text, style);
+        // If the cut would hide the first match, a list shows an excerpt that begins just before that match.
+        let start = match marks.first() {
+            Some(first) if !is_for_page && first.end > size_max => {
+                boundary_before(&whole.text, first.start.saturating_sub(LEAD_BYTES))
+            }
+            _ => 0,
         };
-        let mut text = whole.get(start..end).unwrap_or_default().to_owned();
-        if start > 0 {
+        // The second cut limits the text to `size_max`. Hex is exempt, because the first cut has set its
+        // length.
+        let end = if style == Style::Hex {
+            whole.text.len()
+        } else {
+            boundary_before(&whole.text, start + size_max)
+        };
+        let mut text = whole.text.get(start..end).unwrap_or_default().to_owned();
+        let is_excerpt = start > 0;
+        if is_excerpt {
+            // An excerpt of JSON may begin inside a string, so it cannot be coloured or indented.
             style = Style::Text;
-            marks
-                .iter_mut()
-                .for_each(|mark| *mark = mark.start - start..mark.end - start);
+            for mark in &mut marks {
+                *mark = mark.start - start..mark.end - start;
+            }
         } else if style == Style::Json && (is_for_page || decoded.format == Format::Json) {
             (text, style) = (indented(&text), Style::IndentedJson);
+            // The indenting has moved the matches.
             marks = marks_of(&text, style);
         }
         let is_unasked_hex = style == Style::Hex && decoded.format != Format::Hex;
@@ -101,8 +141,8 @@ impl Payload {
             text,
             style,
             marks,
-            is_excerpt: start > 0,
-            is_cut: was_cut || start > 0 || end < whole.len(),
+            is_excerpt,
+            is_cut: whole.lacks_end || is_excerpt || end < whole.text.len(),
             size: decoded.bytes.len(),
             label: label_of(decoded, is_unasked_hex),
             problem: decoded.problem.as_deref().map(str::to_owned),
@@ -120,55 +160,68 @@ impl Payload {
             .marks
             .iter()
             .filter(|mark| mark.start < range.end && mark.end > range.start);
-        let mut position = range.start;
-        html! {
-            @for mark in marks {
-                @let (start, end) = (mark.start.max(range.start), mark.end.min(range.end));
-                (plain(std::mem::replace(&mut position, end)..start))
-                mark { (plain(start..end)) }
-            }
-            (plain(position..range.end))
+        let (mut pieces, mut position) = (Vec::new(), range.start);
+        for found in marks {
+            let (start, end) = (found.start.max(range.start), found.end.min(range.end));
+            pieces.push(html! { (plain(position..start)) mark { (plain(start..end)) } });
+            position = end;
         }
+        html! { @for piece in pieces { (piece) } (plain(position..range.end)) }
     }
 
-    /// Colours the tokens up to the bracket that closes this level, or to the end. That bracket is left to
-    /// the caller, and `position` stands before it.
+    /// Returns the text from `position` to `end`, and moves `position` there.
+    fn take_until(&self, position: &mut usize, end: usize) -> Markup {
+        let piece = self.piece(*position..end);
+        *position = end;
+        piece
+    }
+
+    /// Like `take_until` for the end of the token, which gets the colour of the CSS class.
+    fn take_token(&self, position: &mut usize, token: Token<'_>, class: &str) -> Markup {
+        let before = self.take_until(position, token.start);
+        let inside = self.take_until(position, token.end());
+        html! { (before) span.(class) { (inside) } }
+    }
+
+    /// Colours the tokens up to the bracket that closes this level, or to the end. `position` is how far the
+    /// text has been written.
+    ///
+    /// Nesting is tracked in two ways. An object or an array that gets a button to fold it is a *level* of
+    /// its own, which a nested call writes. Any other one stays in this call, and only counts in
+    /// `plain_depth`.
+    ///
+    /// A nested call takes its closing bracket from `tokens`, but leaves `position` before that bracket. Each
+    /// piece begins at `position`, so the next piece that a caller writes includes the bracket. `shown`
+    /// writes what is left at the end. The bracket thus lies outside the `span` that folds, and stays
+    /// visible.
     fn coloured(&self, tokens: &mut Tokens<'_>, position: &mut usize, level: usize) -> Markup {
-        let (mut pieces, mut unfolded) = (Vec::new(), 0_usize);
+        let may_fold = self.is_indented() && level < INDENT_LEVELS_MAX;
+        let mut pieces = Vec::new();
+        // The number of open brackets that got no button. Their closing brackets do not end this level.
+        let mut plain_depth = 0_usize;
         while let Some(token) = tokens.next() {
             let after = self.text.get(token.end()..).unwrap_or_default().trim_start();
-            let class = match token.kind {
-                TokenKind::String if after.starts_with(':') => "name",
-                TokenKind::String => "string",
-                TokenKind::Word => "word",
-                TokenKind::Opening
-                    if self.is_indented()
-                        && level < INDENT_LEVELS_MAX
-                        && unfolded == 0
-                        && !after.starts_with(['}', ']']) =>
-                {
-                    let opening = self.piece(std::mem::replace(position, token.end())..token.end());
+            let closes_at_once = after.starts_with(['}', ']']);
+            match token.kind {
+                TokenKind::String => {
+                    let class = if after.starts_with(':') { "name" } else { "string" };
+                    pieces.push(self.take_token(position, token, class));
+                }
+                TokenKind::Word => pieces.push(self.take_token(position, token, "word")),
+                TokenKind::Opening if may_fold && plain_depth == 0 && !closes_at_once => {
+                    let opening = self.take_until(position, token.end());
                     let inner = self.coloured(tokens, position, level + 1);
                     pieces.push(html! {
                         (opening) button.fold type="button" aria-label="Fold" aria-expanded="true" {} span { (inner) }
                     });
-                    continue;
                 }
-                TokenKind::Closing if unfolded == 0 => {
-                    pieces.push(self.piece(std::mem::replace(position, token.start)..token.start));
+                TokenKind::Opening => plain_depth += 1,
+                TokenKind::Closing if plain_depth > 0 => plain_depth -= 1,
+                TokenKind::Closing => {
+                    pieces.push(self.take_until(position, token.start));
                     break;
                 }
-                kind => {
-                    unfolded = if kind == TokenKind::Opening {
-                        unfolded + 1
-                    } else {
-                        unfolded - 1
-                    };
-                    continue;
-                }
-            };
-            let gap = self.piece(std::mem::replace(position, token.end())..token.start);
-            pieces.push(html! { (gap) span.(class) { (self.piece(token.start..token.end())) } });
+            }
         }
         html! { @for piece in pieces { (piece) } }
     }
@@ -189,22 +242,32 @@ fn label_of(decoded: &Decoded<'_>, is_unasked_hex: bool) -> Option<String> {
         Form::RawProtobuf => Some("raw Protobuf"),
         _ => is_unasked_hex.then_some("hex"),
     };
-    let schema = decoded.schema.map(|id| format!("schema {id}"));
-    let words = Vec::from_iter(form.into_iter().chain(schema.as_deref()));
-    (!words.is_empty()).then(|| words.join(", "))
+    match (form, decoded.schema) {
+        (Some(form), Some(id)) => Some(format!("{form}, schema {id}")),
+        (Some(form), None) => Some(form.to_owned()),
+        (None, Some(id)) => Some(format!("schema {id}")),
+        (None, None) => None,
+    }
 }
 
 pub(super) fn shown(payload: Option<&Payload>) -> Markup {
-    let Some(payload) = payload.filter(|it| !it.text.is_empty()) else {
-        return html! { em.muted { @if payload.is_some() { "empty" } @else { "null" } } };
+    let Some(payload) = payload else {
+        return html! { em.muted { "null" } };
     };
+    if payload.text.is_empty() {
+        return html! { em.muted { "empty" } };
+    }
     let mut position = 0;
+    let coloured = match payload.style {
+        Style::Json | Style::IndentedJson => {
+            payload.coloured(&mut json_text::tokens(&payload.text), &mut position, 0)
+        }
+        Style::Text | Style::Hex => html! {},
+    };
     html! {
         bdi.payload {
             @if payload.is_excerpt { span.muted { "…" } }
-            @if matches!(payload.style, Style::Json | Style::IndentedJson) {
-                (payload.coloured(&mut json_text::tokens(&payload.text), &mut position, 0))
-            }
+            (coloured)
             (payload.piece(position..payload.text.len()))
             @if payload.is_cut { span.muted { "…" } }
         }
@@ -229,8 +292,13 @@ pub(crate) fn indented(json: &str) -> String {
     let (mut depth, mut previous, mut is_in_string, mut is_escaped) = (0_usize, ' ', false, false);
     for letter in json.chars() {
         if is_in_string {
-            // A quote ends the string and a backslash escapes the next letter, unless it is itself escaped.
-            (is_in_string, is_escaped) = (is_escaped || letter != '"', !is_escaped && letter == '\\');
+            if is_escaped {
+                is_escaped = false;
+            } else if letter == '\\' {
+                is_escaped = true;
+            } else if letter == '"' {
+                is_in_string = false;
+            }
             written.push(letter);
             continue;
         }
@@ -238,7 +306,12 @@ pub(crate) fn indented(json: &str) -> String {
             continue;
         }
         let (follows_opening, is_closing) = (matches!(previous, '{' | '['), matches!(letter, '}' | ']'));
-        depth = (depth + usize::from(follows_opening)).saturating_sub(usize::from(is_closing));
+        if follows_opening {
+            depth += 1;
+        }
+        if is_closing {
+            depth = depth.saturating_sub(1);
+        }
         // A line begins after an opening bracket, before a closing one, and after a comma. Where the two
         // brackets meet, as in `{}`, they stay on one line.
         if follows_opening != is_closing || previous == ',' {

@@ -1,4 +1,7 @@
-//! The form for a new record, which needs Write on the topic and nothing else, or for one that is sent again.
+//! The form that produces a record: a new one, or an edited copy of an `Original` that is sent again.
+//!
+//! A new record needs Write on the topic and no other permission. `Subject` is the topic that the URL names,
+//! `Typed` holds the texts in the form's fields, and `Draft` holds the bytes that they are encoded to.
 
 use std::time::Duration;
 
@@ -12,6 +15,7 @@ use super::typed::{NULL, Original, SCHEMA, Typed, TypedPart};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::producer::Headers;
 use crate::cluster_client::{ClusterError, Partition};
+use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::refusal::{self, Need};
 use crate::console::pages::schemas::registry_of;
@@ -50,14 +54,15 @@ async fn original_of(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<Opti
         .map(Some)
 }
 
-/// The consumers of a topic that has a subject expect its schema.
+/// Presets the form with the schemas that the registry has as `TOPIC-key` and `TOPIC-value`, because the
+/// topic's consumers expect those.
 async fn suggestion(visit: &Visit, topic: &str) -> Typed {
     let mut typed = Typed::default();
     if let Ok(registry) = registry_of(visit).await {
         for (part, fields) in Part::BOTH.into_iter().zip(&mut typed.parts) {
-            let subject = format!("{topic}-{}", part.name());
-            if registry.versions(&subject).await.is_ok() {
-                (fields.format, fields.schema) = (SCHEMA.to_owned(), subject);
+            let registry_subject = format!("{topic}-{}", part.name());
+            if registry.versions(&registry_subject).await.is_ok() {
+                (fields.format, fields.schema) = (SCHEMA.to_owned(), registry_subject);
             }
         }
     }
@@ -65,14 +70,15 @@ async fn suggestion(visit: &Visit, topic: &str) -> Typed {
 }
 
 fn page(visit: &Visit, subject: &Subject<'_>, typed: &Typed, original: Option<&Original>) -> Page {
-    let (sent, [key, value]) = (|name: &str| visit.form.exact(name), &typed.parts);
-    // A browser drops the first line end of a text area.
-    let area = |name: &str, text: &str, rows: usize| {
-        let rows = text.lines().count().clamp(rows, 3 * rows);
+    let sent = |name: &str| visit.form.exact(name);
+    let [key, value] = &typed.parts;
+    let area = |name: &str, text: &str, rows_min: usize| {
+        let rows = text.lines().count().clamp(rows_min, 3 * rows_min);
+        // A browser drops a line end at the start of a text area, so it gets one that is not the text's own.
         html! { textarea name=(name) rows=(rows) spellcheck="false" { "\n" (text) } }
     };
     let fields = html! {
-        @if let Some(doubt) = original.and_then(|it| it.doubt) {
+        @if let Some(doubt) = original.and_then(|original| original.doubt) {
             (widgets::notice(tone_of(doubt), html! { (meaning_of(doubt)) " They will get the one that you send." }))
         }
         (forms::field("Key", None, html! {
@@ -112,20 +118,17 @@ fn encoding_fields(visit: &Visit, part: Part, typed: &TypedPart) -> Markup {
     let formats = Format::ALL
         .into_iter()
         .filter(|(format, ..)| format.is_writable());
-    let mut options = Vec::from_iter((part == Part::Key).then_some(("", "Text or null")));
+    let mut options = Vec::new();
+    if part == Part::Key {
+        options.push(("", "Text or null"));
+    }
     options.extend(formats.map(|(_, name, label)| (name, label)));
-    options.extend(
-        visit
-            .console
-            .schemas
-            .as_ref()
-            .map(|_| (SCHEMA, "JSON, encoded with a schema")),
-    );
+    if visit.console.schemas.is_some() {
+        options.push((SCHEMA, "JSON, encoded with a schema"));
+    }
     options.push((NULL, "Null"));
-    let (name, hint) = (
-        part.name(),
-        "A subject or an id. For Protobuf, #Name chooses a message.",
-    );
+    let name = part.name();
+    let hint = "A subject or an id. For Protobuf, #Name chooses a message.";
     html! {
         .row.encoding {
             (forms::field(&format!("The {name} is"), None,
@@ -154,34 +157,20 @@ async fn produce(
     typed: &Typed,
     original: Option<&Original>,
 ) -> ConsoleResult {
-    let other = match visit.form.text("to").filter(|name| *name != source.name) {
+    let other_topic = match visit.form.text("to").filter(|name| *name != source.name) {
         Some(name) => Some(Subject::named(visit, name).await?),
         None => None,
     };
-    let (subject, draft) = (
-        other.as_ref().unwrap_or(source),
-        draft_of(visit, typed, original).await?,
-    );
-    let key = &draft.parts[Part::Key as usize];
-    // Not all clients choose the same partition for a key, and a correction must follow its original.
-    let followed = original.filter(|it| other.is_none() && it.draft.parts[Part::Key as usize] == *key);
-    let partition = match visit
-        .form
-        .number("partition")?
-        .or(followed.map(|it| it.partition))
-    {
-        Some(index) => Some(subject.partition(index)?),
-        None => choose(&subject.topic.partitions, key.as_deref()),
+    let subject = other_topic.as_ref().unwrap_or(source);
+    let draft = draft_of(visit, typed, original).await?;
+    let original_in_topic = if other_topic.is_none() { original } else { None };
+    let partition = target_partition(visit, subject, &draft, original_in_topic)?;
+    let timestamp_ms = match original {
+        Some(original) if visit.form.exact("same-time").is_some() => original.timestamp_ms,
+        _ => visit.now_ms,
     };
-    let leaderless = || Problem::unavailable("The record's partition has no leader. Nothing was sent.");
-    let partition = subject.id_of(
-        partition
-            .filter(|it| it.leader.is_some())
-            .ok_or_else(leaderless)?,
-    );
-    let timed = original.filter(|_| visit.form.exact("same-time").is_some());
     let mut headers = Headers::default();
-    let record = draft.record(timed.map_or(visit.now_ms, |it| it.timestamp_ms), &mut headers);
+    let record = draft.record(timestamp_ms, &mut headers);
     let offset = visit
         .cluster
         .produce_one(&partition, subject.topic.id, &record)
@@ -193,46 +182,82 @@ async fn produce(
         text::number(offset),
         subject.name
     );
-    // The user may lack the permission to read this topic, and then gets a page that needs none.
-    let trial = fetch(
-        visit,
-        subject,
-        partition.partition,
-        offset,
-        1,
-        IsolationLevel::ReadUncommitted,
-    );
-    let next = match original.is_some() && trial.await.is_ok() {
-        true => Link::to("record")
+    // A record that was sent again is shown next. But the user may lack the permission to read this topic,
+    // and then gets the empty form, as after a new record.
+    let next = if original.is_some() && can_read(visit, subject, partition.partition, offset).await {
+        Link::to("record")
             .with("topic", subject.name)
             .with("partition", partition.partition)
             .with("offset", offset)
-            .with_all(looks_of(&visit.query)),
-        false => Link::to("produce").with("topic", subject.name),
+            .with_all(looks_of(&visit.query))
+    } else {
+        Link::to("produce").with("topic", subject.name)
     };
     Ok(Reply::Done(next, done))
 }
 
+/// The partition that the form names, or else that of the original if the key is unchanged, or else the one
+/// that a producer would choose. Not all clients choose the same partition for a key, and a correction must
+/// follow its original.
+fn target_partition(
+    visit: &Visit,
+    subject: &Subject<'_>,
+    draft: &Draft,
+    original: Option<&Original>,
+) -> ConsoleResult<TopicPartition> {
+    let key = &draft.parts[Part::Key as usize];
+    let with_same_key = original.filter(|original| original.draft.parts[Part::Key as usize] == *key);
+    let typed_index = visit.form.number::<i32>("partition")?;
+    let partition = match typed_index.or(with_same_key.map(|original| original.partition)) {
+        Some(index) => Some(subject.partition(index)?),
+        None => choose(&subject.topic.partitions, key.as_deref()),
+    };
+    match partition {
+        Some(partition) if partition.leader.is_some() => Ok(subject.id_of(partition)),
+        _ => Err(Problem::unavailable(
+            "The record's partition has no leader. Nothing was sent.",
+        )),
+    }
+}
+
+async fn can_read(visit: &Visit, subject: &Subject<'_>, index: i32, offset: i64) -> bool {
+    let bytes_max = 1;
+    let trial = fetch(
+        visit,
+        subject,
+        index,
+        offset,
+        bytes_max,
+        IsolationLevel::ReadUncommitted,
+    );
+    trial.await.is_ok()
+}
+
+/// Encodes the fields. A key or a value whose fields were not changed keeps the exact bytes of the original.
 async fn draft_of(visit: &Visit, typed: &Typed, original: Option<&Original>) -> ConsoleResult<Draft> {
-    let (mut draft, mut texts) = (typed.draft(original), Vec::new());
+    // So far the draft has only its headers. Its key and its value are null.
+    let mut draft = typed.draft(original);
+    let mut to_encode = Vec::new();
     for (part, fields) in Part::BOTH.into_iter().zip(&typed.parts) {
-        if let Some(original) = original.filter(|it| it.typed.parts[part as usize] == *fields) {
-            draft.parts[part as usize].clone_from(&original.draft.parts[part as usize]);
+        let index = part as usize;
+        if let Some(original) = original
+            && original.typed.parts[index] == *fields
+        {
+            draft.parts[index].clone_from(&original.draft.parts[index]);
         } else if let Some(format) = fields.format(part)? {
-            let encoding = match fields.format == SCHEMA {
-                true => {
-                    let (id, message) = registry_of(visit).await?.choose(&fields.schema).await?;
-                    Encoding::Schema(id, message)
-                }
-                false => Encoding::Plain(format),
+            let encoding = if fields.format == SCHEMA {
+                let (id, message) = registry_of(visit).await?.choose(&fields.schema).await?;
+                Encoding::Schema(id, message)
+            } else {
+                Encoding::Plain(format)
             };
-            texts.push((part, fields.text.clone(), encoding));
+            to_encode.push((part, fields.text.clone(), encoding));
         }
     }
     let mut catalog = catalog(visit).await;
-    let turn = visit.turn_at_heavy_work().await?;
-    off_thread(turn.into(), move || {
-        for (part, text, encoding) in texts {
+    let permit = visit.turn_at_heavy_work().await?;
+    off_thread(permit.into(), move || {
+        for (part, text, encoding) in to_encode {
             let refusal = |error| Problem::invalid(format!("The {} cannot be sent. {error}", part.name()));
             draft
                 .encode(part, &text, &encoding, &mut catalog)
@@ -248,7 +273,8 @@ fn failure_of(error: ClusterError, topic: &str) -> Problem {
     let code = error.code();
     // These two are retriable, but come before the append.
     let is_refusal = matches!(code, ErrorCode::NotEnoughReplicas | ErrorCode::CorruptMessage);
-    match (code.is_retriable() && !is_refusal) || code == ErrorCode::UnknownServerError {
+    let may_be_stored = (code.is_retriable() && !is_refusal) || code == ErrorCode::UnknownServerError;
+    match may_be_stored {
         true => Problem::unavailable(format!(
             "The record was not acknowledged, but may be stored. Look before you try again. {error}"
         )),
@@ -260,6 +286,9 @@ fn failure_of(error: ClusterError, topic: &str) -> Problem {
 fn choose<'a>(partitions: &'a [Partition], key: Option<&[u8]>) -> Option<&'a Partition> {
     match key {
         Some(key) => partitions.get(partition_of_key(key, partitions.len())),
-        None => fastrand::choice(Vec::from_iter(partitions.iter().filter(|it| it.leader.is_some()))),
+        None => {
+            let with_leader = partitions.iter().filter(|partition| partition.leader.is_some());
+            fastrand::choice(Vec::from_iter(with_leader))
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::fmt::{self, Display};
 
 pub(super) const SO_FAR: &str = "so-far";
 
-/// An address has it as six numbers with dots between them.
+/// The totals of the steps so far. A URL holds them as six numbers with dots between them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct SoFar {
     pub(super) offsets: u64,
@@ -17,20 +17,22 @@ pub(super) struct SoFar {
     pub(super) gaps: u64,
     /// The records that could not be decoded, and may match.
     pub(super) undecided: u64,
-    /// What the query has noted of the fields that it seeks.
+    /// Bits that say which of the sought JSON fields have occurred in any value, to point out a mistyped one.
     pub(super) seen_fields: u64,
     /// One bit for each of the constants below.
     flags: u64,
 }
 
 impl SoFar {
-    /// The user has chosen all partitions, so the search goes on from one block of them to the next.
+    /// The user has chosen all partitions, and not one or a range. A large topic is then searched in several
+    /// *blocks* of partitions, one after the other.
     pub(super) const IS_FOR_ALL: u64 = 1;
-    /// The search began within a log, and has not looked at what lies on the other side.
+    /// The search began in the middle of a log, so it has not looked at the offsets in the other direction.
     pub(super) const BEGAN_WITHIN: u64 = 2;
     /// An open transaction has held back records.
     pub(super) const WAS_HELD_BACK: u64 = 4;
-    /// The search has taken a step in this block of partitions, so its cursor is not where it began.
+    /// The search has taken a step in this block of partitions, so the offsets in the URL are not those at
+    /// which it began.
     pub(super) const IS_UNDER_WAY: u64 = 8;
 
     pub(super) fn at_first(is_for_all: bool) -> Self {

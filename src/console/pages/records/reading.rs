@@ -2,7 +2,7 @@
 //! console's thread.
 //!
 //! A search looks for the records of one page in the topic `subject`. It reads each partition as a *lane*,
-//! and asks for each fetch by a `Step`.
+//! and plans the fetches in *rounds*. Those of one round are sent at the same time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::choice::formats_of;
-use super::search::{Search, Step};
+use super::search::{LaneFetch, Search};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::consumer::{Slice, SliceRequest};
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::console::pages::refusal::{self, Need};
 use crate::console::pages::schemas::registry_of;
-use crate::console::pages::topics::measures::impatient;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::visit::Visit;
@@ -27,8 +26,9 @@ use crate::security::acl::AclOperation;
 use crate::tools::records::{Catalog, Decoder};
 
 const FETCHES_AT_ONCE: usize = 4;
-/// A produce waits while a worker of its node sends a response. With four fetches of a megabyte at once, the
-/// producers' p99 rises sixfold. Only a console outside of a node may be so far away that it needs those.
+/// The most that a round asks for if the console runs inside a broker. A produce request waits while its
+/// worker sends a large response: with four fetches of a megabyte at once, the producers' p99 rises sixfold.
+/// A console that runs on its own has no such limit, because it may be far away and need large fetches.
 const ROUND_BYTES_IN_A_NODE: usize = 256 << 10;
 /// A search that has not advanced by a single offset goes beyond its bounds for this long. Otherwise its link
 /// to the next page would lead to the same place.
@@ -62,7 +62,8 @@ impl Bounds {
     }
 }
 
-/// The schemas that the user may see. A registry that cannot be used is the reason beside each such record.
+/// The schemas that the user may see. If the registry cannot be used, the catalog keeps the reason, which is
+/// then shown beside each record that needs a schema.
 pub(super) async fn catalog(visit: &Visit) -> Catalog {
     Catalog::of(registry_of(visit).await.map_err(|problem| problem.message))
 }
@@ -76,7 +77,7 @@ pub(super) fn problem_of(error: &ClusterError, subject: &Subject<'_>) -> Problem
     refusal::problem(error, &[Need::Topic(AclOperation::Read, subject.name)])
 }
 
-/// Also returns true if a bound has stopped the search.
+/// Runs the search and gives it back, with true if a bound has stopped it before it was complete.
 pub(super) async fn run(
     visit: &Visit,
     subject: &Subject<'_>,
@@ -87,52 +88,64 @@ pub(super) async fn run(
     if search.offsets_left() == 0 {
         return Ok((search, false));
     }
-    let turn = Arc::new(visit.turn_at_heavy_work().await?);
+    let permit = Arc::new(visit.turn_at_heavy_work().await?);
     if visit.console.node.is_some() {
         search.round_bytes_max = ROUND_BYTES_IN_A_NODE;
     }
     let began = Instant::now();
     loop {
-        let steps = search.steps(FETCHES_AT_ONCE);
-        if steps.is_empty() {
+        let round = search.next_fetches(FETCHES_AT_ONCE);
+        if round.is_empty() {
             return Ok((search, false));
         }
         if bounds.is_reached(&search, began.elapsed()) {
             return Ok((search, true));
         }
-        let ask = |step: &Step| {
-            let index = search
-                .lanes
-                .get(step.lane)
-                .map_or(-1, |lane| lane.partition.partition);
-            fetch(
-                visit,
-                subject,
-                index,
-                step.offset,
-                step.bytes_max,
-                isolation_level,
-            )
-        };
-        let mut slices = Vec::new();
-        let answers = join_all(steps.iter().map(ask)).await;
-        for (step, answer) in steps.into_iter().zip(answers) {
-            match answer.map_err(|error| problem_of(&error, subject)) {
-                Ok(slice) => slices.push((step, slice)),
-                Err(problem) if matches!(problem.kind, ProblemKind::Denied | ProblemKind::LoggedOut) => {
-                    return Err(problem);
-                }
-                Err(problem) => search.fail(step, problem.message),
+        let slices = fetch_round(visit, subject, &mut search, round, isolation_level).await?;
+        search = off_thread(permit.clone(), move || {
+            for (planned, slice) in slices {
+                search.absorb(planned, slice);
             }
-        }
-        search = off_thread(turn.clone(), move || {
-            slices
-                .into_iter()
-                .for_each(|(step, slice)| search.absorb(step, slice));
             search
         })
         .await?;
     }
+}
+
+/// Returns the slices that have arrived. A fetch that fails ends only its own lane, unless the user is
+/// refused, which ends the whole search.
+async fn fetch_round(
+    visit: &Visit,
+    subject: &Subject<'_>,
+    search: &mut Search,
+    round: Vec<LaneFetch>,
+    isolation_level: IsolationLevel,
+) -> ConsoleResult<Vec<(LaneFetch, Slice)>> {
+    let ask = |planned: &LaneFetch| {
+        // The lane always exists. If it did not, `fetch` would refuse the partition -1.
+        let lane = search.lanes.get(planned.lane);
+        let index = lane.map_or(-1, |lane| lane.partition.partition);
+        fetch(
+            visit,
+            subject,
+            index,
+            planned.offset,
+            planned.bytes_max,
+            isolation_level,
+        )
+    };
+    let answers = join_all(round.iter().map(ask)).await;
+    let mut slices = Vec::new();
+    for (planned, answer) in round.into_iter().zip(answers) {
+        match answer.map_err(|error| problem_of(&error, subject)) {
+            Ok(slice) => slices.push((planned, slice)),
+            Err(problem) if matches!(problem.kind, ProblemKind::Denied | ProblemKind::LoggedOut) => {
+                return Err(problem);
+            }
+            Err(problem) => search.fail(planned, problem.message),
+        }
+    }
+    Ok(slices)
 }
 
 pub(super) async fn fetch(
@@ -155,14 +168,20 @@ pub(super) async fn fetch(
         isolation_level,
     };
     // This client has short timeouts, so that a page does not wait for a leader that has died.
-    impatient(visit).fetch_slice(&request).await
+    visit.cluster_with_short_timeouts().fetch_slice(&request).await
 }
 
-/// The thread keeps the `turn`, because it goes on after a page has run out of time.
+/// Runs `work` on a blocking thread. That thread holds the `permit` for heavy work until it is done, because
+/// it goes on even if the page's request has timed out.
 pub(super) async fn off_thread<T: Send + 'static>(
-    turn: Arc<OwnedSemaphorePermit>,
+    permit: Arc<OwnedSemaphorePermit>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> ConsoleResult<T> {
-    let result = tokio::task::spawn_blocking(move || (work(), turn).0).await;
+    let work_with_permit = move || {
+        let result = work();
+        drop(permit);
+        result
+    };
+    let result = tokio::task::spawn_blocking(work_with_permit).await;
     result.map_err(|_| Problem::unavailable("The records could not be read."))
 }

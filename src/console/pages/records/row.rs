@@ -16,24 +16,25 @@ pub(super) const COLUMN_COUNT: usize = 5;
 /// How many bytes of each part are kept, and how many headers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cut {
-    /// Those of the key, and those of the value.
-    parts: [usize; 2],
-    header: usize,
-    headers: usize,
+    /// For the key, and for the value.
+    part_bytes: [usize; 2],
+    header_bytes: usize,
+    header_count: usize,
+    /// True for the page of one record, and false for a row of the list.
     is_for_page: bool,
 }
 
 impl Cut {
     pub(super) const FOR_A_LIST: Self = Self {
-        parts: [100, 400],
-        header: 60,
-        headers: 6,
+        part_bytes: [100, 400],
+        header_bytes: 60,
+        header_count: 6,
         is_for_page: false,
     };
     pub(super) const FOR_A_PAGE: Self = Self {
-        parts: [64 << 10, 256 << 10],
-        header: 1 << 10,
-        headers: 200,
+        part_bytes: [64 << 10, 256 << 10],
+        header_bytes: 1 << 10,
+        header_count: 200,
         is_for_page: true,
     };
 }
@@ -42,6 +43,7 @@ impl Cut {
 pub(super) struct RowHeader {
     pub(super) name: Payload,
     pub(super) value: Option<Payload>,
+    /// True if the search asks for this header.
     pub(super) is_wanted: bool,
 }
 
@@ -51,6 +53,7 @@ pub(super) struct Row {
     pub(super) offset: i64,
     pub(super) timestamp: i64,
     pub(super) timestamp_type: TimestampType,
+    /// Set if the record's transaction was aborted, or may still be.
     pub(super) doubt: Option<TransactionDoubt>,
     /// The key and the value.
     pub(super) parts: [Option<Payload>; 2],
@@ -60,16 +63,26 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn of(record: &ConsumerRecord<'_>, cut: Cut, query: &Query, decoder: &mut Decoder) -> Self {
+        // The user chooses no format for headers. They follow that of the value, if it suits any bytes.
         let format_of_headers = match decoder.formats[Part::Value as usize] {
             format @ (Format::Text | Format::Hex) => format,
             _ => Format::Auto,
         };
-        let plain =
-            |bytes, format| Payload::of(&Decoded::plain(bytes, format), None, query, cut.header, false);
-        let header = |header @ (name, value): (_, Option<_>)| RowHeader {
-            name: plain(name, Format::Text),
-            value: value.map(|bytes| plain(bytes, format_of_headers)),
-            is_wanted: query.wants_header(header),
+        let header_payload = |bytes, format| {
+            // A header is shown as in a list, also on the page of one record.
+            let (part, is_for_page) = (None, false);
+            Payload::of(
+                &Decoded::plain(bytes, format),
+                part,
+                query,
+                cut.header_bytes,
+                is_for_page,
+            )
+        };
+        let header = |(name, value): (_, Option<_>)| RowHeader {
+            name: header_payload(name, Format::Text),
+            value: value.map(|bytes| header_payload(bytes, format_of_headers)),
+            is_wanted: query.wants_header((name, value)),
         };
         Self {
             partition: record.partition.partition,
@@ -83,18 +96,23 @@ impl Row {
                     &decoded,
                     Some(part),
                     query,
-                    cut.parts[part as usize],
+                    cut.part_bytes[part as usize],
                     cut.is_for_page,
                 ))
             }),
-            headers: record.fields.headers().take(cut.headers).map(header).collect(),
+            headers: record
+                .fields
+                .headers()
+                .take(cut.header_count)
+                .map(header)
+                .collect(),
             headers_left_out: usize::try_from(record.fields.header_count)
                 .unwrap_or(0)
-                .saturating_sub(cut.headers),
+                .saturating_sub(cut.header_count),
         }
     }
 
-    /// It keeps the formats and the search that the address `query` has.
+    /// A link to the route `path` for this record. It keeps the formats and the search of the URL's `query`.
     pub(super) fn link(&self, path: &'static str, topic: &str, query: &Fields) -> Link {
         Link::to(path)
             .with("topic", topic)
@@ -139,8 +157,8 @@ impl Row {
     }
 }
 
-/// A log can be read only in its own order or against it, so only the time sorts. `reversed` leads to the
-/// other order.
+/// The head of the table. A log can be read only forwards or backwards, so only the title of the time is a
+/// link that changes the order. `reversed` is that link.
 pub(super) fn titles(is_newest_first: bool, reversed: Option<Link>) -> Markup {
     html! {
         th.number scope="col" { "Offset" }
@@ -160,7 +178,7 @@ pub(super) fn tone_of(doubt: TransactionDoubt) -> Tone {
     }
 }
 
-/// How a payload was decoded, and why not.
+/// Says how a payload was decoded, or why it could not be.
 pub(super) fn remark(payload: Option<&Payload>) -> Markup {
     html! {
         @if let Some(label) = payload.and_then(|it| it.label.as_ref()) { " " small.form { (text::name(label)) } }

@@ -1,12 +1,19 @@
 //! Decides which offsets are read next, and which records make a page. Pure.
 //!
-//! Each partition is a lane that is read from one end. A page holds all matches between the offset at which
-//! a lane began and the one at which it stands. Timestamps only choose among the lanes, so pages that begin
-//! where others ended neither skip nor repeat a record, whatever the timestamps are.
+//! Each partition is a *lane* that is read from one end, towards newer or towards older records. A log can
+//! only be fetched forwards, so a search for older records goes back in *windows*: it fetches the last few
+//! offsets that are left, and then those before them.
 //!
-//! A record may have a time that does not fit its place, as when it was sent again with its original one.
-//! It is then sorted by the times of its neighbours. By its own, it would hold up the rest of its lane for
-//! thousands of pages.
+//! The caller drives a search in *rounds*. It makes the fetches that `next_fetches` returns, and gives each
+//! answer to `absorb` or each error to `fail`. The page is complete when `next_fetches` returns none.
+//!
+//! A page holds all matches between the offset at which a lane began and the one at which it stands.
+//! Timestamps only decide how the lanes are merged. So a page that begins where another ended neither skips
+//! nor repeats a record, whatever the timestamps are.
+//!
+//! A record's timestamp may not fit its offset, as when it was sent again with its original time. It is then
+//! sorted by the times of its neighbours. If a lane has the times 10, 900 and 12, the second record counts as
+//! 12 in a search for newer ones. Otherwise the third would wait until all other lanes have reached 900.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -19,9 +26,12 @@ use crate::tools::records::{Decoder, INFLATED_BATCH_MAX, Query, Undecided, unrea
 
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 16 << 10;
+/// Each fetch of a lane asks for this many times the bytes of the one before.
+const FETCH_GROWTH: usize = 4;
 /// The first windows of all lanes together hold this many offsets. That is more than a page needs, because
 /// a record with an unfitting time can be sorted by its neighbours only if they are in the same window.
 const FIRST_WINDOWS: usize = 250;
+/// A lane fails after this many fetches that have brought nothing.
 const EMPTY_FETCHES_MAX: usize = 3;
 const NAMED_BATCHES_MAX: usize = 10;
 
@@ -32,8 +42,8 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// Turns a time or an offset into a number that grows as the search goes on. `!` reverses the order as a
-    /// minus would, but cannot overflow.
+    /// Turns a time or an offset into its *rank*, a number that grows as the search goes on. `!` reverses the
+    /// order as a minus would, but cannot overflow.
     fn rank(self, value: i64) -> i64 {
         if self == Self::Newer { value } else { !value }
     }
@@ -52,25 +62,30 @@ pub(super) struct Lane {
     match_rank: i64,
     /// The rank of the time of the last record that it has moved past, whether that matched or not.
     seen_rank: i64,
-    /// A log can only be fetched forwards, so older records are read in windows of this many offsets.
+    /// The number of offsets in its next window.
     window: i64,
     fetch_bytes: usize,
     empty_fetches: usize,
 }
 
 impl Lane {
-    /// Moves the lane past the offsets that a fetch of `size` bytes has brought from `start` on, and plans
-    /// the next fetch. Returns false if the lane stays where it is, in which case the matches must be
-    /// dropped.
+    /// True if it has offsets left, and can still add to the page.
+    fn is_open(&self) -> bool {
+        !self.left.is_empty() && !self.is_outrun && self.failure.is_none()
+    }
+
+    /// Moves the lane past the offsets that a fetch of `size` bytes has brought from `start` on, and sets its
+    /// next window. Returns false if the lane stays where it is, because the fetch was empty or fell short of
+    /// the window's end. The caller must then drop the matches, since their offsets are still left to read.
     fn advance(
         &mut self,
         direction: Direction,
-        step: Step,
+        fetch: LaneFetch,
         start: i64,
         size: usize,
         reading: &SliceReading,
     ) -> bool {
-        if reading.reached <= step.offset {
+        if reading.reached <= fetch.offset {
             self.empty_fetches += 1;
             if self.empty_fetches >= EMPTY_FETCHES_MAX {
                 self.failure = Some("Its leader sends no records. A quota may hold them back.".to_owned());
@@ -82,31 +97,46 @@ impl Lane {
             // The fetch did not reach the newest records of the window, which must come first. So the lane
             // tries again with a smaller window.
             Direction::Older if reading.reached < self.left.end => {
-                let half = (self.left.end - step.offset) / 2;
-                self.window = half.min(reading.reached - step.offset).max(1);
+                let half = (self.left.end - fetch.offset) / 2;
+                self.window = half.min(reading.reached - fetch.offset).max(1);
                 return false;
             }
-            // The next window is somewhat shorter than what a fetch holds if the records stay as dense.
             Direction::Older => {
-                let length = (self.left.end - start) as f64;
-                let by_fetch =
-                    (reading.slice_end - start) as f64 * self.fetch_bytes as f64 / size.max(1) as f64;
-                let by_inflation = length * INFLATED_BATCH_MAX as f64 / reading.inflated_bytes.max(1) as f64;
-                // It aims at 80 % of the tighter bound, and grows at most eightfold in one step.
-                self.window = ((0.8 * by_fetch.min(by_inflation)).min(8.0 * length) as i64).max(1);
+                self.window = self.next_window(start, size, reading);
                 self.left.end = start;
             }
         }
         true
     }
+
+    /// Estimates how many offsets one fetch can bring and inflate, if the records stay as large as those of
+    /// the window that was just read from `start` on. A window that does not fit is fetched in vain, so the
+    /// next one has only 80 % of the estimate, and is at most eight times as long as the one just read.
+    fn next_window(&self, start: i64, size: usize, reading: &SliceReading) -> i64 {
+        let read_offsets = (self.left.end - start) as f64;
+        let fetched_offsets = (reading.slice_end - start) as f64;
+        let fit_in_fetch = fetched_offsets * self.fetch_bytes as f64 / size.max(1) as f64;
+        let fit_inflated = read_offsets * INFLATED_BATCH_MAX as f64 / reading.inflated_bytes.max(1) as f64;
+        let aim = 0.8 * fit_in_fetch.min(fit_inflated);
+        (aim.min(8.0 * read_offsets) as i64).max(1)
+    }
 }
 
 /// A fetch that the search asks for.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Step {
+pub(super) struct LaneFetch {
+    /// An index into `Search::lanes`.
     pub(super) lane: usize,
     pub(super) offset: i64,
     pub(super) bytes_max: usize,
+}
+
+/// Where a match stands on the page. The rows are sorted by these fields, in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PlaceOnPage {
+    time_rank: i64,
+    lane: usize,
+    offset_rank: i64,
 }
 
 pub(super) struct Search {
@@ -117,14 +147,14 @@ pub(super) struct Search {
     /// The most that the fetches of one round may ask for together.
     pub(super) round_bytes_max: usize,
     pub(super) lanes: Vec<Lane>,
-    /// The matches by the rank of their time, their lane, and the rank of their offset.
-    page: BTreeMap<(i64, usize, i64), Row>,
+    page: BTreeMap<PlaceOnPage, Row>,
     offsets_at_first: i64,
     pub(super) fetched_bytes: usize,
     pub(super) inflated_bytes: usize,
     /// A sentence about each of the first batches that could not be read.
     pub(super) unread_batches: Vec<String>,
     pub(super) unread_batch_count: usize,
+    /// The records that could not be decoded, and so may or may not match.
     pub(super) undecided: Undecided,
 }
 
@@ -136,11 +166,14 @@ impl Search {
         decoder: Decoder,
         rows_max: usize,
     ) -> Self {
-        let count = ranges
+        let lanes_to_read = ranges
             .iter()
             .filter(|(_, range)| !range.is_empty())
             .count()
             .max(1);
+        // The first fetches are small, and the lanes share them out. `absorb` lets them grow.
+        let window = (FIRST_WINDOWS / lanes_to_read + 2) as i64;
+        let fetch_bytes = (FETCH_BYTES_MAX / FETCH_GROWTH / lanes_to_read).max(FETCH_BYTES_MIN);
         let lane = |(partition, left)| Lane {
             partition,
             left,
@@ -148,8 +181,8 @@ impl Search {
             is_outrun: false,
             match_rank: i64::MIN,
             seen_rank: i64::MIN,
-            window: (FIRST_WINDOWS / count + 2) as i64,
-            fetch_bytes: (FETCH_BYTES_MAX / 4 / count).max(FETCH_BYTES_MIN),
+            window,
+            fetch_bytes,
             empty_fetches: 0,
         };
         let mut search = Self {
@@ -174,7 +207,7 @@ impl Search {
     pub(super) fn offsets_left(&self) -> i64 {
         self.lanes
             .iter()
-            .map(|it| (it.left.end - it.left.start).max(0))
+            .map(|lane| (lane.left.end - lane.left.start).max(0))
             .fold(0, i64::saturating_add)
     }
 
@@ -200,68 +233,60 @@ impl Search {
         }
     }
 
-    /// The next fetches, for the lanes that are furthest behind in time. A complete page needs none.
-    pub(super) fn steps(&self, count_max: usize) -> Vec<Step> {
-        let last_rank = self
-            .page
-            .last_key_value()
-            .filter(|_| self.is_full())
-            .map(|(key, _)| key.0);
-        let mut open = Vec::from_iter(self.lanes.iter().enumerate().filter(|(_, lane)| {
-            // The page is full, and this lane has passed the time of its last row.
-            let is_beyond = last_rank.is_some_and(|rank| lane.seen_rank >= rank);
-            !(lane.left.is_empty() || lane.is_outrun || is_beyond || lane.failure.is_some())
-        }));
-        open.stable_sort_by_key(|(_, lane)| lane.seen_rank);
-        let step = |(index, lane): (usize, &Lane)| Step {
-            lane: index,
-            offset: match self.direction {
-                Direction::Newer => lane.left.start,
-                Direction::Older => lane.left.end.saturating_sub(lane.window).max(lane.left.start),
-            },
-            bytes_max: lane.fetch_bytes,
-        };
-        let mut round_bytes = 0;
-        let fits = |step: &Step| {
-            round_bytes += step.bytes_max;
-            round_bytes == step.bytes_max || round_bytes <= self.round_bytes_max
-        };
-        open.into_iter()
-            .take(count_max)
-            .map(step)
-            .take_while(fits)
-            .collect()
+    /// True if the page is full and the lane has passed the time of its last row.
+    fn is_beyond_page(&self, lane: &Lane) -> bool {
+        let last_row = self.page.last_key_value();
+        self.is_full() && last_row.is_some_and(|(place, _)| lane.seen_rank >= place.time_rank)
     }
 
-    pub(super) fn fail(&mut self, step: Step, reason: String) {
-        if let Some(lane) = self.lanes.get_mut(step.lane) {
+    /// The fetches of the next round, for the lanes that are furthest behind in time. A complete page needs
+    /// none.
+    pub(super) fn next_fetches(&self, count_max: usize) -> Vec<LaneFetch> {
+        let lanes = self.lanes.iter().enumerate();
+        let mut open = Vec::from_iter(lanes.filter(|(_, lane)| lane.is_open() && !self.is_beyond_page(lane)));
+        open.stable_sort_by_key(|(_, lane)| lane.seen_rank);
+        let mut fetches = Vec::new();
+        let mut round_bytes = 0_usize;
+        for (index, lane) in open.into_iter().take(count_max) {
+            round_bytes += lane.fetch_bytes;
+            // The first fetch is made whatever its size, so that the search always advances.
+            if !fetches.is_empty() && round_bytes > self.round_bytes_max {
+                break;
+            }
+            let offset = match self.direction {
+                Direction::Newer => lane.left.start,
+                Direction::Older => lane.left.end.saturating_sub(lane.window).max(lane.left.start),
+            };
+            fetches.push(LaneFetch {
+                lane: index,
+                offset,
+                bytes_max: lane.fetch_bytes,
+            });
+        }
+        fetches
+    }
+
+    pub(super) fn fail(&mut self, fetch: LaneFetch, reason: String) {
+        if let Some(lane) = self.lanes.get_mut(fetch.lane) {
             lane.failure = Some(reason);
         }
     }
 
-    /// Reads what the fetch of `step` has brought.
-    pub(super) fn absorb(&mut self, step: Step, slice: Slice) {
+    /// Reads the batches that a fetch has brought, moves its lane past them, and offers their matches.
+    pub(super) fn absorb(&mut self, fetch: LaneFetch, slice: Slice) {
         let (direction, size) = (self.direction, slice.bytes.len());
         self.fetched_bytes = self.fetched_bytes.saturating_add(size);
-        let Some(lane) = self.lanes.get_mut(step.lane).filter(|lane| !lane.is_outrun) else {
+        let Some(lane) = self.lanes.get_mut(fetch.lane).filter(|lane| !lane.is_outrun) else {
             return;
         };
-        // The first batch is inflated as a whole, so a window may as well begin with it.
-        let start = slice
-            .base_offset()
-            .unwrap_or(step.offset)
-            .min(step.offset)
-            .max(lane.left.start);
-        let mut sifted = Sifted {
-            direction,
-            // One match more than a page holds is sure to be pushed out, which marks where the next page
-            // begins.
-            room: self.rows_max + 1,
-            matches: VecDeque::new(),
-            latest_ms: i64::MIN,
-            seen_rank: None,
-            undecided: Undecided::default(),
-        };
+        // The first batch may begin before the fetched offset. It is inflated as a whole anyway, so its
+        // earlier records are read too, as far as the lane has them left.
+        let batch_start = slice.base_offset().unwrap_or(fetch.offset);
+        let start = batch_start.min(fetch.offset).max(lane.left.start);
+        // `advance` moves the lane past all that was read, even past matches that the page has no room for.
+        // So one match more than a page holds is kept. `offer` is sure to push that match out, which sets the
+        // lane back to where the next page must begin.
+        let mut sifted = Sifted::new(direction, self.rows_max + 1);
         let reading = slice.read(
             lane.partition.clone(),
             start..lane.left.end,
@@ -272,51 +297,64 @@ impl Search {
         );
         let reading = match reading {
             Ok(reading) => reading,
-            Err(error) => return self.fail(step, error.to_string()),
+            Err(error) => return self.fail(fetch, error.to_string()),
         };
         self.inflated_bytes = self.inflated_bytes.saturating_add(reading.inflated_bytes);
-        lane.fetch_bytes = (lane.fetch_bytes * 4)
+        lane.fetch_bytes = (lane.fetch_bytes * FETCH_GROWTH)
             .min(FETCH_BYTES_MAX)
             .min(self.round_bytes_max);
-        if !lane.advance(direction, step, start, size, &reading) {
+        let has_advanced = lane.advance(direction, fetch, start, size, &reading);
+        if !has_advanced {
             return;
         }
         lane.seen_rank = sifted.seen_rank.unwrap_or(lane.seen_rank);
+        sifted.lower_outlying_ranks();
         self.undecided.count += sifted.undecided.count;
         self.undecided.reason = self.undecided.reason.take().or(sifted.undecided.reason);
-        self.unread_batch_count += reading.unread.len();
-        let unread = reading
-            .unread
-            .iter()
-            .take(NAMED_BATCHES_MAX.saturating_sub(self.unread_batches.len()));
-        self.unread_batches
-            .extend(unread.map(|(offsets, error)| unread_batch(&lane.partition, offsets, error)));
-        // No match is sorted behind one that the search has found after it.
-        let mut nearest = i64::MAX;
-        for (rank, _) in sifted.matches.iter_mut().rev() {
-            nearest = nearest.min(*rank);
-            *rank = nearest;
-        }
+        self.note_unread_batches(fetch.lane, &reading);
         for (rank, row) in sifted.matches {
-            self.offer(step.lane, rank, row);
+            self.offer(fetch.lane, rank, row);
         }
     }
 
-    /// Puts a match on the page. If that overfills it, the last row goes, and its lane ends before that row.
-    fn offer(&mut self, index: usize, rank: i64, row: Row) {
-        let Some(lane) = self.lanes.get_mut(index).filter(|lane| !lane.is_outrun) else {
+    fn note_unread_batches(&mut self, lane_index: usize, reading: &SliceReading) {
+        let Some(lane) = self.lanes.get(lane_index) else {
             return;
         };
-        lane.match_rank = lane.match_rank.max(rank);
-        self.page
-            .insert((lane.match_rank, index, self.direction.rank(row.offset)), row);
-        if self.page.len() > self.rows_max
-            && let Some(((_, index, _), row)) = self.page.pop_last()
-            && let Some(lane) = self.lanes.get_mut(index)
+        self.unread_batch_count += reading.unread.len();
+        let room = NAMED_BATCHES_MAX.saturating_sub(self.unread_batches.len());
+        for (offsets, error) in reading.unread.iter().take(room) {
+            self.unread_batches
+                .push(unread_batch(&lane.partition, offsets, error));
+        }
+    }
+
+    /// Puts a match on the page, and pushes the last row out if that overfills it.
+    fn offer(&mut self, lane_index: usize, time_rank: i64, row: Row) {
+        let Some(lane) = self.lanes.get_mut(lane_index).filter(|lane| !lane.is_outrun) else {
+            return;
+        };
+        lane.match_rank = lane.match_rank.max(time_rank);
+        let place = PlaceOnPage {
+            time_rank: lane.match_rank,
+            lane: lane_index,
+            offset_rank: self.direction.rank(row.offset),
+        };
+        self.page.insert(place, row);
+        if self.page.len() > self.rows_max {
+            self.push_out_last_row();
+        }
+    }
+
+    /// Gives the row's offset back to its lane, so that the next page begins with it.
+    fn push_out_last_row(&mut self) {
+        if let Some((place, row)) = self.page.pop_last()
+            && let Some(lane) = self.lanes.get_mut(place.lane)
         {
             lane.is_outrun = true;
             match self.direction {
                 Direction::Newer => lane.left.start = row.offset,
+                // The end of a range is exclusive.
                 Direction::Older => lane.left.end = row.offset + 1,
             }
         }
@@ -326,35 +364,64 @@ impl Search {
 /// What one fetch holds for the search.
 struct Sifted {
     direction: Direction,
-    room: usize,
-    /// Each has the rank of its time, and the nearest comes first.
+    matches_max: usize,
+    /// Each has the rank of its time. They are in the direction of the search.
     matches: VecDeque<(i64, Row)>,
+    /// The highest timestamp among the records so far.
     latest_ms: i64,
+    /// The rank of the time of the record that lies furthest in the direction of the search.
     seen_rank: Option<i64>,
     undecided: Undecided,
 }
 
 impl Sifted {
-    /// Records arrive oldest first. So a search for older ones gets furthest with the first, and its nearest
-    /// matches come last and push earlier ones out.
+    fn new(direction: Direction, matches_max: usize) -> Self {
+        Self {
+            direction,
+            matches_max,
+            matches: VecDeque::new(),
+            latest_ms: i64::MIN,
+            seen_rank: None,
+            undecided: Undecided::default(),
+        }
+    }
+
+    /// Takes the next record. Records come in the order of their offsets, even in a search for older ones.
+    /// In such a search the first record is the furthest, and each match goes in front of the earlier ones.
     fn see(&mut self, record: &ConsumerRecord<'_>, query: &Query, decoder: &mut Decoder) {
-        let goes_on = self.direction == Direction::Newer;
-        if goes_on || self.seen_rank.is_none() {
+        let is_forwards = self.direction == Direction::Newer;
+        if is_forwards || self.seen_rank.is_none() {
             self.seen_rank = Some(self.direction.rank(record.timestamp));
         }
         self.latest_ms = self.latest_ms.max(record.timestamp);
-        if goes_on && self.matches.len() == self.room {
+        // Going forwards, the first matches are the wanted ones. Going backwards, the last ones are, so each
+        // record must be judged, and `truncate` below drops the earliest match.
+        if is_forwards && self.matches.len() == self.matches_max {
             return;
         }
-        if self.undecided.note(query.judge(record, decoder)) {
-            let row = Row::of(record, Cut::FOR_A_LIST, query, decoder);
-            match goes_on {
-                true => self.matches.push_back((record.timestamp, row)),
-                false => self
-                    .matches
-                    .push_front((self.direction.rank(self.latest_ms), row)),
-            }
-            self.matches.truncate(self.room);
+        // `note` counts the record if it could not be decoded.
+        let is_match = self.undecided.note(query.judge(record, decoder));
+        if !is_match {
+            return;
+        }
+        let row = Row::of(record, Cut::FOR_A_LIST, query, decoder);
+        if is_forwards {
+            self.matches
+                .push_back((self.direction.rank(record.timestamp), row));
+        } else {
+            // A record that is older than one before it in the log counts as being of that one's time.
+            self.matches
+                .push_front((self.direction.rank(self.latest_ms), row));
+        }
+        self.matches.truncate(self.matches_max);
+    }
+
+    /// Lowers each rank to the lowest that follows it, so that 10, 900, 12 become 10, 12, 12.
+    fn lower_outlying_ranks(&mut self) {
+        let mut lowest = i64::MAX;
+        for (rank, _) in self.matches.iter_mut().rev() {
+            lowest = lowest.min(*rank);
+            *rank = lowest;
         }
     }
 }

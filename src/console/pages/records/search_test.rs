@@ -63,18 +63,18 @@ fn pages(
         search.lanes.iter_mut().for_each(|lane| lane.window = 4);
         search.round_bytes_max = batches_max << 17;
         for round in 0.. {
-            let steps = search.steps(2);
-            if steps.is_empty() || (round >= rounds_max && search.offsets_passed() > 0) {
+            let fetches = search.next_fetches(2);
+            if fetches.is_empty() || (round >= rounds_max && search.offsets_passed() > 0) {
                 break;
             }
-            for step in steps {
-                let batches = logs[step.lane]
+            for fetch in fetches {
+                let batches = logs[fetch.lane]
                     .iter()
-                    .filter(|it| it.0 > step.offset)
+                    .filter(|it| it.0 > fetch.offset)
                     .take(batches_max);
                 let bytes = batches.flat_map(|it| it.1.to_vec()).collect();
                 search.absorb(
-                    step,
+                    fetch,
                     Slice {
                         bytes,
                         ..Slice::default()

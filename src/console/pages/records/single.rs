@@ -13,12 +13,22 @@ use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::record::TimestampType;
 use crate::tools::records::{INFLATED_BATCH_MAX, Part, unread_batch};
+
+fn partition_and_offset(query: &Fields) -> ConsoleResult<(i32, i64)> {
+    match (query.number::<i32>("partition")?, query.number::<i64>("offset")?) {
+        // `i64::MAX` is left out, so that `offset + 1` cannot overflow.
+        (Some(index), Some(offset)) if (0..i64::MAX).contains(&offset) => Ok((index, offset)),
+        _ => Err(Problem::invalid(
+            "The address must name a partition and an offset.",
+        )),
+    }
+}
 
 /// Returns what `keep` takes of the record that the page's URL names.
 pub(super) async fn read<T: Send + 'static>(
@@ -26,20 +36,14 @@ pub(super) async fn read<T: Send + 'static>(
     subject: &Subject<'_>,
     mut keep: impl FnMut(&ConsumerRecord<'_>) -> T + Send + 'static,
 ) -> ConsoleResult<T> {
-    let place = visit
-        .query
-        .number::<i32>("partition")?
-        .zip(visit.query.number::<i64>("offset")?);
-    let place = place.filter(|(_, offset)| (0..i64::MAX).contains(offset));
-    let (index, offset) =
-        place.ok_or_else(|| Problem::invalid("The address must name a partition and an offset."))?;
+    let (index, offset) = partition_and_offset(&visit.query)?;
     let partition = subject.id_of(subject.partition(index)?);
     let missing = Problem::not_found(format!(
         "Partition {index} has no record at offset {}. Retention or compaction may have removed it, or the \
          offset may be that of a transaction's marker.",
         text::number(offset)
     ));
-    let turn = visit.turn_at_heavy_work().await?;
+    let permit = visit.turn_at_heavy_work().await?;
     // A fetch of one byte brings just the batch that holds the offset.
     let slice = match fetch(visit, subject, index, offset, 1, IsolationLevel::ReadUncommitted).await {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Err(missing),
@@ -50,11 +54,14 @@ pub(super) async fn read<T: Send + 'static>(
         }
         slice => slice.map_err(|error| problem_of(&error, subject))?,
     };
-    off_thread(turn.into(), move || {
+    off_thread(permit.into(), move || {
         let mut kept = None;
-        let reading = slice.read(partition.clone(), offset..offset + 1, INFLATED_BATCH_MAX, |it| {
-            kept = Some(keep(it))
-        })?;
+        let reading = slice.read(
+            partition.clone(),
+            offset..offset + 1,
+            INFLATED_BATCH_MAX,
+            |record| kept = Some(keep(record)),
+        )?;
         // `unread` lists the batches that could not be decoded.
         match reading.unread.first() {
             Some((offsets, error)) => Err(Problem::invalid(unread_batch(&partition, offsets, error))),
@@ -66,22 +73,17 @@ pub(super) async fn read<T: Send + 'static>(
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
-    let (query, mut decoder) = (query_of(&visit.query, None, None)?, decoder(visit).await);
+    // The query only marks its matches in the record, so it needs no bounds of time.
+    let query = query_of(&visit.query, None, None)?;
+    let mut decoder = decoder(visit).await;
     let row = read(visit, &subject, move |record| {
         Row::of(record, Cut::FOR_A_PAGE, &query, &mut decoder)
     })
     .await?;
     let download = row.link("record-download", subject.name, &Fields::default());
-    let is_kept = |name: &str| !FORMATS.contains(&name) && name != "format";
     let body = html! {
         @if let Some(doubt) = row.doubt { (widgets::notice(tone_of(doubt), html! { (meaning_of(doubt)) })) }
-        form.controls action=(Link::to("record")) {
-            @for (name, value) in visit.here.query().iter().filter(|(name, _)| is_kept(name)) {
-                input type="hidden" name=(name) value=(value);
-            }
-            (format_fields(visit))
-            button { "Show" }
-        }
+        (format_form(visit))
         @for ((title, part), payload) in ["Key", "Value"].into_iter().zip(Part::BOTH).zip(&row.parts) {
             (card_of(title, payload.as_ref(), download.clone().with("part", part.name())))
         }
@@ -109,6 +111,20 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         "Records",
     );
     Ok(page.with_subtitle(subtitle).with_actions(actions).into())
+}
+
+/// Loads this page again with other formats. All other parameters of the URL are kept as hidden fields.
+fn format_form(visit: &Visit) -> Markup {
+    let is_format = |name: &str| FORMATS.contains(&name) || name == "format";
+    html! {
+        form.controls action=(Link::to("record")) {
+            @for (name, value) in visit.here.query().iter().filter(|(name, _)| !is_format(name)) {
+                input type="hidden" name=(name) value=(value);
+            }
+            (format_fields(visit))
+            button { "Show" }
+        }
+    }
 }
 
 pub(super) fn meaning_of(doubt: TransactionDoubt) -> &'static str {
@@ -140,13 +156,18 @@ fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Markup {
 }
 
 fn headers_of(visit: &Visit, row: &Row, download: &Link) -> Markup {
-    let table = visit.table(["Key", "Value", "#"]).whole(
+    let columns = [
+        TableColumn::text("Key"),
+        TableColumn::text("Value"),
+        TableColumn::actions(),
+    ];
+    let table = visit.table(columns).whole(
         Vec::from_iter(row.headers.iter().enumerate()),
         |(_, header)| {
-            keys![
+            sort_keys![
                 &header.name.text,
                 header.value.as_ref().map(|it| &it.text),
-                Key::Unknown
+                Key::NOT_SORTABLE
             ]
         },
         |(index, header)| {
@@ -181,11 +202,9 @@ pub(super) async fn download(visit: &Visit) -> ConsoleResult {
             "key" => record.fields.key?,
             "value" => record.fields.value?,
             _ => {
-                record
-                    .fields
-                    .headers()
-                    .nth(part.strip_prefix("header-")?.parse().ok()?)?
-                    .1?
+                let index = part.strip_prefix("header-")?.parse().ok()?;
+                let (_, value) = record.fields.headers().nth(index)?;
+                value?
             }
         };
         Some((

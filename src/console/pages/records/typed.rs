@@ -1,7 +1,7 @@
 //! The fields of the form for a record: from a record that is to be sent again, and back to bytes. Pure.
 //!
-//! A text field cannot hold all bytes, and encoding need not give the same ones again. So a key, a value or
-//! a header whose field was not changed keeps the bytes of the original.
+//! A text field cannot hold every byte, and encoding a decoded text need not give back the original bytes.
+//! So a key, a value or a header whose field was not changed keeps the bytes of the original.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,62 +11,82 @@ use crate::console::fields::Fields;
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::tools::records::{Decoded, Decoder, Draft, Form, Format, Part, hex, readable};
 
-/// A form spells a byte with up to three, and may have 4 MiB.
+/// A posted form may have 4 MiB, and its URL encoding turns one byte into up to three.
 const TEXT_BYTES_MAX: usize = 1_300_000;
 /// The format of a text that is encoded with a schema.
 pub(super) const SCHEMA: &str = "schema";
 pub(super) const NULL: &str = "null";
 
+/// The name and the value of a header.
+type HeaderBytes = (Vec<u8>, Option<Vec<u8>>);
+
 /// The fields for a key or for a value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct TypedPart {
     pub(super) text: String,
-    /// The name of a format, or `SCHEMA`, or `NULL`. If it is empty, it is text, but an empty key is null.
+    /// The name of a format, or `SCHEMA`, or `NULL`. The empty name is the default. It means text, except
+    /// that a key without any text is null.
     pub(super) format: String,
+    /// For the format `SCHEMA`: a subject or an id, and for Protobuf perhaps `#Message` after it.
     pub(super) schema: String,
 }
 
+/// What the fields of the form hold.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Typed {
+    /// The key and the value.
     pub(super) parts: [TypedPart; 2],
+    /// One `name=value` on each line.
     pub(super) headers: String,
 }
 
 /// The record that is sent again.
 pub(super) struct Original {
     pub(super) typed: Typed,
+    /// Its exact bytes.
     pub(super) draft: Draft,
     pub(super) partition: i32,
     pub(super) timestamp_ms: i64,
     pub(super) doubt: Option<TransactionDoubt>,
 }
 
+/// The bytes as text, unless the user has asked for hex, or they would not come back from a field unchanged.
+fn editable_text<'a>(decoded: &Decoded<'a>, part: Part) -> Option<&'a str> {
+    if decoded.format == Format::Hex {
+        return None;
+    }
+    let text = readable(decoded.bytes)?;
+    // A browser changes carriage returns, and the field of the key has only one line.
+    let would_change = text.contains('\r') || (part == Part::Key && text.contains('\n'));
+    if would_change { None } else { Some(text) }
+}
+
 impl TypedPart {
     fn of(decoded: &Decoded<'_>, part: Part) -> Self {
-        // A browser changes carriage returns, and the field of the key has only one line.
-        let fits = |text: &&str| !text.contains('\r') && (part == Part::Value || !text.contains('\n'));
-        let own = readable(decoded.bytes)
-            .filter(fits)
-            .filter(|_| decoded.format != Format::Hex);
-        let (text, format) = match (decoded.form, decoded.json, own) {
-            (Form::Schema(_), Some(json), _) if part == Part::Value && json.len() <= TEXT_BYTES_MAX => {
+        let (text, format) = match (decoded.form, decoded.json) {
+            // The field of the key has only one line. A value that is too large for the form is refused by
+            // `Original::of`, so it is not worth indenting.
+            (Form::Schema(_), Some(json)) if part == Part::Value && json.len() <= TEXT_BYTES_MAX => {
                 (indented(json), SCHEMA)
             }
-            (Form::Schema(_), Some(json), _) => (json.to_owned(), SCHEMA),
-            (Form::Number, Some(number), _) => (number.replace('"', ""), decoded.format.name()),
-            (.., Some(text)) if decoded.any_json().is_some() => (text.to_owned(), Format::Json.name()),
-            (.., Some(text)) => (text.to_owned(), Format::Text.name()),
-            _ => (hex(decoded.bytes), Format::Hex.name()),
+            (Form::Schema(_), Some(json)) => (json.to_owned(), SCHEMA),
+            // As JSON, NaN and the infinities are strings, whose quotes do not belong in the field.
+            (Form::Number, Some(number)) => (number.replace('"', ""), decoded.format.name()),
+            _ => match editable_text(decoded, part) {
+                Some(text) if decoded.any_json().is_some() => (text.to_owned(), Format::Json.name()),
+                Some(text) => (text.to_owned(), Format::Text.name()),
+                None => (hex(decoded.bytes), Format::Hex.name()),
+            },
         };
         let message = decoded.message.map(|name| format!("#{name}")).unwrap_or_default();
-        let schema = decoded
-            .schema
-            .filter(|_| format == SCHEMA)
-            .map(|id| format!("{id}{message}"));
+        let schema = match decoded.schema {
+            Some(id) if format == SCHEMA => format!("{id}{message}"),
+            _ => String::new(),
+        };
         Self {
             text,
             format: format.to_owned(),
-            schema: schema.unwrap_or_default(),
+            schema,
         }
     }
 
@@ -109,31 +129,39 @@ impl Typed {
         }
     }
 
-    /// A record with the headers alone.
+    /// A record that has only its headers so far. A line that shows a header of the original gets that
+    /// header's exact bytes.
     pub(super) fn draft(&self, original: Option<&Original>) -> Draft {
-        let mut unchanged = BTreeMap::<String, VecDeque<_>>::new();
-        for header in original.iter().flat_map(|original| &original.draft.headers) {
-            unchanged.entry(line_of(header)).or_default().push_back(header);
+        // Several headers may be shown as the same line. They are used up in their order.
+        let mut originals_by_line = BTreeMap::<String, VecDeque<&HeaderBytes>>::new();
+        if let Some(original) = original {
+            for header in &original.draft.headers {
+                originals_by_line
+                    .entry(line_of(header))
+                    .or_default()
+                    .push_back(header);
+            }
         }
-        let header = |line: &str| {
-            let (name, value) = line
-                .split_once('=')
-                .map_or((line, None), |(name, value)| (name, Some(value)));
-            let typed = || (!line.trim().is_empty()).then(|| (name.into(), value.map(Vec::from)));
-            unchanged
-                .get_mut(line)
-                .and_then(VecDeque::pop_front)
-                .cloned()
-                .or_else(typed)
-        };
+        let mut headers: Vec<HeaderBytes> = Vec::new();
+        for line in self.headers.lines() {
+            let unchanged = originals_by_line.get_mut(line).and_then(VecDeque::pop_front);
+            if let Some(header) = unchanged {
+                headers.push(header.clone());
+            } else if let Some((name, value)) = line.split_once('=') {
+                headers.push((Vec::from(name), Some(Vec::from(value))));
+            } else if !line.trim().is_empty() {
+                headers.push((Vec::from(line), None));
+            }
+        }
         Draft {
-            headers: self.headers.lines().filter_map(header).collect(),
+            headers,
             ..Draft::default()
         }
     }
 }
 
-fn line_of((name, value): &(Vec<u8>, Option<Vec<u8>>)) -> String {
+/// Shows a header as `name=value`, or as `name` if its value is null.
+fn line_of((name, value): &HeaderBytes) -> String {
     let value = value.as_ref().map(|value| format!("={}", spelled_out(value)));
     (spelled_out(name) + &value.unwrap_or_default()).replace('\n', "\\n")
 }
@@ -150,12 +178,9 @@ impl Original {
             )
         };
         let fields = &record.fields;
-        if Part::BOTH
-            .iter()
-            .filter_map(|part| part.of(fields))
-            .chain([fields.headers])
-            .any(|bytes| bytes.len() > TEXT_BYTES_MAX)
-        {
+        // A record whose bytes are already too large is refused before it is copied and decoded.
+        let mut key_and_value = Part::BOTH.iter().filter_map(|part| part.of(fields));
+        if key_and_value.any(|bytes| bytes.len() > TEXT_BYTES_MAX) || fields.headers.len() > TEXT_BYTES_MAX {
             return Err(too_large());
         }
         let draft = Draft::of(fields);
@@ -163,7 +188,7 @@ impl Original {
             parts: Part::BOTH.map(|part| {
                 decoder
                     .decode(record, part)
-                    .map_or_else(null, |it| TypedPart::of(&it, part))
+                    .map_or_else(null, |decoded| TypedPart::of(&decoded, part))
             }),
             headers: draft
                 .headers
@@ -171,9 +196,9 @@ impl Original {
                 .map(|header| line_of(header) + "\n")
                 .collect(),
         };
-        if typed.parts.iter().map(|part| part.text.len()).sum::<usize>() + typed.headers.len()
-            > TEXT_BYTES_MAX
-        {
+        // As text, the record may be much larger than its bytes.
+        let [key, value] = &typed.parts;
+        if key.text.len() + value.text.len() + typed.headers.len() > TEXT_BYTES_MAX {
             return Err(too_large());
         }
         Ok(Self {

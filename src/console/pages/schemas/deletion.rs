@@ -10,7 +10,7 @@ use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::registry::client::RegistryClient;
 
-/// What the address names.
+/// What the URL asks to delete. Its hash goes into the form, to notice a change since the preview.
 #[derive(Hash)]
 struct DoomedSchemas {
     subject: String,
@@ -68,8 +68,10 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let doomed = DoomedSchemas::of(visit, &registry).await?;
     confirmation::require_unchanged(&visit.form, confirmation::fingerprint(&doomed))?;
     let subject = doomed.subject.as_str();
-    registry.delete(subject, doomed.version, false).await?;
-    let next = match doomed.version.is_some() && doomed.all_versions.len() > 1 {
+    let is_permanent = false;
+    registry.delete(subject, doomed.version, is_permanent).await?;
+    let subject_remains = doomed.version.is_some() && doomed.all_versions.len() > 1;
+    let next = match subject_remains {
         true => link("schema", subject),
         false => Link::to("schemas"),
     };

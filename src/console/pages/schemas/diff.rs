@@ -2,10 +2,12 @@
 
 use std::iter::repeat_n;
 
-/// The search keeps half the square of this many numbers.
+/// Bounds the memory. An edit removes or adds one line, and n edits need about n * n / 2 numbers.
 const EDITS_MAX: usize = 1000;
-/// A step compares up to 64 bytes.
+/// Bounds the time. Comparing two lines counts as one step, and as one more for each `BYTES_PER_STEP`.
 const STEPS_MAX: usize = 5_000_000;
+const BYTES_PER_STEP: usize = 64;
+/// So many kept lines are shown before and after a change.
 const CONTEXT_LINES: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +19,8 @@ pub(super) enum LineFate {
     Skipped,
 }
 
-/// Returns `None` if the texts differ too much.
+/// The lines to show, each with its fate: the changes, the kept lines near them, and one `Skipped` for each
+/// run of the other lines. Returns `None` if the texts differ too much.
 pub(super) fn lines<'a>(old: &'a str, new: &'a str) -> Option<Vec<(LineFate, &'a str)>> {
     let fates = fewest_edits(&Vec::from_iter(old.lines()), &Vec::from_iter(new.lines()))?;
     let (mut old, mut new) = (old.lines(), new.lines());
@@ -26,11 +29,16 @@ pub(super) fn lines<'a>(old: &'a str, new: &'a str) -> Option<Vec<(LineFate, &'a
         let line = match fate {
             LineFate::Removed => old.next()?,
             LineFate::Added => new.next()?,
-            _ => old.next().and(new.next())?,
+            LineFate::Kept | LineFate::Skipped => {
+                old.next()?;
+                new.next()?
+            }
         };
-        let near =
-            fates.get(index.saturating_sub(CONTEXT_LINES)..fates.len().min(index + CONTEXT_LINES + 1))?;
-        if near.iter().any(|other| *other != LineFate::Kept) {
+        let first_near = index.saturating_sub(CONTEXT_LINES);
+        let last_near = (index + CONTEXT_LINES).min(fates.len() - 1);
+        let near = fates.get(first_near..=last_near)?;
+        let is_near_a_change = near.iter().any(|other| *other != LineFate::Kept);
+        if is_near_a_change {
             shown.push((fate, line));
         } else if shown.last().is_none_or(|(last, _)| *last != LineFate::Skipped) {
             shown.push((LineFate::Skipped, ""));
@@ -39,7 +47,11 @@ pub(super) fn lines<'a>(old: &'a str, new: &'a str) -> Option<Vec<(LineFate, &'a
     Some(shown)
 }
 
-/// Round `edits` says, for each number of removals among that many edits, how many lines can be kept at most.
+/// Tries 0 edits, then 1, and so on, until they lead to the end of both texts.
+///
+/// `rounds[edits][removed]` is the most lines that can be kept with that many edits, if `removed` of them are
+/// removals and the others additions. Such a path has come to line `kept + removed` of the old text, and to
+/// line `kept + added` of the new one.
 fn fewest_edits(old: &[&str], new: &[&str]) -> Option<Vec<LineFate>> {
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     let mut steps: usize = 0;
@@ -47,9 +59,13 @@ fn fewest_edits(old: &[&str], new: &[&str]) -> Option<Vec<LineFate>> {
         let mut round = Vec::with_capacity(edits + 1);
         for removed in 0..=edits {
             let added = edits - removed;
-            let mut kept = rounds.last().map_or(0, |last| best_edit(last, removed).0);
+            let mut kept = 0;
+            if let Some(previous) = rounds.last() {
+                (kept, _) = best_edit(previous, removed);
+            }
+            // After its last edit, the path keeps lines for as long as they are equal.
             while let Some((left, right)) = old.get(kept + removed).zip(new.get(kept + added)) {
-                steps += 1 + left.len().min(right.len()) / 64;
+                steps += 1 + left.len().min(right.len()) / BYTES_PER_STEP;
                 if left != right {
                     break;
                 }
@@ -68,23 +84,28 @@ fn fewest_edits(old: &[&str], new: &[&str]) -> Option<Vec<LineFate>> {
     None
 }
 
-/// The edit after `round` that leads furthest with this many removals, and the lines kept before it.
+/// A path with `removed` removals extends one of the previous `round`: either one with a removal fewer by a
+/// removal, or one with as many by an addition. Returns the kept lines of the better one, and that edit.
 fn best_edit(round: &[usize], removed: usize) -> (usize, LineFate) {
     let by_removal = removed.checked_sub(1).and_then(|fewer| round.get(fewer)).copied();
     let by_addition = round.get(removed).copied();
+    // `None` means that there is no such path, and is less than any number.
     match by_removal > by_addition {
         true => (by_removal.unwrap_or(0), LineFate::Removed),
         false => (by_addition.unwrap_or(0), LineFate::Added),
     }
 }
 
+/// Follows the path that has reached the end back through the rounds, and returns the fates of its lines.
 fn way_back(rounds: &[Vec<usize>], mut removed: usize, mut kept: usize) -> Vec<LineFate> {
     let mut fates = Vec::new();
     for round in rounds.iter().rev() {
         let (kept_before, edit) = best_edit(round, removed);
         fates.extend(repeat_n(LineFate::Kept, kept - kept_before));
         fates.push(edit);
-        removed -= usize::from(edit == LineFate::Removed);
+        if edit == LineFate::Removed {
+            removed -= 1;
+        }
         kept = kept_before;
     }
     fates.extend(repeat_n(LineFate::Kept, kept));

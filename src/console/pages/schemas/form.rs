@@ -1,7 +1,8 @@
 //! The form for a new subject or version.
 //!
-//! Sending it only checks the schema. The page with a good verdict has the form again, with a fingerprint of
-//! what was checked. The schema is saved if that comes back and still fits.
+//! The first POST only checks the schema. If it is compatible, the form is shown again, with a hidden
+//! fingerprint of the subject, the schema and the latest version. The second POST saves the schema if these
+//! still have that fingerprint, and otherwise checks it again.
 
 use maud::{Markup, html};
 
@@ -11,7 +12,9 @@ use crate::console::pages::confirmation;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
-use crate::registry::client::{RegistryClient, SchemaReference, SchemaText, SubjectVersion};
+use crate::registry::client::{
+    CompatibilityVerdict, RegistryClient, SchemaReference, SchemaText, SubjectVersion,
+};
 use crate::registry::formats::SchemaType;
 
 const TYPES: [(&str, &str); 3] = [
@@ -20,6 +23,8 @@ const TYPES: [(&str, &str); 3] = [
     ("JSON", "JSON Schema"),
 ];
 const REASONS_MAX: usize = 100;
+/// The registry is not asked to normalize the schema.
+const NORMALIZES: bool = false;
 
 /// What the fields hold.
 #[derive(Default)]
@@ -83,19 +88,32 @@ async fn attempt(visit: &Visit, draft: &SchemaDraft) -> ConsoleResult {
     let subject = subject.ok_or_else(|| Problem::invalid("The subject needs a name."))?;
     let schema = draft.schema()?;
     let latest = latest_of(&registry, subject).await?;
-    let checked =
-        confirmation::fingerprint((subject, &schema, latest.as_ref().map(|it| (it.version, it.id))));
-    if confirmation::require_unchanged(&visit.form, checked).is_ok() {
-        let id = registry.register(subject, &schema, false).await?;
+    let latest_version_and_id = latest.as_ref().map(|latest| (latest.version, latest.id));
+    let fingerprint = confirmation::fingerprint((subject, &schema, latest_version_and_id));
+    let was_checked = confirmation::require_unchanged(&visit.form, fingerprint).is_ok();
+    if was_checked {
+        let id = registry.register(subject, &schema, NORMALIZES).await?;
         let done = format!("The subject {subject} has this schema with the id {id}.");
         return Ok(Reply::Done(link("schema", subject), done));
     }
-    let verdict = registry.check(subject, &schema, false).await?;
-    let good_news = latest
-        .as_ref()
-        .map_or("The subject is new.", |_| "The schema is compatible.");
+    let verdict = registry.check(subject, &schema, NORMALIZES).await?;
+    let findings = findings(&verdict, latest.as_ref(), &schema);
+    if !verdict.is_compatible {
+        let problem =
+            Problem::invalid("The schema is not compatible with this subject, so it cannot be saved.");
+        return Ok(page(visit, draft, findings, None).failed(problem).into());
+    }
+    Ok(page(visit, draft, findings, Some(fingerprint)).into())
+}
+
+/// Shows the result of the check, and how the schema differs from the latest version.
+fn findings(verdict: &CompatibilityVerdict, latest: Option<&SubjectVersion>, schema: &SchemaText) -> Markup {
+    let good_news = match latest {
+        Some(_) => "The schema is compatible.",
+        None => "The subject is new.",
+    };
     let reasons = verdict.reasons.iter().take(REASONS_MAX);
-    let findings = html! {
+    html! {
         @if verdict.is_compatible {
             (widgets::notice(Tone::Good, html! {
                 strong { (good_news) }
@@ -106,18 +124,12 @@ async fn attempt(visit: &Visit, draft: &SchemaDraft) -> ConsoleResult {
                 .padded { ul { @for reason in reasons { li { (text::name(reason)) } } } }
             }))
         }
-        @if let Some(latest) = &latest {
+        @if let Some(latest) = latest {
             (widgets::card(format!("Difference from version {}", latest.version), html! {
-                .padded { (texts::difference(&latest.schema, &schema)) }
+                .padded { (texts::difference(&latest.schema, schema)) }
             }))
         }
-    };
-    if !verdict.is_compatible {
-        let problem =
-            Problem::invalid("The schema is not compatible with this subject, so it cannot be saved.");
-        return Ok(page(visit, draft, findings, None).failed(problem).into());
     }
-    Ok(page(visit, draft, findings, Some(checked)).into())
 }
 
 /// `checked` is the fingerprint of a draft that may be saved.
@@ -143,6 +155,7 @@ fn page(visit: &Visit, draft: &SchemaDraft, findings: Markup, checked: Option<u6
             }
             (forms::field("Type", None, forms::select("type", &TYPES, Some(draft.kind.as_str()))))
         }
+        // A browser drops a line end at the start of a text area, so each gets an extra one.
         (forms::field("Schema", None, html! {
             textarea name="schema" rows="18" spellcheck="false" required { "\n" (draft.text) }
         }))

@@ -5,15 +5,15 @@ use maud::{Markup, html};
 
 use super::{link, registry_of};
 use crate::console::link::Link;
-use crate::console::pages::measuring::{self, SMALL_BATCH};
+use crate::console::pages::measuring::{MeasuredTable, SMALL_BATCH};
 use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, text, widgets};
 use crate::console::visit::Visit;
 use crate::registry::client::{RegistryCallError, RegistryClient};
 
-/// Each may take a thread and a connection, and brings a whole schema.
+/// The request for one row may take a thread and a connection, and brings a whole schema.
 const ROWS_AT_A_TIME: usize = 5;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
@@ -73,23 +73,27 @@ async fn latest_of(
 }
 
 async fn table(visit: &Visit, registry: &RegistryClient, subjects: &[String]) -> Markup {
-    measuring::paged(
-        &visit
-            .table(["Subject", "Type*", "#Latest version*", "#Id*"])
-            .given_by("subject"),
-        Vec::from_iter(subjects),
-        SMALL_BATCH,
-        async |some| latest_of(registry, some).await,
-        |subject, latest| {
+    let columns = [
+        TableColumn::text("Subject"),
+        TableColumn::text("Type").measured_on_demand(),
+        TableColumn::number("Latest version").measured_on_demand(),
+        TableColumn::number("Id").measured_on_demand(),
+    ];
+    MeasuredTable {
+        table: visit.table(columns).already_sorted_by("Subject"),
+        rows: Vec::from_iter(subjects),
+        batch_size: SMALL_BATCH,
+        measure: async |some| latest_of(registry, some).await,
+        sort_keys: |subject, latest| {
             let latest = latest.and_then(|latest| latest.as_ref().ok());
-            keys![
+            sort_keys![
                 *subject,
-                latest.map(|it| &it.type_name),
-                latest.map(|it| it.version),
-                latest.map(|it| it.id)
+                latest.map(|latest| &latest.type_name),
+                latest.map(|latest| latest.version),
+                latest.map(|latest| latest.id)
             ]
         },
-        |subject, latest| {
+        render_row: |subject, latest| {
             html! {
                 tr {
                     td.wide { a href=(link("schema", subject)) { (text::name(subject)) } }
@@ -104,6 +108,7 @@ async fn table(visit: &Visit, registry: &RegistryClient, subjects: &[String]) ->
                 }
             }
         },
-    )
+    }
+    .paged()
     .await
 }

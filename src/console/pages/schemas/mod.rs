@@ -45,13 +45,15 @@ pub(super) const ROUTES: &[Route] = &[
     }),
 ];
 
+/// A client of the registry. The registry of the console's own node first decides whether to admit this user.
 pub(super) async fn registry_of(visit: &Visit) -> ConsoleResult<RegistryClient> {
     let (registry, listener) = match &visit.console.schemas {
         None => return Err(Problem::not_found("This console has no schema registry.")),
         Some(SchemaSource::Named(client)) => return Ok(client.clone()),
         Some(SchemaSource::Own { registry, listener }) => (registry, listener.as_str()),
     };
-    // Behind a proxy, this is the proxy's address. But then no user gets here whose ACLs name a host.
+    // Behind a proxy, `visit.peer` is the address of the proxy and not of the user. That misleads no ACL,
+    // because a user whose ACLs name a host is then not let into the console.
     let guest = ConsoleGuest {
         listener,
         user: visit.session.user.as_deref(),

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::{link, page_under, registry_of, texts};
 use crate::console::link::Link;
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::registry::client::SubjectVersion;
@@ -65,8 +65,12 @@ fn references(shown: &SubjectVersion) -> Markup {
 
 /// The newest comes first.
 fn version_table(visit: &Visit, subject: &str, versions: &[u32]) -> Markup {
-    let predecessors = std::iter::once(None).chain(versions.iter().copied().map(Some));
-    let mut pairs = Vec::from_iter(versions.iter().copied().zip(predecessors));
+    let mut pairs = Vec::new();
+    let mut previous = None;
+    for &version in versions {
+        pairs.push((version, previous));
+        previous = Some(version);
+    }
     pairs.reverse();
     let row = |(version, predecessor): &(u32, Option<u32>)| {
         html! {
@@ -82,17 +86,23 @@ fn version_table(visit: &Visit, subject: &str, versions: &[u32]) -> Markup {
             }
         }
     };
-    let table = visit.table(["Version", "Difference"]).given_by("-version");
-    table.paged(pairs, |&(version, predecessor)| keys![version, predecessor], row)
+    let columns = [TableColumn::text("Version"), TableColumn::text("Difference")];
+    let table = visit.table(columns).already_sorted_descending_by("Version");
+    table.paged(
+        pairs,
+        |&(version, predecessor)| sort_keys![version, predecessor],
+        row,
+    )
 }
 
 pub(super) async fn compare(visit: &Visit) -> ConsoleResult {
     let (registry, subject) = (registry_of(visit).await?, visit.query.required("subject")?);
-    let numbers = visit
-        .query
-        .number::<u32>("from")?
-        .zip(visit.query.number::<u32>("to")?);
-    let (from, to) = numbers.ok_or_else(|| Problem::invalid("Name the two versions to compare."))?;
+    let (Some(from), Some(to)) = (
+        visit.query.number::<u32>("from")?,
+        visit.query.number::<u32>("to")?,
+    ) else {
+        return Err(Problem::invalid("Name the two versions to compare."));
+    };
     let old = registry.version(subject, Some(from)).await?;
     let new = registry.version(subject, Some(to)).await?;
     let number = |label: &str, name: &str, value: u32| {

@@ -8,12 +8,20 @@ use crate::registry::client::SchemaText;
 use crate::registry::formats::SCHEMA_BYTES_MAX;
 use crate::tools::records::json_text;
 
-/// Returns `None` if it is too long for a page, which only another registry allows.
+/// The text of a schema, indented if it is JSON. Returns `None` if it is too long for a page. kavka's own
+/// registry accepts no such schema, but another one may.
 pub(super) fn readable(schema: &SchemaText) -> Option<String> {
-    let text = Some(schema.text.as_str()).filter(|text| text.len() <= SCHEMA_BYTES_MAX)?;
-    let json = json_text::check(text).ok().map(|()| indented(text));
-    let json = json.filter(|json| json.len() <= SCHEMA_BYTES_MAX);
-    Some(json.unwrap_or_else(|| text.replace("\r\n", "\n")))
+    let text = schema.text.as_str();
+    if text.len() > SCHEMA_BYTES_MAX {
+        return None;
+    }
+    if json_text::check(text).is_ok() {
+        let json = indented(text);
+        if json.len() <= SCHEMA_BYTES_MAX {
+            return Some(json);
+        }
+    }
+    Some(text.replace("\r\n", "\n"))
 }
 
 pub(super) fn reference_lines(schema: &SchemaText) -> String {
@@ -44,8 +52,12 @@ pub(super) fn difference(old: &SchemaText, new: &SchemaText) -> Markup {
             reference_lines(schema)
         ))
     };
-    let texts = compared(old).zip(compared(new));
-    let Some(lines) = texts.as_ref().and_then(|(old, new)| diff::lines(old, new)) else {
+    let (old_text, new_text) = (compared(old), compared(new));
+    let lines = match (&old_text, &new_text) {
+        (Some(old), Some(new)) => diff::lines(old, new),
+        _ => None,
+    };
+    let Some(lines) = lines else {
         return html! { p.muted { "These schemas are too long, or differ too much, for a page." } };
     };
     if lines.iter().all(|(fate, _)| *fate == LineFate::Skipped) {

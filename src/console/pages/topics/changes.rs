@@ -13,7 +13,7 @@ use super::measures::Measures;
 use super::subject::Subject;
 use crate::cluster_client::admin::topics::NewPartitions;
 use crate::console::link::Link;
-use crate::console::pages::refusal::{self, Need, Needing};
+use crate::console::pages::refusal::{self, ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -50,30 +50,26 @@ fn growth_page(visit: &Visit, subject: &Subject<'_>) -> Page {
 pub(super) async fn grow(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     subject.check_id_field(visit)?;
-    let attempt = async {
-        let count = visit.form.number("partitions")?;
-        let count = count.ok_or_else(|| Problem::invalid("Say how many partitions the topic shall have."))?;
-        let wanted = BTreeMap::from([(
-            subject.name,
-            NewPartitions {
-                count,
-                assignment: None,
-            },
-        )]);
-        visit
-            .cluster
-            .create_partitions(&wanted)
-            .await?
-            .into_values()
-            .try_for_each(|result| result)
-            .needing(&[Need::Topic(Alter, subject.name)])?;
-        visit.cluster.settle().await;
-        let done = format!("The topic now has {}.", text::counted(count, "partition"));
-        Ok(Reply::Done(Link::topic(subject.name), done))
-    };
-    attempt
+    add_partitions(visit, &subject)
         .await
         .or_else(|problem| Ok(growth_page(visit, &subject).failed(problem).into()))
+}
+
+async fn add_partitions(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult {
+    let count = visit.form.number("partitions")?;
+    let count = count.ok_or_else(|| Problem::invalid("Say how many partitions the topic shall have."))?;
+    let partitions = NewPartitions {
+        count,
+        assignment: None,
+    };
+    let wanted = BTreeMap::from([(subject.name, partitions)]);
+    let results = visit.cluster.create_partitions(&wanted).await?;
+    for result in results.into_values() {
+        result.explain_denial(&[Need::Topic(Alter, subject.name)])?;
+    }
+    visit.cluster.settle().await;
+    let done = format!("The topic now has {}.", text::counted(count, "partition"));
+    Ok(Reply::Done(Link::topic(subject.name), done))
 }
 
 pub(super) async fn deletion_preview(visit: &Visit) -> ConsoleResult {
@@ -84,10 +80,11 @@ pub(super) async fn deletion_preview(visit: &Visit) -> ConsoleResult {
 
 async fn deletion_page(visit: &Visit, subject: &Subject<'_>) -> Page {
     let all = subject.partitions();
-    // The readers are the groups of the topic. They are searched from the id "" on, which is the first.
+    // The readers are the groups that have committed on the topic. They are searched by ascending id.
+    let lowest_group_id = "";
     let (measures, readers) = tokio::join!(
         Measures::of(visit, &subject.brokers, &all),
-        Readers::of(visit, subject, "", SEARCH_TIME_MAX)
+        Readers::of(visit, subject, lowest_group_id, SEARCH_TIME_MAX)
     );
     let fields = html! {
         (subject.id_field())

@@ -7,7 +7,7 @@ use maud::html;
 use crate::cluster_client::admin::topics::NewTopic;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::pages::refusal::{Need, Needing};
+use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms};
 use crate::console::visit::Visit;
@@ -42,6 +42,7 @@ fn page(visit: &Visit) -> Page {
     let choice = |label, name: &str, options: &[(&str, &str)]| {
         forms::field(label, Some(name), forms::select(name, options, sent(name)))
     };
+    // A browser drops a line end at the start of a text area, so the area begins with a spare one.
     let fields = html! {
         (forms::field("Name", Some("Letters, digits, dots, underscores and hyphens."), html! {
             input name="name" value=[sent("name")] maxlength="249" autocomplete="off" spellcheck="false"
@@ -73,7 +74,7 @@ pub(super) async fn create(visit: &Visit) -> ConsoleResult {
             .cluster
             .create_topic(&topic)
             .await
-            .needing(&[Need::Topic(Create, &topic.name)])?;
+            .explain_denial(&[Need::Topic(Create, &topic.name)])?;
         visit.cluster.settle().await;
         Ok(Reply::Done(
             Link::topic(&topic.name),
@@ -91,39 +92,40 @@ fn new_topic(form: &Fields) -> ConsoleResult<NewTopic> {
         .ok_or_else(|| Problem::invalid("The topic needs a name."))?;
     let partitions = form.number::<i32>("partitions")?;
     let replication_factor = form.number::<i16>("replication-factor")?;
-    if partitions.is_some_and(|it| it < 1) || replication_factor.is_some_and(|it| it < 1) {
+    if partitions.is_some_and(|count| count < 1) || replication_factor.is_some_and(|factor| factor < 1) {
         return Err(Problem::invalid(
             "A topic needs at least one partition and one replica.",
         ));
-    }
-    let common = COMMON_CONFIGS
-        .into_iter()
-        .filter_map(|key| Some((key.to_owned(), form.text(key)?.to_owned())));
-    let mut configs = BTreeMap::from_iter(common);
-    let lines = form.text("configs").unwrap_or_default().lines().map(str::trim);
-    for line in lines.filter(|line| !line.is_empty()) {
-        let malformed = || Problem::invalid(format!("The line \"{line}\" is not of the form key=value."));
-        let (key, value) = line
-            .split_once('=')
-            .filter(|it| !it.0.is_empty())
-            .ok_or_else(malformed)?;
-        if configs
-            .insert(key.trim().to_owned(), value.trim().to_owned())
-            .is_some()
-        {
-            return Err(Problem::invalid(format!(
-                "The config {} is given twice.",
-                key.trim()
-            )));
-        }
     }
     Ok(NewTopic {
         name: name.to_owned(),
         partitions,
         replication_factor,
         assignment: Vec::new(),
-        configs,
+        configs: configs_of(form)?,
     })
+}
+
+/// The configs that have fields of their own, and those on the lines of the text area.
+fn configs_of(form: &Fields) -> ConsoleResult<BTreeMap<String, String>> {
+    let mut configs = BTreeMap::new();
+    for key in COMMON_CONFIGS {
+        if let Some(value) = form.text(key) {
+            configs.insert(key.to_owned(), value.to_owned());
+        }
+    }
+    let lines = form.text("configs").unwrap_or_default().lines().map(str::trim);
+    for line in lines.filter(|line| !line.is_empty()) {
+        let malformed = || Problem::invalid(format!("The line \"{line}\" is not of the form key=value."));
+        let pair = line.split_once('=').filter(|(key, _)| !key.is_empty());
+        let (key, value) = pair.ok_or_else(malformed)?;
+        let key = key.trim();
+        let earlier = configs.insert(key.to_owned(), value.trim().to_owned());
+        if earlier.is_some() {
+            return Err(Problem::invalid(format!("The config {key} is given twice.")));
+        }
+    }
+    Ok(configs)
 }
 
 #[cfg(test)]

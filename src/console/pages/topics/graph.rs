@@ -7,7 +7,9 @@ use maud::{Markup, html};
 
 use super::measures::{Measures, offsets_at};
 use super::subject::Subject;
+use crate::cluster_client::Partition;
 use crate::cluster_client::admin::offsets::IsolationLevel::ReadUncommitted;
+use crate::common::TopicPartition;
 use crate::console::history::{Point, rates};
 use crate::console::view::chart::Chart;
 use crate::console::view::{text, widgets};
@@ -23,14 +25,14 @@ const REQUESTS_AT_ONCE: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
-    let (title, span_ms, other_span, label) = match visit.query.text("span") {
-        Some("day") => (
-            "Records in the last day",
-            24 * HOUR_MS,
-            "hour",
-            "Show the last hour",
-        ),
-        _ => ("Records in the last hour", HOUR_MS, "day", "Show the last day"),
+    let shows_day = visit.query.text("span") == Some("day");
+    let (title, span_ms) = match shows_day {
+        true => ("Records in the last day", 24 * HOUR_MS),
+        false => ("Records in the last hour", HOUR_MS),
+    };
+    let (other_span, link_label) = match shows_day {
+        true => ("hour", "Show the last hour"),
+        false => ("day", "Show the last day"),
     };
     let counts = tokio::time::timeout(TIMEOUT, counts(visit, subject, measures, span_ms)).await;
     let counts = match counts.unwrap_or(Err("The brokers took too long to look up past offsets.")) {
@@ -38,9 +40,11 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
         Err(reason) => return widgets::card(title, html! { p.unread { (reason) } }),
     };
     let mut points = rates(&counts);
-    // The first rate holds from the beginning of its interval on.
-    let first = points.first().map(|(_, rate)| (visit.now_ms - span_ms, *rate));
-    points.splice(..0, first);
+    // Each rate is placed at the end of its interval. The first is repeated, so that the line starts at the
+    // left edge.
+    if let Some(&(_, first_rate)) = points.first() {
+        points.insert(0, (visit.now_ms - span_ms, first_rate));
+    }
     let chart = Chart {
         title,
         lines: vec![("latest", points)],
@@ -52,12 +56,13 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
         (chart.card(visit.now_ms))
         p.muted.caption {
             "It goes by the timestamps of the records. "
-            a href=(visit.here.clone().with("span", other_span)) { (label) }
+            a href=(visit.here.clone().with("span", other_span)) { (link_label) }
         }
     }
 }
 
-/// For each time, the number of offsets since then, negated so that it grows.
+/// A count of records at evenly spaced times, from `span_ms` ago until now. Only its differences matter, so
+/// it is 0 now, and -500 at a time since which 500 offsets were written.
 async fn counts(
     visit: &Visit,
     subject: &Subject<'_>,
@@ -76,28 +81,37 @@ async fn counts(
         return Err("The topic has so many partitions with records that a graph would burden the brokers.");
     }
     let partitions = &partitions;
-    let point = |time_ms: i64| async move {
-        let offsets = offsets_at(visit, partitions, time_ms.max(0), ReadUncommitted).await;
-        // A negative offset says that no record is that new.
-        let since = partitions
-            .iter()
-            .map(|(id, _)| match (*offsets.get(id)?, measures.spans.get(id)?) {
-                (..0, _) => Some(0.0),
-                (offset, span) => Some((span.end - offset).max(0) as f64),
-            });
-        Some((time_ms, -since.sum::<Option<f64>>()?))
+    let point_at = |time_ms: i64| async move {
+        let written = offsets_since(visit, partitions, measures, time_ms).await;
+        written.map(|written| (time_ms, -written))
     };
     let times = (1..=count as i64)
         .rev()
-        .map(|step| visit.now_ms - span_ms * step / count as i64);
-    let points: Vec<_> = stream::iter(times)
-        .map(point)
+        .map(|steps_ago| visit.now_ms - span_ms * steps_ago / count as i64);
+    let mut points: Vec<Option<Point>> = stream::iter(times)
+        .map(point_at)
         .buffered(REQUESTS_AT_ONCE)
         .collect()
         .await;
-    points
-        .into_iter()
-        .chain([Some((visit.now_ms, 0.0))])
-        .collect::<Option<_>>()
-        .ok_or(unread)
+    points.push(Some((visit.now_ms, 0.0)));
+    points.into_iter().collect::<Option<_>>().ok_or(unread)
+}
+
+/// The number of offsets that were written since `time_ms`. It is `None` if a partition cannot be read.
+async fn offsets_since(
+    visit: &Visit,
+    partitions: &[(TopicPartition, &Partition)],
+    measures: &Measures,
+    time_ms: i64,
+) -> Option<f64> {
+    let offsets = offsets_at(visit, partitions, time_ms.max(0), ReadUncommitted).await;
+    let mut sum = 0.0;
+    for (id, _) in partitions {
+        let (offset, span) = (*offsets.get(id)?, measures.spans.get(id)?);
+        // A negative offset says that no record is that new.
+        if offset >= 0 {
+            sum += (span.end - offset).max(0) as f64;
+        }
+    }
+    Some(sum)
 }

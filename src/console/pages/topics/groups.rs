@@ -1,4 +1,5 @@
-//! The groups that have committed on a topic. No request names them, so the groups are asked one by one.
+//! The groups that have committed on a topic. Kafka has no request that lists them, so the offsets of all
+//! groups are fetched, a batch at a time and for a limited time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,15 +8,17 @@ use std::time::Duration;
 use maud::{Markup, html};
 use tokio::time::Instant;
 
-use super::measures::{Total, impatient, spans};
+use super::measures::{Total, spans};
 use super::subject::Subject;
+use crate::cluster_client::Cluster;
+use crate::cluster_client::admin::groups::ListedGroup;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::lag::{self, Outside};
 use crate::console::pages::measuring;
 use crate::console::reply::ConsoleResult;
-use crate::console::view::table::{Table, keys};
+use crate::console::view::table::{Table, TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -24,7 +27,8 @@ use crate::stable_sort::StableSort;
 
 const GROUPS_AT_ONCE: usize = 500;
 const GROUPS_MAX: usize = 20_000;
-/// The time for the search, unless the user has chosen an order, which ought to cover all groups.
+/// The usual time for the search. If the user sorts the table, the search gets the longer
+/// `measuring::TIME_MAX` instead, so as to cover all groups.
 pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// A group that has committed on the topic.
@@ -34,18 +38,41 @@ pub(super) struct Reader {
     /// An offset is `None` if it could not be read.
     offsets: Vec<(TopicPartition, Option<i64>)>,
     lag: Total,
+    /// Counts its offsets that lie before the start or beyond the end of their logs.
     outside: Outside,
 }
 
 impl Reader {
+    /// Sets `outside` and `lag`. A span reaches from the first offset of a partition to its end.
     fn measure(&mut self, spans: &BTreeMap<TopicPartition, Range<i64>>) {
+        for (id, offset) in &self.offsets {
+            if let (Some(offset), Some(span)) = (*offset, spans.get(id)) {
+                self.outside.add(offset, span);
+            }
+        }
         let lags = self.offsets.iter().map(|(id, offset)| {
-            let (offset, span) = offset.zip(spans.get(id))?;
-            self.outside.add(offset, span);
-            Some(lag::length(&lag::unread(offset, span)))
+            let unread = lag::unread((*offset)?, spans.get(id)?);
+            Some(lag::length(&unread))
         });
         self.lag = lags.collect();
     }
+}
+
+/// Lists all groups except share groups, whose offsets `offsets_of_groups` does not fetch. The flag is true
+/// if some groups may be missing from the list.
+async fn list_groups(cluster: &Cluster) -> ConsoleResult<(Vec<ListedGroup>, bool)> {
+    let (listed, offsets_topic) = tokio::join!(
+        cluster.list_reachable_groups(),
+        cluster.metadata(Some(&[GROUP_METADATA_TOPIC])),
+    );
+    let (mut groups, failures) = listed?;
+    groups.retain(|group| !group.group_type.eq_ignore_ascii_case("share"));
+    // No broker lists the groups of a partition of `__consumer_offsets` that has no leader.
+    let lacks_coordinator = offsets_topic.is_ok_and(|metadata| {
+        let mut partitions = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
+        partitions.any(|partition| partition.leader.is_none())
+    });
+    Ok((groups, !failures.is_empty() || lacks_coordinator))
 }
 
 #[derive(Default)]
@@ -67,66 +94,64 @@ impl Readers {
         first: &str,
         time_max: Duration,
     ) -> ConsoleResult<Self> {
-        let _turn = visit.turn_at_heavy_work().await?;
-        // An `impatient` client has short timeouts, so that a dead broker does not hold up the page.
-        let (cluster, partitions) = (impatient(visit), subject.partitions());
-        let (listed, coordinators) = tokio::join!(
-            cluster.list_reachable_groups(),
-            cluster.metadata(Some(&[GROUP_METADATA_TOPIC])),
-        );
-        let (mut groups, failures) = listed?;
-        groups.retain(|it| !it.group_type.eq_ignore_ascii_case("share"));
-        // No broker lists the groups of a partition that has no leader.
-        let mut offsets_partitions = coordinators
-            .iter()
-            .flat_map(|it| it.known_topics())
-            .flat_map(|(_, it)| &it.partitions);
-        let has_failures = !failures.is_empty() || offsets_partitions.any(|it| it.leader.is_none());
+        let _permit = visit.turn_at_heavy_work().await?;
+        let (cluster, partitions) = (visit.cluster_with_short_timeouts(), subject.partitions());
+        let (mut groups, has_failures) = list_groups(&cluster).await?;
         let mut readers = Self {
             listed: groups.len(),
             has_failures,
             ..Self::default()
         };
-        groups.retain(|it| it.group_id.as_str() >= first);
+        groups.retain(|group| group.group_id.as_str() >= first);
         groups.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
         let began = Instant::now();
-        for some in groups.chunks(GROUPS_AT_ONCE) {
+        for batch in groups.chunks(GROUPS_AT_ONCE) {
             if began.elapsed() >= time_max || readers.looked_at >= GROUPS_MAX {
-                readers.next = some.first().map(|it| it.group_id.clone());
+                readers.next = batch.first().map(|group| group.group_id.clone());
                 break;
             }
-            readers.looked_at += some.len();
-            let ids = Vec::from_iter(some.iter().map(|it| it.group_id.clone()));
-            let mut answers = cluster.offsets_of_groups(&ids).await;
-            for group in some {
-                let mut commits = match answers.remove(&group.group_id) {
-                    Some(Ok(commits)) => commits,
-                    Some(Err(error)) if error.code() == ErrorCode::GroupIdNotFound => continue,
-                    _ => {
-                        readers.has_failures = true;
-                        continue;
-                    }
-                };
-                commits.retain(|(id, _)| *id.topic == *subject.name);
-                let offsets = commits
-                    .into_iter()
-                    .map(|(id, commit)| (id, commit.ok().map(|commit| commit.offset)));
-                let offsets = Vec::from_iter(offsets);
-                readers.found.extend((!offsets.is_empty()).then(|| Reader {
-                    id: group.group_id.clone(),
-                    state: group.state.clone(),
-                    offsets,
-                    lag: Total::default(),
-                    outside: Outside::default(),
-                }));
-            }
+            readers.add_readers_among(batch, &cluster, subject.name).await;
         }
         let spans = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
-        readers.found.iter_mut().for_each(|reader| reader.measure(&spans));
+        for reader in &mut readers.found {
+            reader.measure(&spans);
+        }
         readers
             .found
-            .stable_sort_by_key(|it| std::cmp::Reverse(it.lag.sum));
+            .stable_sort_by_key(|reader| std::cmp::Reverse(reader.lag.sum));
         Ok(readers)
+    }
+
+    /// Fetches the offsets of these groups, and adds those that have any on the topic.
+    async fn add_readers_among(&mut self, groups: &[ListedGroup], cluster: &Cluster, topic: &str) {
+        self.looked_at += groups.len();
+        let ids = Vec::from_iter(groups.iter().map(|group| group.group_id.clone()));
+        let mut answers = cluster.offsets_of_groups(&ids).await;
+        for group in groups {
+            let mut commits = match answers.remove(&group.group_id) {
+                Some(Ok(commits)) => commits,
+                // A group that has gone since it was listed has no offsets to miss.
+                Some(Err(error)) if error.code() == ErrorCode::GroupIdNotFound => continue,
+                _ => {
+                    self.has_failures = true;
+                    continue;
+                }
+            };
+            commits.retain(|(id, _)| *id.topic == *topic);
+            if commits.is_empty() {
+                continue;
+            }
+            let offsets = commits
+                .into_iter()
+                .map(|(id, commit)| (id, commit.ok().map(|commit| commit.offset)));
+            self.found.push(Reader {
+                id: group.group_id.clone(),
+                state: group.state.clone(),
+                offsets: offsets.collect(),
+                lag: Total::default(),
+                outside: Outside::default(),
+            });
+        }
     }
 
     pub(super) fn is_whole(&self) -> bool {
@@ -136,9 +161,13 @@ impl Readers {
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
-    let table = visit
-        .table(["Group", "State", "#Partitions", "#Lag"])
-        .given_by("-lag");
+    let columns = [
+        TableColumn::text("Group"),
+        TableColumn::text("State"),
+        TableColumn::number("Partitions"),
+        TableColumn::number("Lag"),
+    ];
+    let table = visit.table(columns).already_sorted_descending_by("Lag");
     let time_max = if table.is_sorted() {
         measuring::TIME_MAX
     } else {
@@ -153,7 +182,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 }
 
 fn list(visit: &Visit, table: &Table<4>, subject: &Subject<'_>, readers: &Readers) -> Markup {
-    let keys = |it: &&Reader| keys![&it.id, &it.state, it.offsets.len(), it.lag];
+    let keys = |reader: &&Reader| sort_keys![&reader.id, &reader.state, reader.offsets.len(), reader.lag];
     let row = |reader: &&Reader| {
         html! {
             tr {

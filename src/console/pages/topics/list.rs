@@ -6,10 +6,10 @@ use super::measures::{self, Health, Measures, Total};
 use crate::cluster_client::{ClusterResult, Node, Topic};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::pages::measuring::{self, LARGE_BATCH};
+use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
 use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
-use crate::console::view::table::keys;
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 
@@ -19,7 +19,9 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let metadata = visit.cluster.metadata(None).await?;
     let mut topics = Vec::from_iter(metadata.topics.iter().filter(|(name, _)| listing.matches(name)));
     let matching = topics.len();
-    topics.retain(|(_, topic)| shows_internal || !topic.as_ref().is_ok_and(|it| it.is_internal));
+    if !shows_internal {
+        topics.retain(|(_, topic)| !is_internal(topic));
+    }
     let hidden = matching - topics.len();
     let switch = html! {
         label.check {
@@ -64,6 +66,11 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
+fn is_internal(topic: &ClusterResult<Topic>) -> bool {
+    topic.as_ref().is_ok_and(|topic| topic.is_internal)
+}
+
+/// The name of a topic, and its metadata or the error that came instead.
 type Row<'a> = (&'a String, &'a ClusterResult<Topic>);
 
 struct Summary {
@@ -73,12 +80,16 @@ struct Summary {
 }
 
 async fn summaries(visit: &Visit, brokers: &[Node], topics: &[Row<'_>]) -> Vec<Summary> {
-    let partitions = Vec::from_iter(topics.iter().map(|&(name, topic)| {
-        let partitions = topic.iter().flat_map(|it| &it.partitions);
-        Vec::from_iter(partitions.map(|it| (TopicPartition::new(name.as_str(), it.index), it)))
-    }));
-    let measures = Measures::of(visit, brokers, &partitions.concat()).await;
-    Vec::from_iter(partitions.iter().map(|partitions| Summary {
+    let mut partitions_by_topic = Vec::new();
+    for &(name, topic) in topics {
+        let partitions = topic.iter().flat_map(|topic| &topic.partitions);
+        let with_ids =
+            partitions.map(|partition| (TopicPartition::new(name.as_str(), partition.index), partition));
+        partitions_by_topic.push(Vec::from_iter(with_ids));
+    }
+    // The partitions of all these topics are measured together, and then summed up for each topic.
+    let measures = Measures::of(visit, brokers, &partitions_by_topic.concat()).await;
+    Vec::from_iter(partitions_by_topic.iter().map(|partitions| Summary {
         health: measures.health(partitions),
         offsets: measures.offsets(partitions),
         size: measures.size(partitions),
@@ -87,33 +98,39 @@ async fn summaries(visit: &Visit, brokers: &[Node], topics: &[Row<'_>]) -> Vec<S
 
 async fn table(visit: &Visit, brokers: &[Node], topics: Vec<Row<'_>>) -> Markup {
     let columns = [
-        "Topic",
-        "Health*",
-        "#Partitions",
-        "#Replicas",
-        "#Offsets*",
-        "#Size on disk*",
+        TableColumn::text("Topic"),
+        TableColumn::text("Health").measured_on_demand(),
+        TableColumn::number("Partitions"),
+        TableColumn::number("Replicas"),
+        TableColumn::number("Offsets").measured_on_demand(),
+        TableColumn::number("Size on disk").measured_on_demand(),
     ];
-    measuring::paged(
-        &visit.table(columns).given_by("topic"),
-        topics,
-        LARGE_BATCH,
-        async |some| summaries(visit, brokers, some).await,
-        |(name, topic), summary| {
-            let partitions = topic.as_ref().ok().map(|it| &it.partitions);
-            let summary = summary.filter(|_| topic.is_ok());
-            keys![
-                *name,
-                summary.map(|it| it.health),
-                partitions.map(Vec::len),
-                partitions.and_then(|all| all.iter().map(|it| it.replicas.len()).min()),
-                summary.map(|it| it.offsets),
-                summary.map(|it| it.size),
-            ]
-        },
-        row,
-    )
+    MeasuredTable {
+        table: visit.table(columns).already_sorted_by("Topic"),
+        rows: topics,
+        batch_size: LARGE_BATCH,
+        measure: async |some| summaries(visit, brokers, some).await,
+        sort_keys,
+        render_row: row,
+    }
+    .paged()
     .await
+}
+
+fn sort_keys((name, topic): &Row<'_>, summary: Option<&Summary>) -> [Key; 6] {
+    let (partitions, summary) = match topic {
+        Ok(topic) => (Some(&topic.partitions), summary),
+        Err(_) => (None, None),
+    };
+    let replicas_min = partitions.and_then(|all| all.iter().map(|partition| partition.replicas.len()).min());
+    sort_keys![
+        *name,
+        summary.map(|summary| summary.health),
+        partitions.map(Vec::len),
+        replicas_min,
+        summary.map(|summary| summary.offsets),
+        summary.map(|summary| summary.size),
+    ]
 }
 
 fn row((name, topic): &Row<'_>, summary: &Summary) -> Markup {
@@ -121,7 +138,7 @@ fn row((name, topic): &Row<'_>, summary: &Summary) -> Markup {
         tr {
             td.wide {
                 a href=(Link::topic(name)) { (text::name(name)) }
-                @if topic.as_ref().is_ok_and(|it| it.is_internal) {
+                @if is_internal(topic) {
                     " " (widgets::badge(Tone::Plain, "internal"))
                 }
             }

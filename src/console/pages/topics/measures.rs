@@ -2,28 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::{Cluster, ClusterError, Node, Partition};
+use crate::cluster_client::{ClusterError, Node, Partition};
 use crate::common::TopicPartition;
 use crate::console::view::table::Key;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
-/// A broker that has just died still leads, and a page does not wait for its successor.
-const PATIENCE: Duration = Duration::from_secs(2);
-
+/// Partitions, each with its metadata.
 type Partitions<'a> = [(TopicPartition, &'a Partition)];
-
-/// The client of this page request, with calls that give up after `PATIENCE`.
-pub(in crate::console::pages) fn impatient(visit: &Visit) -> Cluster {
-    visit.cluster.with_timeouts(PATIENCE, PATIENCE)
-}
 
 /// A partition without a leader, or whose leader does not tell, is left out.
 pub(in crate::console::pages) async fn offsets_at(
@@ -34,14 +26,17 @@ pub(in crate::console::pages) async fn offsets_at(
 ) -> BTreeMap<TopicPartition, i64> {
     let led = partitions
         .iter()
-        .filter(|(_, it)| it.leader.is_some())
+        .filter(|(_, partition)| partition.leader.is_some())
         .map(|(id, _)| id.clone());
-    let offsets = impatient(visit)
+    let offsets = visit
+        .cluster_with_short_timeouts()
         .list_offsets(led, timestamp, isolation_level)
         .await;
+    let Ok(offsets) = offsets else {
+        return BTreeMap::new();
+    };
     offsets
         .into_iter()
-        .flatten()
         .filter_map(|(id, offset)| Some((id, offset.ok()?)))
         .collect()
 }
@@ -54,11 +49,16 @@ pub(in crate::console::pages) async fn spans(
 ) -> BTreeMap<TopicPartition, Range<i64>> {
     let at = |timestamp| offsets_at(visit, partitions, timestamp, isolation_level);
     let (starts, ends) = tokio::join!(at(EARLIEST), at(LATEST));
-    let span = |(id, end): (TopicPartition, i64)| {
-        let start = *starts.get(&id).filter(|start| **start >= 0 && end >= 0)?;
-        Some((id, start..end.max(start)))
-    };
-    ends.into_iter().filter_map(span).collect()
+    let mut spans = BTreeMap::new();
+    for (id, end) in ends {
+        if let Some(&start) = starts.get(&id)
+            && start >= 0
+            && end >= 0
+        {
+            spans.insert(id, start..end.max(start));
+        }
+    }
+    spans
 }
 
 /// A sum of which some terms may be unknown.
@@ -73,9 +73,13 @@ impl FromIterator<Option<i64>> for Total {
     fn from_iter<I: IntoIterator<Item = Option<i64>>>(terms: I) -> Self {
         let mut total = Self::default();
         for term in terms {
-            total.sum = total.sum.saturating_add(term.unwrap_or(0).max(0));
-            total.known += usize::from(term.is_some());
-            total.unknown += usize::from(term.is_none());
+            match term {
+                Some(term) => {
+                    total.sum = total.sum.saturating_add(term.max(0));
+                    total.known += 1;
+                }
+                None => total.unknown += 1,
+            }
         }
         total
     }
@@ -83,9 +87,12 @@ impl FromIterator<Option<i64>> for Total {
 
 impl From<Total> for Key {
     fn from(total: Total) -> Self {
-        (total.known > 0 || total.unknown == 0)
-            .then_some(total.sum)
-            .into()
+        let is_all_unknown = total.known == 0 && total.unknown > 0;
+        if is_all_unknown {
+            Self::Unknown
+        } else {
+            Self::from(total.sum)
+        }
     }
 }
 
@@ -128,7 +135,7 @@ impl Health {
     }
 }
 
-/// The worst comes first.
+/// The worst state sorts first. Within a state the highest count does, which is why the count is negated.
 impl From<Health> for Key {
     fn from(health: Health) -> Self {
         let (rank, count) = match health {
@@ -142,6 +149,7 @@ impl From<Health> for Key {
 }
 
 pub(super) struct Measures {
+    /// The offsets from the first record to the end, for the partitions that could be read.
     pub(super) spans: BTreeMap<TopicPartition, Range<i64>>,
     /// The size of each replica, by its broker.
     sizes: BTreeMap<(i32, TopicPartition), i64>,
@@ -149,40 +157,46 @@ pub(super) struct Measures {
     silent: Vec<i32>,
 }
 
+/// Asks a broker for the sizes of its replicas of these partitions.
+async fn sizes_on(
+    visit: &Visit,
+    broker: &Node,
+    partitions: &Partitions<'_>,
+) -> Result<Vec<(TopicPartition, i64)>, ClusterError> {
+    let held = partitions
+        .iter()
+        .filter(|(_, partition)| partition.replicas.contains(&broker.id));
+    let held = Vec::from_iter(held.map(|(id, _)| id));
+    if held.is_empty() {
+        return Ok(Vec::new());
+    }
+    let cluster = visit
+        .cluster_with_short_timeouts()
+        .only_at(broker.address.clone());
+    let log_dirs = cluster.describe_log_dirs_with(broker.id, &held).await?;
+    let replicas = log_dirs.into_iter().flat_map(|log_dir| log_dir.replicas);
+    let current = replicas.filter(|replica| !replica.is_future);
+    Ok(current
+        .map(|replica| (replica.partition, replica.size_bytes))
+        .collect())
+}
+
 impl Measures {
     pub(super) async fn of(visit: &Visit, brokers: &[Node], partitions: &Partitions<'_>) -> Self {
-        let sizes_on = async |broker: &Node| {
-            let held = partitions
-                .iter()
-                .filter(|(_, it)| it.replicas.contains(&broker.id));
-            let held = Vec::from_iter(held.map(|(id, _)| id));
-            if held.is_empty() {
-                return Ok(Vec::new());
-            }
-            let cluster = impatient(visit).only_at(broker.address.clone());
-            let log_dirs = cluster.describe_log_dirs_with(broker.id, &held).await?;
-            let replicas = log_dirs.into_iter().flat_map(|it| it.replicas);
-            Ok::<_, ClusterError>(Vec::from_iter(
-                replicas
-                    .filter(|it| !it.is_future)
-                    .map(|it| ((broker.id, it.partition), it.size_bytes)),
-            ))
-        };
-        let (spans, sizes) = tokio::join!(
+        let (spans, answers) = tokio::join!(
             spans(visit, partitions, IsolationLevel::ReadUncommitted),
-            join_all(brokers.iter().map(sizes_on))
+            join_all(brokers.iter().map(|broker| sizes_on(visit, broker, partitions)))
         );
-        let silent = brokers.iter().zip(&sizes).filter(|(_, answer)| {
-            matches!(
-                answer,
-                Err(ClusterError::TimedOut(_) | ClusterError::Unanswered(_))
-            )
-        });
-        Self {
-            spans,
-            silent: silent.map(|(broker, _)| broker.id).collect(),
-            sizes: sizes.into_iter().flatten().flatten().collect(),
+        let (mut sizes, mut silent) = (BTreeMap::new(), Vec::new());
+        for (broker, answer) in brokers.iter().zip(answers) {
+            match answer {
+                Ok(replicas) => sizes.extend(replicas.into_iter().map(|(id, size)| ((broker.id, id), size))),
+                Err(ClusterError::TimedOut(_) | ClusterError::Unanswered(_)) => silent.push(broker.id),
+                // The broker is not silent, but its sizes stay unknown.
+                Err(_) => {}
+            }
         }
+        Self { spans, sizes, silent }
     }
 
     /// True if this partition has no leader, or one that has answered nothing.
@@ -207,11 +221,14 @@ impl Measures {
             unread += usize::from(!self.spans.contains_key(id));
             behind += usize::from(self.in_sync(partition).len() < partition.replicas.len());
         }
-        match (offline, unread, behind) {
-            (0, 0, 0) => Health::InSync,
-            (0, 0, _) => Health::UnderReplicated(behind),
-            (0, _, _) => Health::NotAnswering(unread),
-            _ => Health::Offline(offline),
+        if offline > 0 {
+            Health::Offline(offline)
+        } else if unread > 0 {
+            Health::NotAnswering(unread)
+        } else if behind > 0 {
+            Health::UnderReplicated(behind)
+        } else {
+            Health::InSync
         }
     }
 
@@ -219,7 +236,7 @@ impl Measures {
     pub(super) fn offsets(&self, partitions: &Partitions<'_>) -> Total {
         partitions
             .iter()
-            .map(|(id, _)| self.spans.get(id).map(|it| it.end - it.start))
+            .map(|(id, _)| self.spans.get(id).map(|span| span.end - span.start))
             .collect()
     }
 
@@ -227,7 +244,7 @@ impl Measures {
     pub(super) fn size(&self, partitions: &Partitions<'_>) -> Total {
         let replicas = partitions
             .iter()
-            .flat_map(|(id, it)| it.replicas.iter().map(move |broker| (*broker, id.clone())));
+            .flat_map(|(id, partition)| partition.replicas.iter().map(move |broker| (*broker, id.clone())));
         replicas
             .map(|replica| self.sizes.get(&replica).copied())
             .collect()
@@ -236,10 +253,10 @@ impl Measures {
 
 /// During a move, partitions differ in their number of replicas.
 pub(super) fn replication_factor(partitions: &[Partition]) -> Markup {
-    let counts = BTreeSet::from_iter(partitions.iter().map(|it| it.replicas.len()));
-    match counts.first().zip(counts.last()) {
-        Some((least, most)) => html! { (least) @if most != least { "–" (most) } },
-        None => text::unknown(),
+    let counts = BTreeSet::from_iter(partitions.iter().map(|partition| partition.replicas.len()));
+    match (counts.first(), counts.last()) {
+        (Some(least), Some(most)) => html! { (least) @if most != least { "–" (most) } },
+        _ => text::unknown(),
     }
 }
 

@@ -10,16 +10,16 @@ use crate::common::{ConfigResource, TopicPartition};
 use crate::console::link::Link;
 use crate::console::pages::configs;
 use crate::console::reply::ConsoleResult;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 
-/// The graph costs many requests, and has no more than a point in a minute.
+/// The page reloads no more often, because the graph costs many requests and has at most one point a minute.
 const REFRESH_SECONDS: u32 = 60;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
-    let (all, states) = (subject.partitions(), &subject.topic.partitions);
+    let all = subject.partitions();
     let measures = Measures::of(visit, &subject.brokers, &all).await;
     let figures = widgets::figures(&[
         (
@@ -29,7 +29,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         ),
         (
             "Replicas",
-            measures::replication_factor(states),
+            measures::replication_factor(&subject.topic.partitions),
             html! { "of each partition" },
         ),
         (
@@ -62,19 +62,21 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 }
 
 fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
-    let keys = |row @ (id, partition): &(TopicPartition, &Partition)| {
-        let (span, size) = (measures.spans.get(id), measures.size(std::slice::from_ref(row)));
-        keys![
+    let total_size = |id: &TopicPartition, partition: &Partition| measures.size(&[(id.clone(), partition)]);
+    let keys = |(id, partition): &(TopicPartition, &Partition)| {
+        // A span reaches from the first offset to the end. A partition that could not be read has none.
+        let span = measures.spans.get(id);
+        sort_keys![
             id.partition,
             partition.leader,
             &partition.replicas,
-            span.map(|it| it.start),
-            span.map(|it| it.end),
-            size
+            span.map(|span| span.start),
+            span.map(|span| span.end),
+            total_size(id, partition)
         ]
     };
-    let row = |row @ (id, partition): &(TopicPartition, &Partition)| {
-        let (span, row) = (measures.spans.get(id), std::slice::from_ref(row));
+    let row = |(id, partition): &(TopicPartition, &Partition)| {
+        let span = measures.spans.get(id);
         let in_sync = measures.in_sync(partition);
         html! {
             tr {
@@ -96,21 +98,21 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
                         span.muted { " (" (in_sync.len()) " in sync)" }
                     }
                 }
-                td.number { (text::or_unknown(span.map(|it| text::number(it.start)))) }
-                td.number { (text::or_unknown(span.map(|it| text::number(it.end)))) }
-                td.number { (measures.size(row).bytes()) }
+                td.number { (text::or_unknown(span.map(|span| text::number(span.start)))) }
+                td.number { (text::or_unknown(span.map(|span| text::number(span.end)))) }
+                td.number { (total_size(id, partition).bytes()) }
             }
         }
     };
     let columns = [
-        "Partition",
-        "Leader",
-        "Replicas",
-        "#First offset",
-        "#End offset",
-        "#Size on disk",
+        TableColumn::text("Partition"),
+        TableColumn::text("Leader"),
+        TableColumn::text("Replicas"),
+        TableColumn::number("First offset"),
+        TableColumn::number("End offset"),
+        TableColumn::number("Size on disk"),
     ];
-    let table = visit.table(columns).given_by("partition");
+    let table = visit.table(columns).already_sorted_by("Partition");
     widgets::card("Partitions", table.paged(subject.partitions(), keys, row))
 }
 

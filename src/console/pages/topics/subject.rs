@@ -13,6 +13,7 @@ use crate::protocol::ErrorCode;
 use crate::security::acl::AclOperation::Describe;
 
 const TOPIC_ID: &str = "topic-id";
+/// No topic has a longer name.
 const NAME_BYTES_MAX: usize = 249;
 
 pub(in crate::console::pages) struct Subject<'a> {
@@ -80,6 +81,7 @@ impl<'a> Subject<'a> {
         ))
     }
 
+    /// A page with the topic's tabs above `body`. `tab` is the label of the tab that is marked as open.
     pub(in crate::console::pages) fn tab(&self, visit: &Visit, tab: &str, body: Markup) -> Page {
         let tabs = [
             (Link::topic(self.name), "Overview"),

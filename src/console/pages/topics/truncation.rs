@@ -13,7 +13,7 @@ use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::refusal::{self, Need};
 use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::acl::AclOperation::Delete;
@@ -45,13 +45,13 @@ fn form_page(visit: &Visit, subject: &Subject<'_>) -> Page {
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
-    Ok(match plan(visit, &subject).await {
+    let page = match plan(visit, &subject).await {
         Ok((to_delete, unread)) => {
             subject.form_page(TITLE, confirmation(visit, &subject, &to_delete, unread))
         }
         Err(problem) => form_page(visit, &subject).failed(problem),
-    }
-    .into())
+    };
+    Ok(page.into())
 }
 
 /// The offsets that would go, and the number of partitions that could not be read.
@@ -61,6 +61,7 @@ async fn plan(
 ) -> ConsoleResult<(BTreeMap<TopicPartition, Range<i64>>, usize)> {
     let mut partitions = subject.partitions();
     if let Some(index) = visit.query.number("partition")? {
+        // This fails if the topic has no such partition.
         subject.partition(index)?;
         partitions.retain(|(id, _)| id.partition == index);
     }
@@ -68,14 +69,16 @@ async fn plan(
     // A span reaches from a partition's first offset to its end. Partitions that cannot be read have none.
     let mut to_delete = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
     let unread = partitions.len().saturating_sub(to_delete.len());
-    for (id, span) in &mut to_delete {
-        if offset.is_some_and(|offset| !(0..=span.end).contains(&offset)) {
-            let (index, end) = (id.partition, text::number(span.end));
-            return Err(Problem::invalid(format!(
-                "The offset must lie between 0 and {end}, where partition {index} ends."
-            )));
+    if let Some(offset) = offset {
+        for (id, span) in &mut to_delete {
+            if !(0..=span.end).contains(&offset) {
+                let (index, end) = (id.partition, text::number(span.end));
+                return Err(Problem::invalid(format!(
+                    "The offset must lie between 0 and {end}, where partition {index} ends."
+                )));
+            }
+            span.end = offset;
         }
-        span.end = offset.unwrap_or(span.end);
     }
     to_delete.retain(|_, span| !span.is_empty());
     match (to_delete.len(), unread) {
@@ -95,16 +98,21 @@ fn confirmation(
     to_delete: &BTreeMap<TopicPartition, Range<i64>>,
     unread: usize,
 ) -> Markup {
-    let total = Total::from_iter(to_delete.values().map(|it| Some(it.end - it.start)));
+    let total = Total::from_iter(to_delete.values().map(|span| Some(span.end - span.start)));
     let offsets = Vec::from_iter(
         to_delete
             .iter()
             .map(|(id, span)| format!("{}:{}", id.partition, span.end)),
     );
-    let columns = ["Partition", "#Begins at", "#Afterwards", "#Deleted"];
-    let table = visit.table(columns).given_by("partition").whole(
+    let columns = [
+        TableColumn::text("Partition"),
+        TableColumn::number("Begins at"),
+        TableColumn::number("Afterwards"),
+        TableColumn::number("Deleted"),
+    ];
+    let table = visit.table(columns).already_sorted_by("Partition").whole(
         Vec::from_iter(to_delete),
-        |(id, span)| keys![id.partition, span.start, span.end, span.end - span.start],
+        |(id, span)| sort_keys![id.partition, span.start, span.end, span.end - span.start],
         |(id, span)| {
             html! {
                 tr {
@@ -133,7 +141,8 @@ fn confirmation(
     forms::post(visit, &subject.link("records-delete"), fields)
 }
 
-/// A negative offset is refused, because to a broker -1 means all that is there by then.
+/// Reads the form's pairs of partition and offset, as in `0:120,1:95`. A negative offset is refused, because
+/// -1 would make a broker delete all records, even those that have arrived since the preview.
 fn parse_offsets(topic: &str, text: &str) -> Option<BTreeMap<TopicPartition, i64>> {
     let entry = |entry: &str| {
         let (partition, offset) = entry.split_once(':')?;
@@ -154,7 +163,7 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let failures = Vec::from_iter(
         results
             .iter()
-            .filter_map(|(id, it)| Some((id, it.as_ref().err()?))),
+            .filter_map(|(id, result)| Some((id, result.as_ref().err()?))),
     );
     let done = text::counted(results.len() - failures.len(), "partition");
     let Some((id, error)) = failures.first() else {

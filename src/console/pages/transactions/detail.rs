@@ -8,11 +8,10 @@ use crate::cluster_client::admin::transactions::{DescribedTransaction, ProducerS
 use crate::cluster_client::{ClusterError, Node};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::pages::measuring::{self, LARGE_BATCH};
-use crate::console::pages::refusal::{self, Need, Needing};
-use crate::console::pages::topics::measures::impatient;
+use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
+use crate::console::pages::refusal::{self, ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -21,20 +20,23 @@ use crate::stable_sort::StableSort;
 use crate::tools::health::diagnosis::PATIENCE_MS;
 use crate::tools::shell::quoting::flag;
 
-/// The coordinator, and what it knows of the transactional id.
+/// Returns the coordinator, and what it knows of the transactional id. All brokers are asked, because a
+/// FindCoordinator request would create the internal topic of transactions.
 async fn find(visit: &Visit, id: &str) -> ConsoleResult<(Node, DescribedTransaction)> {
     let brokers = visit.cluster.nodes().await?;
     let ask = async |broker: &Node| {
-        let broker = impatient(visit).only_at(broker.address.clone());
+        let broker = visit
+            .cluster_with_short_timeouts()
+            .only_at(broker.address.clone());
         let answer = broker.describe_own_transactions(&[id]).await?.pop();
         answer.ok_or_else(|| ClusterError::left_out(id))?
     };
-    let (mut failure, mut is_denied_by_coordinator) = (None, false);
+    let (mut failure, mut is_unknown_to_coordinator) = (None, false);
     for (broker, answer) in brokers.iter().zip(join_all(brokers.iter().map(ask)).await) {
         match answer {
             Ok(transaction) => return Ok((broker.clone(), transaction)),
             Err(error) => match error.code() {
-                ErrorCode::TransactionalIdNotFound => is_denied_by_coordinator = true,
+                ErrorCode::TransactionalIdNotFound => is_unknown_to_coordinator = true,
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {}
                 ErrorCode::TransactionalIdAuthorizationFailed => {
                     return Err(refusal::problem(&error, &[Need::TransactionalId(Describe, id)]));
@@ -43,30 +45,33 @@ async fn find(visit: &Visit, id: &str) -> ConsoleResult<(Node, DescribedTransact
             },
         }
     }
-    Err(match failure.filter(|_| !is_denied_by_coordinator) {
-        Some(error) => error.into(),
-        None => Problem::not_found(format!("No running broker knows the transactional id {id}.")),
-    })
+    // The failure of another broker does not matter once the coordinator has said that it lacks the id.
+    match failure {
+        Some(error) if !is_unknown_to_coordinator => Err(error.into()),
+        _ => Err(Problem::not_found(format!(
+            "No running broker knows the transactional id {id}."
+        ))),
+    }
 }
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let id = visit.query.required("id")?;
     let (coordinator, transaction) = find(visit, id).await?;
-    let partitions = match (
-        transaction.partitions.is_empty(),
-        is_unfinished(&transaction.state),
-    ) {
-        (false, _) => table(visit, &transaction).await,
-        (true, true) => widgets::empty("It has no partition that you may see", html! {}),
-        (true, false) => widgets::empty(
+    let partitions = if !transaction.partitions.is_empty() {
+        table(visit, &transaction).await
+    } else if is_unfinished(&transaction.state) {
+        widgets::empty("It has no partition that you may see", html! {})
+    } else {
+        widgets::empty(
             "No transaction is open",
             html! { p { "Its partitions appear here while one is." } },
-        ),
+        )
     };
+    let is_old = age_ms(&transaction, visit.now_ms).is_some_and(|age| age >= PATIENCE_MS);
     let content = html! {
         (figures(&transaction, visit.now_ms))
         (widgets::card("Partitions", partitions))
-        @if transaction.state == "Ongoing" && age_ms(&transaction, visit.now_ms).is_some_and(|age| age >= PATIENCE_MS) {
+        @if transaction.state == "Ongoing" && is_old {
             .card { .padded {
                 p {
                     "Consumers with read_committed wait for it in each of its partitions. This command fences "
@@ -116,19 +121,28 @@ fn figures(transaction: &DescribedTransaction, now_ms: i64) -> Markup {
     ])
 }
 
-/// What each leader knows of the producer, or `None` if that has no open records there.
+/// For each partition, what its leader knows of the producer. It is `None` where the producer has no open
+/// transaction.
 async fn open_parts(
     visit: &Visit,
     producer_id: i64,
     partitions: &[TopicPartition],
 ) -> Vec<ConsoleResult<Option<ProducerState>>> {
-    let described = impatient(visit).describe_producers(partitions, None).await;
-    let open_part = |partition: &TopicPartition| {
-        let producers = described.as_ref()?.get(partition).map(Result::as_ref).transpose();
-        let producers = producers.needing(&[Need::Topic(Read, &partition.topic)])?;
-        let is_open =
-            |it: &&ProducerState| it.producer_id.0 == producer_id && it.current_txn_start_offset >= 0;
-        Ok(producers.into_iter().flatten().find(is_open).cloned())
+    let described = visit
+        .cluster_with_short_timeouts()
+        .describe_producers(partitions, None)
+        .await;
+    let is_open =
+        |state: &&ProducerState| state.producer_id.0 == producer_id && state.current_txn_start_offset >= 0;
+    let open_part = |partition: &TopicPartition| -> ConsoleResult<Option<ProducerState>> {
+        let by_partition = described.as_ref()?;
+        let Some(answer) = by_partition.get(partition) else {
+            return Ok(None);
+        };
+        let producers = answer
+            .as_ref()
+            .explain_denial(&[Need::Topic(Read, &partition.topic)])?;
+        Ok(producers.iter().find(is_open).cloned())
     };
     partitions.iter().map(open_part).collect()
 }
@@ -136,31 +150,40 @@ async fn open_parts(
 async fn table(visit: &Visit, transaction: &DescribedTransaction) -> Markup {
     let mut partitions = transaction.partitions.clone();
     partitions.stable_sort();
-    let columns = ["Topic", "#Partition", "#Begins at*", "#Last record*"];
-    measuring::paged(
-        &visit.table(columns).given_by("topic"),
-        partitions,
-        LARGE_BATCH,
-        async |some| open_parts(visit, transaction.producer_id, some).await,
-        |it, open| {
-            let open = open.and_then(|open| open.as_ref().ok()?.as_ref());
-            keys![
-                &*it.topic,
-                it.partition,
+    let columns = [
+        TableColumn::text("Topic"),
+        TableColumn::number("Partition"),
+        TableColumn::number("Begins at").measured_on_demand(),
+        TableColumn::number("Last record").measured_on_demand(),
+    ];
+    MeasuredTable {
+        table: visit.table(columns).already_sorted_by("Topic"),
+        rows: partitions,
+        batch_size: LARGE_BATCH,
+        measure: async |some| open_parts(visit, transaction.producer_id, some).await,
+        sort_keys: |id, measured| {
+            let open = match measured {
+                Some(Ok(Some(open))) => Some(open),
+                // The row was not measured, the leader did not tell, or nothing is open in the partition.
+                None | Some(Err(_) | Ok(None)) => None,
+            };
+            sort_keys![
+                &*id.topic,
+                id.partition,
                 open.map(|open| open.current_txn_start_offset),
                 open.map(|open| open.last_timestamp),
             ]
         },
-        |it, open| {
+        render_row: |id, open| {
             html! {
                 tr {
-                    td.wide { a href=(Link::topic(&it.topic)) { (text::name(&it.topic)) } }
-                    td.number { (it.partition) }
+                    td.wide { a href=(Link::topic(&id.topic)) { (text::name(&id.topic)) } }
+                    td.number { (id.partition) }
                     @match open {
                         Ok(Some(open)) => {
                             @let offset = open.current_txn_start_offset;
                             td.number {
-                                a href=(Link::records_from(&it.topic, it.partition, offset)) { (text::number(offset)) }
+                                a href=(Link::records_from(&id.topic, id.partition, offset)) { (text::number(offset)) }
                             }
                             td.number { (text::time(open.last_timestamp)) }
                         },
@@ -170,6 +193,7 @@ async fn table(visit: &Visit, transaction: &DescribedTransaction) -> Markup {
                 }
             }
         },
-    )
+    }
+    .paged()
     .await
 }

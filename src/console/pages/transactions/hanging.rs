@@ -4,10 +4,9 @@
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
-use crate::cluster_client::Node;
+use crate::cluster_client::{ClusterResult, Metadata, Node};
 use crate::console::link::Link;
-use crate::console::pages::topics::measures::impatient;
-use crate::console::view::table::{Key, keys};
+use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
@@ -24,52 +23,76 @@ pub(super) struct Hanging {
     pub(super) remark: Markup,
 }
 
+/// Each kavka broker tells in its *report* which transactions are open in its partitions. The coordinators
+/// are then asked which of those they own.
 pub(super) async fn of(visit: &Visit, brokers: &[Node]) -> Hanging {
-    let cluster = impatient(visit);
+    let cluster = visit.cluster_with_short_timeouts();
     let ask = async |broker: &Node| cluster.only_at(broker.address.clone()).node_report().await;
     let (reports, metadata) = tokio::join!(join_all(brokers.iter().map(ask)), visit.cluster.metadata(None));
     let reports = Vec::from_iter(brokers.iter().zip(&reports));
     let mut open = open_transactions::ask(&cluster, &reports, &metadata).await;
     // A report also names the topics that the user may not describe.
-    open.retain(|it| {
-        metadata
-            .as_ref()
-            .is_ok_and(|all| all.topic(&it.partition.topic).is_ok())
+    open.retain(|transaction| match &metadata {
+        Ok(visible) => visible.topic(&transaction.partition.topic).is_ok(),
+        Err(_) => false,
     });
-    let doubt = open.iter().find_map(|it| match &it.owner {
+    let doubt = open.iter().find_map(|transaction| match &transaction.owner {
         TransactionOwner::Unknown(reason) => Some(reason.clone()),
         _ => None,
     });
-    open.retain(|it| match it.owner {
-        TransactionOwner::Nobody => true,
-        TransactionOwner::Unknown(_) => idle_ms(it).is_some_and(|idle_ms| idle_ms >= PATIENCE_MS),
-        TransactionOwner::Coordinator { .. } => false,
-    });
+    open.retain(may_hang);
     open.stable_sort_by(|a, b| a.partition.cmp(&b.partition));
-    let untelling = reports
-        .iter()
-        .filter(|(_, report)| !matches!(report, Ok(Some(_))));
-    let untelling = Vec::from_iter(untelling.map(|(broker, _)| broker.id));
+    let mut without_report = Vec::new();
+    for (broker, report) in &reports {
+        if !matches!(report, Ok(Some(_))) {
+            without_report.push(broker.id);
+        }
+    }
+    let remark = remark(&without_report, &metadata, doubt, open.is_empty());
+    let server = brokers.first().map(|broker| broker.address.to_string());
+    let card = html! { @if !open.is_empty() { (card(visit, open, &server.unwrap_or_default())) } };
+    Hanging { card, remark }
+}
+
+/// A transaction whose owner could not be found out is suspected only after it has been idle for long.
+fn may_hang(open: &OpenTransaction) -> bool {
+    match open.owner {
+        TransactionOwner::Nobody => true,
+        TransactionOwner::Unknown(_) => idle_ms(open).is_some_and(|idle_ms| idle_ms >= PATIENCE_MS),
+        TransactionOwner::Coordinator { .. } => false,
+    }
+}
+
+/// Names the first reason why the search may have missed something. `doubt` says why the owner of a
+/// transaction could not be found out.
+fn remark(
+    without_report: &[i32],
+    metadata: &ClusterResult<Metadata>,
+    doubt: Option<String>,
+    has_found_none: bool,
+) -> Markup {
     let mut topics = metadata.iter().flat_map(|all| all.known_topics());
-    let leaderless = topics.find(|(_, topic)| topic.partitions.iter().any(|it| it.leader.is_none()));
-    let remark = html! {
-        @if let Some(first) = untelling.first() {
-            "Hanging transactions cannot be seen on broker " (listed(&untelling)) ". That needs Describe on the "
+    let leaderless = topics.find(|(_, topic)| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| partition.leader.is_none())
+    });
+    html! {
+        @if let Some(first) = without_report.first() {
+            "Hanging transactions cannot be seen on broker " (listed(without_report)) ". That needs Describe on the "
             "cluster, and a kavka broker that answers. On any broker, "
             code { "kavka transactions find-hanging --broker-id " (first) } " finds them."
-        } @else if let Err(error) = &metadata {
+        } @else if let Err(error) = metadata {
             "Hanging transactions cannot be seen: " (text::name(&error.to_string()))
         } @else if let Some(reason) = doubt {
             "Whether a transaction hangs cannot be told, because " (text::name(&reason)) "."
         } @else if let Some((name, _)) = leaderless {
             "Whether a transaction hangs cannot be told for a partition without a leader, as in " (text::name(name)) "."
-        } @else if open.is_empty() {
+        } @else if has_found_none {
             "No transaction hangs in the topics that you may see."
         }
-    };
-    let server = brokers.first().map(|broker| broker.address.to_string());
-    let card = html! { @if !open.is_empty() { (card(visit, open, &server.unwrap_or_default())) } };
-    Hanging { card, remark }
+    }
 }
 
 /// The time since the timestamp of the producer's last batch.
@@ -79,41 +102,46 @@ fn idle_ms(open: &OpenTransaction) -> Option<i64> {
 
 fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
     let columns = [
-        "Partition",
-        "State",
-        "#Begins at",
-        "#Idle for",
-        "#Producer id",
-        "",
+        TableColumn::text("Partition"),
+        TableColumn::text("State"),
+        TableColumn::number("Begins at"),
+        TableColumn::number("Idle for"),
+        TableColumn::number("Producer id"),
+        TableColumn::untitled(),
     ];
-    let table = visit.table(columns).named("hanging").given_by("partition");
-    let state = |it: &OpenTransaction| match it.has_no_owner() {
+    let table = visit
+        .table(columns)
+        .named("hanging")
+        .already_sorted_by("Partition");
+    let state = |transaction: &OpenTransaction| match transaction.has_no_owner() {
         true => (Tone::Bad, "hangs"),
         false => (Tone::Warn, "may hang"),
     };
     let rows = table.whole(
         open,
-        |it| {
-            keys![
-                &it.partition,
-                state(it).1,
-                it.first_offset,
-                idle_ms(it),
-                it.producer_id,
-                Key::Unknown
+        |transaction| {
+            let (_, label) = state(transaction);
+            sort_keys![
+                &transaction.partition,
+                label,
+                transaction.first_offset,
+                idle_ms(transaction),
+                transaction.producer_id,
+                Key::NOT_SORTABLE
             ]
         },
-        |it| {
-            let (topic, index, offset) = (&it.partition.topic, it.partition.partition, it.first_offset);
+        |transaction| {
+            let (topic, index, offset) = (&transaction.partition.topic, transaction.partition.partition, transaction.first_offset);
+            let (tone, label) = state(transaction);
             html! {
                 tr {
-                    td.nowrap { a href=(Link::topic(topic)) { (text::name(&it.partition.to_string())) } }
-                    td { (widgets::badge(state(it).0, state(it).1)) }
+                    td.nowrap { a href=(Link::topic(topic)) { (text::name(&transaction.partition.to_string())) } }
+                    td { (widgets::badge(tone, label)) }
                     td.number { a href=(Link::records_from(topic, index, offset)) { (text::number(offset)) } }
-                    td.number { (text::or_unknown(idle_ms(it).map(text::duration))) }
-                    td.number { (it.producer_id) }
+                    td.number { (text::or_unknown(idle_ms(transaction).map(text::duration))) }
+                    td.number { (transaction.producer_id) }
                     td.command {
-                        @if it.has_no_owner() {
+                        @if transaction.has_no_owner() {
                             pre {
                                 "kavka transactions " (flag("bootstrap-server", server)) " abort "
                                 (flag("topic", topic)) " --partition " (index) " --start-offset " (offset)

@@ -9,11 +9,10 @@ use super::{age_ms, hanging, state_badge};
 use crate::cluster_client::Node;
 use crate::cluster_client::admin::transactions::{DescribedTransaction, ListedTransaction, is_unfinished};
 use crate::console::link::Link;
-use crate::console::pages::measuring::{self, LARGE_BATCH};
-use crate::console::pages::topics::measures::impatient;
+use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
-use crate::console::view::table::keys;
+use crate::console::view::table::{TableColumn, sort_keys};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::stable_sort::StableSort;
@@ -43,6 +42,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     }
     rows.retain(|row| listing.matches(&row.listed.transactional_id));
     rows.stable_sort_by(|a, b| a.listed.transactional_id.cmp(&b.listed.transactional_id));
+    // Unfinished transactions come first. The sort is stable, so both kinds stay in the order of their ids.
     rows.stable_sort_by_key(|row| !is_unfinished(&row.listed.state));
     let list = html! {
         (hanging.card)
@@ -76,17 +76,23 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     Ok(Page::new("Transactions", body).refreshed_every(15).into())
 }
 
+/// Asks each coordinator about its own ids. The result has one entry for each row.
 async fn describe(visit: &Visit, brokers: &[Node], rows: &[Row<'_>]) -> Vec<Option<DescribedTransaction>> {
     let ask = async |broker: &Node| {
         let own = rows.iter().filter(|row| row.coordinator.id == broker.id);
         let ids = Vec::from_iter(own.map(|row| row.listed.transactional_id.as_str()));
-        let coordinator = impatient(visit).only_at(broker.address.clone());
+        let coordinator = visit
+            .cluster_with_short_timeouts()
+            .only_at(broker.address.clone());
         coordinator.describe_own_transactions(&ids).await
     };
     let answers = join_all(brokers.iter().map(ask)).await;
     let mut described = BTreeMap::new();
-    for transaction in answers.into_iter().flatten().flatten().flatten() {
-        described.insert(transaction.transactional_id.clone(), transaction);
+    // A broker that has failed is passed over, and so is an id that it could not describe.
+    for of_broker in answers.into_iter().flatten() {
+        for transaction in of_broker.into_iter().flatten() {
+            described.insert(transaction.transactional_id.clone(), transaction);
+        }
     }
     Vec::from_iter(
         rows.iter()
@@ -96,22 +102,22 @@ async fn describe(visit: &Visit, brokers: &[Node], rows: &[Row<'_>]) -> Vec<Opti
 
 async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Markup {
     let columns = [
-        "Transactional id",
-        "State",
-        "#Age*",
-        "#Timeout*",
-        "#Partitions*",
-        "#Producer id",
-        "Coordinator",
+        TableColumn::text("Transactional id"),
+        TableColumn::text("State"),
+        TableColumn::number("Age").measured_on_demand(),
+        TableColumn::number("Timeout").measured_on_demand(),
+        TableColumn::number("Partitions").measured_on_demand(),
+        TableColumn::number("Producer id"),
+        TableColumn::text("Coordinator"),
     ];
-    measuring::paged(
-        &visit.table(columns),
+    MeasuredTable {
+        table: visit.table(columns),
         rows,
-        LARGE_BATCH,
-        async |some| describe(visit, brokers, some).await,
-        |Row { coordinator, listed }, described| {
+        batch_size: LARGE_BATCH,
+        measure: async |some| describe(visit, brokers, some).await,
+        sort_keys: |Row { coordinator, listed }, described| {
             let described = described.and_then(Option::as_ref);
-            keys![
+            sort_keys![
                 &listed.transactional_id,
                 &listed.state,
                 described.and_then(|it| age_ms(it, visit.now_ms)),
@@ -121,9 +127,10 @@ async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Markup {
                 coordinator.id,
             ]
         },
-        |Row { coordinator, listed }, described| {
+        render_row: |Row { coordinator, listed }, described| {
             let (id, described) = (&listed.transactional_id, described.as_ref());
             let age_ms = described.and_then(|it| age_ms(it, visit.now_ms));
+            let is_in_trouble = |_| false;
             html! {
                 tr {
                     td.wide { a href=(Link::to("transaction").with("id", id)) { (text::name(id)) } }
@@ -132,10 +139,11 @@ async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Markup {
                     td.number { (text::or_unknown(described.map(|it| text::duration(it.timeout_ms.into())))) }
                     td.number { (text::or_unknown(described.map(|it| text::number(it.partitions.len())))) }
                     td.number { (listed.producer_id) }
-                    td { (widgets::brokers(&[coordinator.id], |_| false)) }
+                    td { (widgets::brokers(&[coordinator.id], is_in_trouble)) }
                 }
             }
         },
-    )
+    }
+    .paged()
     .await
 }

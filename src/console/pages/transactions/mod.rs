@@ -25,18 +25,21 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 fn state_badge(state: &str) -> Markup {
-    let tone = match state {
-        "Ongoing" => Tone::Good,
-        _ if is_unfinished(state) => Tone::Warn,
-        _ => Tone::Plain,
+    let tone = if state == "Ongoing" {
+        Tone::Good
+    } else if is_unfinished(state) {
+        Tone::Warn
+    } else {
+        Tone::Plain
     };
     widgets::badge(tone, text::name(state))
 }
 
 /// A transaction that has ended has no age, although its coordinator still knows when it began.
 fn age_ms(transaction: &DescribedTransaction, now_ms: i64) -> Option<i64> {
-    let start_ms = transaction
-        .start_time_ms
-        .filter(|_| is_unfinished(&transaction.state))?;
+    if !is_unfinished(&transaction.state) {
+        return None;
+    }
+    let start_ms = transaction.start_time_ms?;
     Some(now_ms.saturating_sub(start_ms).max(0))
 }
