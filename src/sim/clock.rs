@@ -24,7 +24,7 @@ impl DriftingClock {
             .store(simulation_ms * self.speed_percent / 100, Ordering::Relaxed);
     }
 
-    /// The time of the simulation at which this clock reaches `monotonic_ms`.
+    /// The time of the simulation at which this clock reaches `monotonic_ms`. The division rounds up.
     pub fn simulation_ms(&self, monotonic_ms: i64) -> i64 {
         monotonic_ms
             .saturating_mul(100)

@@ -14,13 +14,14 @@ use std::time::Duration;
 use tracing_subscriber::fmt::format::Writer;
 
 const SEED_VARIABLE: &str = "KAVKA_ISOLATED_SEED";
-/// It takes a filter such as `info` or `kavka::replica=debug`, and adds the nodes' log lines to the history.
+/// Set to a filter such as `info` or `kavka::replica=debug`, this adds the nodes' log lines to the history.
 const TRACE_VARIABLE: &str = "KAVKA_SIMULATION_TRACE";
 /// A run that takes this long in real time is deadlocked, or spins without letting simulated time pass.
 const REAL_TIME_MAX: Duration = Duration::from_secs(180);
 const STACK_BYTES: usize = 64 << 20;
 
 thread_local! {
+    /// The source of `getrandom` in the thread of the simulation. Other threads ask the kernel.
     static ENTROPY: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
     /// The simulated time, and the machine whose code runs.
     static POSITION: Cell<(i64, i32)> = const { Cell::new((0, 0)) };
@@ -29,15 +30,17 @@ thread_local! {
 /// The standard library calls this weak symbol so that a program can replace it.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_uint) -> isize {
-    let fill = |random: &mut fastrand::Rng| {
-        // SAFETY: the caller passes a buffer of `length` bytes.
-        (0..length).for_each(|index| unsafe { buffer.add(index).write(random.u8(..)) });
-    };
-    match ENTROPY.with_borrow_mut(|random| random.as_mut().map(fill)) {
-        Some(()) => length as isize,
+    ENTROPY.with_borrow_mut(|entropy| match entropy {
+        Some(random) => {
+            for index in 0..length {
+                // SAFETY: the caller passes a buffer of `length` bytes.
+                unsafe { buffer.add(index).write(random.u8(..)) };
+            }
+            length as isize
+        }
         // SAFETY: these are the caller's arguments for the same call.
         None => unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize },
-    }
+    })
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +55,8 @@ pub struct Isolated {
 }
 
 impl Isolated {
-    /// This must be the first statement of a test. In the process of a run it does not return.
+    /// This must be the first statement of a test, because `run` starts the same test again in a child
+    /// process. In that child, this call runs `simulation` and exits instead of returning.
     pub fn new(simulation: impl FnOnce(u64) + Send + 'static) -> Self {
         if let Ok(seed) = std::env::var(SEED_VARIABLE) {
             run_and_exit(seed.parse().expect("a seed"), simulation);
@@ -112,9 +116,10 @@ fn run_and_exit(seed: u64, simulation: impl FnOnce(u64) + Send + 'static) -> ! {
         let lines = tracing_subscriber::fmt().with_ansi(false).with_timer(position);
         lines.with_env_filter(filter).init();
     }
-    // A thread asks for the keys of its hash maps only once, so it must be a new one.
+    // A thread asks `getrandom` for the keys of its hash maps only once, and this thread may have asked
+    // already. So the simulation runs in a new thread, whose keys come from `ENTROPY`.
     let run = move || {
-        // Both generators get a seed that is derived from the run's, so that they repeat no other's numbers.
+        // The run's seed is scrambled in two ways, so that the two generators yield different numbers.
         ENTROPY.set(Some(fastrand::Rng::with_seed(!seed)));
         fastrand::seed(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         simulation(seed);

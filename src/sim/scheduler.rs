@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 pub struct Scheduler<Event> {
     now_ms: i64,
     sequence: u64,
+    /// The key is the time and the sequence number.
     events: BTreeMap<(i64, u64), Box<Event>>,
 }
 
@@ -29,11 +30,14 @@ impl<Event> Scheduler<Event> {
 
     /// Advances the time to the next event, or to `limit_ms` if no event is due until then.
     pub fn next_until(&mut self, limit_ms: i64) -> Option<Event> {
-        let next = self
-            .events
-            .first_entry()
-            .filter(|entry| entry.key().0 <= limit_ms);
-        self.now_ms = next.as_ref().map_or(limit_ms, |entry| entry.key().0);
-        next.map(|entry| *entry.remove())
+        if let Some(entry) = self.events.first_entry() {
+            let (time_ms, _) = *entry.key();
+            if time_ms <= limit_ms {
+                self.now_ms = time_ms;
+                return Some(*entry.remove());
+            }
+        }
+        self.now_ms = limit_ms;
+        None
     }
 }

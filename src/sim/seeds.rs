@@ -61,7 +61,8 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
     }
 }
 
-/// The line that says what went wrong. The failure of an isolated run has its whole history before that.
+/// The line that says what went wrong. The message of an isolated run begins with the run's whole history, so
+/// the line after "panicked at" is taken. Of any other message, the first line is taken.
 fn headline(message: &str) -> String {
     let mut from_panic = message.lines().skip_while(|line| !line.contains(" panicked at "));
     let line = from_panic.nth(1).or(message.lines().next());

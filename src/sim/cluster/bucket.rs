@@ -27,8 +27,8 @@ const TOPIC_ID_CHARS: usize = 23;
 pub struct Mood {
     pub latency_ms_max: u64,
     pub stalls_until_ms: i64,
-    /// Half of the failures come after the request has taken effect. So a request is tried at two points,
-    /// each with half of this chance, and only 200 fails every request.
+    /// A request can fail at two points: before and after it takes effect. Each point fails with half of this
+    /// percentage, so it takes 200 to fail every request.
     pub failure_percent: u8,
     /// The chance that a read gets a flipped bit, too few bytes, or the answer that the object is missing.
     pub lie_percent: u8,
@@ -74,16 +74,16 @@ impl SimBucket {
     ) -> BTreeMap<(i64, i32), StoredBatch> {
         let topic_id = directory_id_text(topic_id);
         let state = self.0.lock();
-        let has = |key: &String, suffix| state.objects.contains_key(&format!("{key}.{suffix}"));
-        let is_within =
-            |batch: &&StoredBatch| batch.header.next_offset() > offsets.start && batch.id().0 < offsets.end;
-        let segments = state.batches.iter().filter(|(key, (of, batches))| {
-            of == name
-                && key.contains(&topic_id)
-                && batches.iter().any(|batch| is_within(&batch))
-                && ["log", "indexes", "rsm-manifest"]
-                    .into_iter()
-                    .all(|suffix| has(key, suffix))
+        let is_within = |batch: &&StoredBatch| {
+            batch.header.next_offset() > offsets.start && batch.header.base_offset < offsets.end
+        };
+        let is_complete = |key: &String| {
+            let mut suffixes = ["log", "indexes", "rsm-manifest"].into_iter();
+            suffixes.all(|suffix| state.objects.contains_key(&format!("{key}.{suffix}")))
+        };
+        let segments = state.batches.iter().filter(|(key, (partition, batches))| {
+            let is_of_partition = partition == name && key.contains(&topic_id);
+            is_of_partition && batches.iter().any(|batch| is_within(&batch)) && is_complete(key)
         });
         let batches = segments.flat_map(|(_, (_, batches))| batches).filter(is_within);
         batches.map(|batch| (batch.id(), batch.clone())).collect()
@@ -96,15 +96,16 @@ impl SimBucket {
             let latency_ms = fastrand::u64(..=mood.latency_ms_max / 2);
             tokio::time::sleep(Duration::from_millis(latency_ms + more_ms.max(0) as u64))
         };
-        let fails = || match fastrand::u8(..200) < mood.failure_percent {
+        let maybe_fail = || match fastrand::u8(..200) < mood.failure_percent {
             true => Err(StoreError::Unavailable("the simulated store fails".to_owned())),
             false => Ok(()),
         };
         delay(mood.stalls_until_ms - now_ms()).await;
-        fails()?;
+        maybe_fail()?;
         let result = effect(&mut self.0.lock());
         delay(0).await;
-        fails().and(result)
+        maybe_fail()?;
+        result
     }
 }
 
@@ -134,15 +135,14 @@ impl State {
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreResult<Bytes> {
         let missing = || StoreError::Missing(key.to_owned());
-        let object = self
-            .objects
-            .get(key)
-            .filter(|_| !self.lost.iter().any(|lost| lost == key))
-            .ok_or_else(missing)?;
+        if self.lost.iter().any(|lost| lost == key) {
+            return Err(missing());
+        }
+        let object = self.objects.get(key).ok_or_else(missing)?;
         let range = range.map_or(0..object.len(), |range| range.start as usize..range.end as usize);
         let mut bytes = object[range.clone()].to_vec();
         if fastrand::u8(..100) < self.mood.lie_percent {
-            // The last byte of a plain segment is one that a checksum covers.
+            // A bit is flipped only where a checksum covers it: in the last byte of an uncompressed segment.
             let can_flip =
                 key.ends_with(".log") && range.end == object.len() && !object.starts_with(&ZSTD_MAGIC);
             match bytes.last_mut() {
@@ -183,8 +183,9 @@ impl Bucket for SimBucket {
             }
             for key in keys {
                 let remove = |state: &mut State| {
-                    key.strip_suffix(".log")
-                        .and_then(|segment| state.batches.remove(segment));
+                    if let Some(segment) = key.strip_suffix(".log") {
+                        state.batches.remove(segment);
+                    }
                     Ok(state.objects.remove(key))
                 };
                 self.request(remove).await?;

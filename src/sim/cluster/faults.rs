@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
 use super::invariants::registration;
-use super::setup::{pick, shuffled};
+use super::setup::{Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::world::{CLIENTS, World};
 use crate::io::sim_network::{Delays, HostId};
@@ -122,15 +122,7 @@ struct Injector<'a> {
 
 /// Returns when all faults are over, although nodes may still be on their way back.
 pub fn inject(world: &mut World) {
-    // A run leaves out some kinds, so that the others meet more often.
-    let mut kinds = Vec::from_iter(FAULTS.into_iter().filter(|_| fastrand::u8(..3) > 0));
-    kinds.push((Fault::Kill, 1));
-    kinds.extend(world.setup.tiers.map(|_| (Fault::BadStore, 8)));
-    kinds.extend((fastrand::u8(..3) == 0).then_some((Fault::ChangedConfig, 6)));
-    match world.setup.log_dir_count {
-        1 => kinds.extend((fastrand::u8(..4) == 0).then_some((Fault::FailedLogDir, 2))),
-        _ => kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0)),
-    }
+    let kinds = choose_kinds(&world.setup);
     // A replica with a flipped bit leaves the ISR for its repair, so `min.insync.replicas` must allow that.
     let spare_replicas = usize::from(kinds.iter().any(|(fault, _)| *fault == Fault::FlippedBit));
     let min_isr_max = world.setup.min_isr.max(world.setup.replicas - spare_replicas);
@@ -156,6 +148,25 @@ pub fn inject(world: &mut World) {
     injector.heal();
 }
 
+/// The faults of one run, with weights. A run leaves out some kinds, so that the others meet more often.
+fn choose_kinds(setup: &Setup) -> Vec<(Fault, usize)> {
+    let mut kinds = Vec::from_iter(FAULTS.into_iter().filter(|_| fastrand::u8(..3) > 0));
+    // The list must not be empty.
+    kinds.push((Fault::Kill, 1));
+    if setup.tiers.is_some() {
+        kinds.push((Fault::BadStore, 8));
+    }
+    if fastrand::u8(..3) == 0 {
+        kinds.push((Fault::ChangedConfig, 6));
+    }
+    if setup.log_dir_count > 1 {
+        kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0));
+    } else if fastrand::u8(..4) == 0 {
+        kinds.push((Fault::FailedLogDir, 2));
+    }
+    kinds
+}
+
 /// How long a fault lasts: from 10 ms to about 5 s, spread over all magnitudes in between.
 fn duration_ms() -> i64 {
     fastrand::i64(5..80) << fastrand::u8(1..7)
@@ -169,10 +180,16 @@ impl Injector<'_> {
             while let Some(sequel) = self.sequels.next_until(now_ms()) {
                 self.follow_up(sequel);
             }
-            let leaders = std::mem::take(&mut *self.uninformed_leaders.lock());
-            for id in leaders.into_iter().filter(|_| fastrand::u8(..4) == 0) {
-                // These leaders have missed the response to AlterPartition. Some are also kept from learning
-                // of their change by the metadata or by a follower's fetch.
+            self.keep_leaders_uninformed();
+        }
+    }
+
+    /// A leader that has missed the response to AlterPartition can still learn of its change from metadata
+    /// or from a follower's fetch. One time in four, both ways are hindered.
+    fn keep_leaders_uninformed(&mut self) {
+        let leaders = std::mem::take(&mut *self.uninformed_leaders.lock());
+        for id in leaders {
+            if fastrand::u8(..4) == 0 {
                 self.world.stall_thread(id, "metadata-loader", 1500);
                 self.cut(vec![(pick(&self.world.setup.brokers), id)], 1500);
             }
@@ -195,13 +212,7 @@ impl Injector<'_> {
                 self.world.restart_after(id, duration_ms());
             }
             // Half of the time the folder goes after a clean shutdown, and otherwise with a kill.
-            Fault::RemovedFolder if fastrand::bool() => {
-                self.world.stop(id);
-                self.world.restart_after(id, 600 + duration_ms());
-                self.sequels
-                    .after(500, Sequel::RemoveFolderIfStopped(id, partition));
-                self.sequels.after(3000, Sequel::KillIfStopping(id));
-            }
+            Fault::RemovedFolder if fastrand::bool() => self.stop_and_remove_folder(id, partition),
             Fault::RemovedFolder => self.remove_folder(id, &partition),
             Fault::FlippedBit if self.can_repair(id) => self.flip_bit(id, &partition),
             Fault::FlippedBit => {}
@@ -220,10 +231,10 @@ impl Injector<'_> {
                 self.world.network.reset(chosen);
             }
             Fault::SlowNetwork => self.change_network(),
-            Fault::Reassignment => drop(
+            Fault::Reassignment => {
                 self.world
-                    .spawn(async |mut admin| admin.reassign(partition).await),
-            ),
+                    .spawn(async |mut admin| admin.reassign(partition).await);
+            }
             Fault::DeletedRecords if *partition.topic == *PLAIN.name => {
                 self.world
                     .spawn(async |mut admin| admin.delete_records(partition).await);
@@ -278,7 +289,7 @@ impl Injector<'_> {
     fn stop(&mut self, id: HostId) {
         self.world.stop(id);
         self.world.restart_after(id, duration_ms());
-        // A broker waits for a controller, and that may have stopped for good before it.
+        // A broker's shutdown waits for a controller, which may have stopped first. So it may need a kill.
         self.sequels
             .after(pick(&[20, 500, 5000, 5000]), Sequel::KillIfStopping(id));
     }
@@ -309,6 +320,15 @@ impl Injector<'_> {
         }
     }
 
+    /// The folder goes only if the node has stopped after 500 ms, which is before its restart.
+    fn stop_and_remove_folder(&mut self, id: HostId, partition: TopicPartition) {
+        self.world.stop(id);
+        self.world.restart_after(id, 600 + duration_ms());
+        self.sequels
+            .after(500, Sequel::RemoveFolderIfStopped(id, partition));
+        self.sequels.after(3000, Sequel::KillIfStopping(id));
+    }
+
     fn remove_folder(&mut self, id: HostId, partition: &TopicPartition) {
         if !self.may_destroy(id) {
             return self.kill(id);
@@ -317,20 +337,23 @@ impl Injector<'_> {
         self.world.restart_after(id, duration_ms());
     }
 
-    /// The scrub is to find the damage, so it lies in a closed segment. It is the only damage of its
-    /// partition.
+    /// The bit lies in a closed segment, so that the scrub, the broker's periodic check of its files, finds
+    /// it. A partition gets only one such damage.
     fn flip_bit(&mut self, id: HostId, name: &TopicPartition) {
         let mut invariants = self.world.invariants.borrow_mut();
         let (partition, disk) = (invariants.partition(name), &self.world.machines[&id].disk);
-        let Some(log) = partition.log(id).filter(|_| partition.damaged.is_empty()) else {
+        if !partition.damaged.is_empty() {
             return;
-        };
+        }
+        let Some(log) = partition.log(id) else { return };
         let segments = partition.segments_on(disk);
+        // The whole segment must be flushed and committed. It ends where the next one begins.
         let end_offset = log.recovery_point().min(log.high_watermark());
         let closed = segments
-            .windows(2)
-            .filter(|pair| pair[1].base_offset <= end_offset && !pair[0].batches.is_empty());
-        let Some(segment) = fastrand::choice(Vec::from_iter(closed)).map(|pair| &pair[0]) else {
+            .iter()
+            .zip(segments.iter().skip(1))
+            .filter(|(segment, next)| next.base_offset <= end_offset && !segment.batches.is_empty());
+        let Some((segment, _)) = fastrand::choice(Vec::from_iter(closed)) else {
             return;
         };
         let index = fastrand::usize(..segment.batches.len());
@@ -342,7 +365,7 @@ impl Injector<'_> {
         let position = start + fastrand::usize(CHECKSUM_POSITION..batch.bytes.len());
         note(format_args!(
             "node {id}: a bit flips in {name} at offset {}, byte {}",
-            batch.id().0,
+            batch.header.base_offset,
             position - start
         ));
         disk.flip_bit(&segment.path, 8 * position as u64 + fastrand::u64(..8))
@@ -361,7 +384,7 @@ impl Injector<'_> {
     }
 
     fn change_config(&mut self, partition: TopicPartition) {
-        // The batches of a coordinator must fit into a segment.
+        // An internal topic keeps its segment size, because the batches of a coordinator must fit.
         let (key, value) = match is_internal(&partition.topic) || fastrand::u8(..3) > 0 {
             true => ("min.insync.replicas", fastrand::usize(1..=self.min_isr_max)),
             false => ("internal.segment.bytes", pick(&[500, 1000, 2500])),
@@ -422,13 +445,20 @@ impl Injector<'_> {
         if fastrand::bool() {
             others.truncate(fastrand::usize(1..=others.len()));
         }
-        others.extend((fastrand::u8(..4) == 0).then_some(CLIENTS));
+        if fastrand::u8(..4) == 0 {
+            others.push(CLIENTS);
+        }
         let (outgoing, incoming) = pick(&[(true, true), (true, true), (true, false), (false, true)]);
-        let links = |other| [outgoing.then_some((id, other)), incoming.then_some((other, id))];
-        self.cut(
-            others.into_iter().flat_map(links).flatten().collect(),
-            duration_ms(),
-        );
+        let mut links = Vec::new();
+        for other in others {
+            if outgoing {
+                links.push((id, other));
+            }
+            if incoming {
+                links.push((other, id));
+            }
+        }
+        self.cut(links, duration_ms());
     }
 
     fn cut(&mut self, links: Vec<(HostId, HostId)>, duration_ms: i64) {
@@ -442,7 +472,7 @@ impl Injector<'_> {
             jitter_ms: pick(&[0, 3, 10, 40]),
             late_per_mille: pick(&[0, 0, 5, 30]),
         };
-        // Few changes of an ISR are sent, and much depends on their responses.
+        // AlterPartition is rare, and much depends on its response. So such responses are lost on purpose.
         let loss_percent = pick(&[0, 30, 70]);
         note(format_args!(
             "{delays:?}, {loss_percent}% of the responses to AlterPartition are lost"
@@ -464,6 +494,7 @@ impl Injector<'_> {
         let mood = Mood {
             latency_ms_max: pick(&[5, 50, 300]),
             stalls_until_ms: now_ms() + pick(&[0, 0, 1]) * duration_ms(),
+            // A request has two points of failure, each with half of this chance. So 200 fails every request.
             failure_percent: pick(&[0, 0, 10, 50, 200]),
             lie_percent: pick(&[0, 0, 30]),
             refuses_deletions: fastrand::u8(..5) == 0,

@@ -21,8 +21,9 @@ pub fn has_unflushed_roll(world: &World, id: i32) -> bool {
     logs.any(|log| log.config().is_compacted() && log.recovery_point() < log.active_segment().base_offset())
 }
 
-/// The broker B gets the first 10 keys, and A gets all 20. A then loses some of the first, and returns before
-/// B. Its log looks longer, but B's must win. `variant` chooses one of the setups of the cluster.
+/// The broker B gets the first 10 keys, and the broker A gets all 20. A then loses the end of its first
+/// segment, and returns before B. The log of A looks longer, but the log of B must win. `variant` chooses one
+/// of the setups of the cluster.
 fn longer_log_has_a_hole(variant: u64) {
     let mut scene = Scene::new(variant, &[A, B]);
     let name = COMPACTED.partition(0);
@@ -59,6 +60,7 @@ fn longer_log_has_a_hole(variant: u64) {
             file.write_all_at(&bytes, 0).unwrap();
         }
     });
+    // The second start of A follows a clean stop, and must not hide the loss either. Only then B returns.
     for _ in 0..2 {
         scene.restart_until_unfenced(A);
         scene.stop_until_ended(A);
@@ -79,7 +81,8 @@ fn hole_stays_if_it_counts_as_compaction() {
         switch_off(Some(Rule::TellHolesFromGaps));
         longer_log_has_a_hole(variant);
     });
-    simulation.expect_violation(VARIANTS - 1, VIOLATION);
+    let last_variant = VARIANTS - 1;
+    simulation.expect_violation(last_variant, VIOLATION);
 }
 
 #[test]

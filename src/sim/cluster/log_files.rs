@@ -41,7 +41,8 @@ impl StoredBatch {
     }
 }
 
-/// A move that was interrupted, or a former topic of the same name, can leave more than one.
+/// The partition's folders in all log directories. A move that was interrupted, or a former topic of the same
+/// name, can leave more than one.
 pub fn folders_of(disk: &SimDisk, partition: &TopicPartition) -> Vec<PathBuf> {
     let folders = DATA_DIRS.map(|dir| Path::new(dir).join(partition.to_string()));
     folders.into_iter().filter(|folder| disk.exists(folder)).collect()

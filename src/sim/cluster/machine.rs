@@ -30,7 +30,8 @@ pub struct Machine {
     pub starts_at_ms: i64,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
-    /// The log directories that fail, each with true if it can still be read. Only the node notices that.
+    /// The log directories that fail, each with true if it can still be read. They fail only while the node
+    /// runs, so that the invariants can still read them.
     pub broken_dirs: BTreeMap<PathBuf, bool>,
 }
 
@@ -90,9 +91,9 @@ impl Machine {
             Arc::new(bucket.clone()),
         );
         process.spawn(async move {
-            let built = |services| drop(shared.services.set(services));
+            let on_built = |services| drop(shared.services.set(services));
             let exit =
-                server::run_simulated(config, disk, clock, bucket, built, shared.stop.notified()).await;
+                server::run_simulated(config, disk, clock, bucket, on_built, shared.stop.notified()).await;
             shared.exit.replace(Some(exit));
         });
         self.node = Some(RunningNode {

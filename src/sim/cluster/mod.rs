@@ -73,16 +73,21 @@ fn run(setup: Setup) {
         tiers::await_tidy_bucket(&mut world);
     }
     progress::await_equal_replicas(&mut world);
-    world.run_until_none("no node reports a past trouble", 100, progress::outdated_trouble);
+    let step_ms = 100;
+    world.run_until_none(
+        "no node reports a past trouble",
+        step_ms,
+        progress::outdated_trouble,
+    );
     if has_tiers {
         delete_topics_and_their_objects(
             &mut world,
-            Vec::from_iter(workloads.iter().flat_map(|it| it.topics())),
+            Vec::from_iter(workloads.iter().flat_map(|workload| workload.topics())),
         );
     }
 }
 
-/// A broker dies meanwhile, and the store goes on failing.
+/// Deleting the topics must empty the bucket, although a broker dies meanwhile and some requests fail.
 fn delete_topics_and_their_objects(world: &mut World, mut topics: Vec<Topic>) {
     world.bucket.set_mood(Mood {
         latency_ms_max: 20,

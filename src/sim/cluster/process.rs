@@ -20,6 +20,13 @@ pub const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 /// by a timer is late by at most this much.
 const LAG_MS_MAX: i64 = 12;
 
+#[derive(Clone, Copy)]
+struct ProcessStart {
+    /// On the clock of the process's own runtime.
+    instant: Instant,
+    simulation_ms: i64,
+}
+
 pub struct Process {
     host: HostId,
     network: SimNetwork,
@@ -28,8 +35,7 @@ pub struct Process {
     /// The tasks of `spawn`. It is declared before the runtime, so that it is dropped first.
     main: LocalSet,
     runtime: Runtime,
-    /// The start of the process on its own clock, and in the time of the simulation.
-    began: (Instant, i64),
+    began: ProcessStart,
     ran_until_ms: i64,
     was_paused: bool,
 }
@@ -45,14 +51,17 @@ impl Process {
             .on_thread_start(|| panic!("blocking work must start in io::threads"))
             .build()
             .unwrap();
-        let began = runtime.block_on(async { Instant::now() });
+        let instant = runtime.block_on(async { Instant::now() });
         Self {
             host,
             network: network.clone(),
             threads,
             main: LocalSet::new(),
             runtime,
-            began: (began, now_ms()),
+            began: ProcessStart {
+                instant,
+                simulation_ms: now_ms(),
+            },
             ran_until_ms: now_ms(),
             was_paused: false,
         }
@@ -84,6 +93,7 @@ impl Process {
         let (now, was_paused) = (self.instant_of(now_ms()), std::mem::take(&mut self.was_paused));
         self.within(|| {
             self.main.block_on(&self.runtime, async {
+                // The runtime's clock is virtual. `advance` jumps, while a sleep fires the timers in order.
                 if was_paused {
                     tokio::time::advance(now.saturating_duration_since(Instant::now())).await;
                 } else if Instant::now() < now {
@@ -109,6 +119,7 @@ impl Process {
     /// Kills the process. `remains` is what the simulation holds of the program, such as its node. That is
     /// dropped inside the runtime, to which it belongs.
     pub fn end<T>(self, remains: T) {
+        // If a destructor of the program calls `io::threads`, that must find this process's threads.
         SimThreads::set_current(Some(self.threads.clone()));
         let threads = self.threads.clone();
         self.inspect(|| {
@@ -132,21 +143,22 @@ impl Process {
     }
 
     fn instant_of(&self, at_ms: i64) -> Instant {
-        self.began.0 + Duration::from_millis((at_ms - self.began.1).unsigned_abs())
+        self.began.instant + Duration::from_millis((at_ms - self.began.simulation_ms).unsigned_abs())
     }
 }
 
 struct ProcessClock {
-    began: (Instant, i64),
+    began: ProcessStart,
     wall_offset_ms: Arc<AtomicI64>,
 }
 
 impl Clock for ProcessClock {
     fn now_ms(&self) -> i64 {
-        WALL_CLOCK_START_MS + self.began.1 + self.monotonic_ms() + self.wall_offset_ms.load(Ordering::Relaxed)
+        let simulation_ms = self.began.simulation_ms + self.monotonic_ms();
+        WALL_CLOCK_START_MS + simulation_ms + self.wall_offset_ms.load(Ordering::Relaxed)
     }
 
     fn monotonic_ms(&self) -> i64 {
-        self.began.0.elapsed().as_millis() as i64
+        self.began.instant.elapsed().as_millis() as i64
     }
 }

@@ -26,7 +26,7 @@ const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The `metadata.version` of Apache Kafka 3.9, which has neither ELR nor the new transaction protocol.
 const OLD_METADATA_VERSION: i16 = 21;
 
-/// Timeouts are short and files are small, so that a run of seconds sees much of both.
+/// Timeouts are short and files are small, so that a run of seconds sees many timeouts and many files.
 const SETTINGS: &[(&str, &str)] = &[
     ("metadata.log.dir", METADATA_DIR),
     ("controller.listener.names", "CONTROLLER"),
@@ -207,28 +207,32 @@ impl Setup {
             ("replica.lag.time.max.ms", self.replica_lag_ms.to_string()),
             ("kavka.fast.failover.enable", self.has_fast_failover.to_string()),
         ];
-        let of_tiers = self.tiers.iter().flat_map(|tiers| {
-            [
-                (
-                    "follower.fetch.last.tiered.offset.enable",
-                    tiers.followers_skip_tiered.to_string(),
-                ),
-                ("rsm.config.compression.enabled", (id % 2 == 0).to_string()),
-            ]
-        });
-        let common = SETTINGS
-            .iter()
-            .chain(TIER_SETTINGS.iter().filter(|_| self.tiers.is_some()));
-        let common = common.map(|(key, value)| (*key, (*value).to_owned()));
-        let syncs = self
-            .syncs_appends
-            .then(|| ("log.flush.interval.messages", "1".to_owned()));
-        let properties = common
-            .chain(own)
-            .chain(of_tiers)
-            .chain(syncs)
-            .map(|(key, value)| (key.to_owned(), value));
-        KafkaConfig::from_properties(BTreeMap::from_iter(properties)).unwrap()
+        // A later setting replaces an earlier one with the same key.
+        let mut properties = BTreeMap::new();
+        let mut set = |key: &str, value: &str| {
+            properties.insert(key.to_owned(), value.to_owned());
+        };
+        for &(key, value) in SETTINGS {
+            set(key, value);
+        }
+        if let Some(tiers) = self.tiers {
+            for &(key, value) in TIER_SETTINGS {
+                set(key, value);
+            }
+            set(
+                "follower.fetch.last.tiered.offset.enable",
+                &tiers.followers_skip_tiered.to_string(),
+            );
+            // Only every other node compresses, so the bucket gets segments of both kinds.
+            set("rsm.config.compression.enabled", &(id % 2 == 0).to_string());
+        }
+        for (key, value) in own {
+            set(key, &value);
+        }
+        if self.syncs_appends {
+            set("log.flush.interval.messages", "1");
+        }
+        KafkaConfig::from_properties(properties).unwrap()
     }
 
     /// Formats the directories of this node that are not formatted.
@@ -237,6 +241,7 @@ impl Setup {
             if disk.exists(&dir.join(META_PROPERTIES_NAME)) {
                 continue;
             }
+            // Kafka reserves the lowest ids.
             let mut directory_id = Uuid::from_u128(fastrand::u128(1000..));
             if dir == Path::new(METADATA_DIR) && self.voters.contains(&id) {
                 let mut checkpoint = self.bootstrap_checkpoint();
@@ -278,7 +283,10 @@ impl Setup {
             ("eligible.leader.replicas.version", self.has_elr.into()),
             ("group.version", 1),
             ("share.version", 2),
-            ("transaction.version", 2 * i16::from(self.has_transactions_v2)),
+            (
+                "transaction.version",
+                if self.has_transactions_v2 { 2 } else { 0 },
+            ),
         ];
         let levels = levels.into_iter().filter(|(_, level)| *level > 0);
         BootstrapCheckpoint {

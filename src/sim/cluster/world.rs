@@ -34,9 +34,11 @@ pub struct World {
     /// The object store of tiered storage.
     pub bucket: SimBucket,
     pub machines: BTreeMap<HostId, Machine>,
+    /// The machines of those clients that faults can strike, such as instances of the schema registry.
     pub guests: BTreeMap<HostId, Guest>,
     pub invariants: Rc<RefCell<Invariants>>,
     clients: Process,
+    /// The only voter of the run that may lose its metadata.
     lost_voter: Option<HostId>,
 }
 
@@ -57,8 +59,8 @@ impl World {
             bucket,
         };
         for machine in world.machines.values() {
-            // `true` formats for a new cluster. A disk that is replaced later gets `false`.
-            world.setup.format(machine.host, &machine.disk, true);
+            let is_new_cluster = true;
+            world.setup.format(machine.host, &machine.disk, is_new_cluster);
         }
         world.run_until("all brokers are unfenced", Self::are_all_unfenced);
         world
@@ -154,11 +156,13 @@ impl World {
         }
         for id in has_run {
             self.invariants.borrow_mut().observe(id, &self.machines);
-            self.check_exit(id);
+            self.handle_exit(id);
         }
     }
 
-    fn check_exit(&mut self, id: HostId) {
+    /// Cleans up after a node that has ended. Fails the run if it had no reason to fail, or hangs in its
+    /// shutdown.
+    fn handle_exit(&mut self, id: HostId) {
         let machine = self.machine(id);
         let Some(node) = &machine.node else { return };
         match node.take_exit() {
@@ -169,11 +173,13 @@ impl World {
                 machine.starts_at_ms = machine.starts_at_ms.max(now_ms() + RESTART_AFTER_FAILURE_MS);
             }
             None => {
-                let since_ms = node.stopping_since_ms.unwrap_or(NEVER);
-                return assert!(
-                    now_ms() - since_ms < SHUTDOWN_MS_MAX,
-                    "the shutdown of node {id} hangs"
-                );
+                if let Some(since_ms) = node.stopping_since_ms {
+                    assert!(
+                        now_ms() - since_ms < SHUTDOWN_MS_MAX,
+                        "the shutdown of node {id} hangs"
+                    );
+                }
+                return;
             }
         }
         self.end_process(id);
@@ -196,7 +202,9 @@ impl World {
     pub fn stop(&mut self, id: HostId) {
         note(format_args!("node {id} is told to stop"));
         self.machine(id).starts_at_ms = NEVER;
-        self.node(id).into_iter().for_each(RunningNode::stop);
+        if let Some(node) = self.node(id) {
+            node.stop();
+        }
     }
 
     pub fn restart_after(&mut self, id: HostId, delay_ms: i64) {
@@ -233,16 +241,17 @@ impl World {
         });
     }
 
-    /// Empties the log directories. A node that is no voter loses its metadata too. So may one of three
-    /// dynamic voters, which returns as an observer. Other voters keep theirs, because the quorum does not
-    /// promise to survive that.
+    /// Empties the log directories. A node that is no voter loses its metadata too. Of three dynamic voters,
+    /// the first that gets a new disk also loses its metadata, and returns as an observer. All other voters
+    /// keep their metadata, because the quorum does not promise to survive that loss.
     pub fn replace_disk(&mut self, id: HostId) {
         let setup = self.setup.clone();
-        // The first voter that comes this far is noted in `lost_voter`, and stays the only one of the run.
-        let loses_metadata = !setup.voters.contains(&id)
-            || !setup.has_static_voters
-                && setup.voters.len() == 3
-                && *self.lost_voter.get_or_insert(id) == id;
+        let is_voter = setup.voters.contains(&id);
+        let has_three_dynamic_voters = !setup.has_static_voters && setup.voters.len() == 3;
+        if is_voter && has_three_dynamic_voters && self.lost_voter.is_none() {
+            self.lost_voter = Some(id);
+        }
+        let loses_metadata = !is_voter || self.lost_voter == Some(id);
         self.destroy(id, "gets a new disk", |disk| {
             for dir in setup.log_dirs() {
                 disk.remove_dir_all(Path::new(dir)).unwrap();
@@ -251,7 +260,8 @@ impl World {
                 disk.remove_dir_all(Path::new(METADATA_DIR)).unwrap();
             }
             disk.set_capacity(None);
-            setup.format(id, disk, false);
+            let is_new_cluster = false;
+            setup.format(id, disk, is_new_cluster);
         });
     }
 
@@ -259,9 +269,11 @@ impl World {
         let setup = self.setup.clone();
         self.destroy(id, &format!("gets a new disk for {}", dir.display()), |disk| {
             disk.remove_dir_all(dir).unwrap();
+            // The limit is lifted meanwhile, so that the formatting cannot find the disk full.
             let capacity = disk.space(dir).ok().map(|space| space.total_bytes);
             disk.set_capacity(None);
-            setup.format(id, disk, false);
+            let is_new_cluster = false;
+            setup.format(id, disk, is_new_cluster);
             disk.set_capacity(capacity);
         });
     }

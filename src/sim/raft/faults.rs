@@ -12,6 +12,14 @@ use crate::sim::network::LinkFaults;
 
 const ACTIONS: usize = 60;
 
+/// The chances, in percent, of a crash right after each kind of milestone.
+#[derive(Clone, Copy)]
+struct StrikePercents {
+    voted: u32,
+    elected: u32,
+    committed: u32,
+}
+
 pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
     let mut random = Rng::with_seed(seed);
     let shape = QuorumShape {
@@ -37,10 +45,15 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
     quorum.trace(format_args!("{shape:?} {:?}", quorum.network.faults));
     // Each run has its own mix, because frequent faults of one kind hide what the other kinds can cause.
     let fault_percent = [5, 15, 35][random.usize(..3)];
-    // The chances of a crash right after a vote, an election and a commit.
-    let strike_percents = [40, 60, 15].map(|percent| if random.bool() { percent } else { 0 });
+    let mut in_half_of_runs = |percent: u32| if random.bool() { percent } else { 0 };
+    let strike_percents = StrikePercents {
+        voted: in_half_of_runs(40),
+        elected: in_half_of_runs(60),
+        committed: in_half_of_runs(15),
+    };
     for _ in 0..ACTIONS {
         let limit_ms = quorum.scheduler.now_ms() + random.i64(0..200);
+        // A milestone is a vote, an election or a commit that the last event has brought about.
         while quorum.step(limit_ms) {
             for milestone in std::mem::take(&mut quorum.milestones) {
                 strike_after(&mut quorum, milestone, strike_percents);
@@ -78,9 +91,9 @@ fn do_work(quorum: &mut SimQuorum) {
         }
         (7, Some(leader)) => {
             let client = &quorum.process(leader).unwrap().client;
+            let (version, validate_only) = (1, false);
             // The leader refuses until all voters have reported their directories.
-            // The new level is 1, and `false` says that this is no mere validation.
-            let _ = client.upgrade_kraft_version(client.leader_and_epoch().epoch, 1, false);
+            let _ = client.upgrade_kraft_version(client.leader_and_epoch().epoch, version, validate_only);
             quorum.wake(leader);
         }
         (8..=9, _) => quorum.network.mend_cuts(),
@@ -95,16 +108,18 @@ fn do_work(quorum: &mut SimQuorum) {
 
 fn inject_fault(quorum: &mut SimQuorum) {
     let other = any_node(quorum);
-    let id = quorum
-        .leader()
-        .filter(|_| quorum.random.bool())
-        .unwrap_or_else(|| any_node(quorum));
+    // Half of the faults aim at the leader.
+    let id = match quorum.leader() {
+        Some(leader) if quorum.random.bool() => leader,
+        _ => any_node(quorum),
+    };
     // `amount` gives a fault its size: its duration, or how many operations of the disk still succeed.
     let (kind, amount) = (quorum.random.u32(..11), quorum.random.u64(..100));
     quorum.trace(format_args!("fault {kind} of size {amount} strikes node {id}"));
     let now_ms = quorum.scheduler.now_ms();
     let replica = quorum.replica(id);
     let Some(process) = &mut replica.process else {
+        // A node that is down is started instead.
         return restart_within(quorum, id, 1);
     };
     match kind {
@@ -116,6 +131,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
         // The process freezes for up to 1.5 s.
         5 => {
             process.paused_until_ms = now_ms + 15 * amount as i64;
+            // This cancels the next run of its driver. `wake` below plans one for the end of the pause.
             process.next_turn_ms = i64::MAX;
         }
         6 if amount < 50 => process.client.shutdown(),
@@ -137,7 +153,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
                 .scheduler
                 .after(15 * amount as i64, QuorumEvent::MakeRoom(id));
         }
-        // The node dies in the middle of a turn.
+        // The disk fails after some more changes, so the node dies in the middle of its work.
         _ => {
             replica.is_disk_doomed = true;
             replica
@@ -146,23 +162,25 @@ fn inject_fault(quorum: &mut SimQuorum) {
         }
     }
     quorum.wake(id);
+    // The start does nothing if the node runs at that time.
     restart_within(quorum, id, 1500);
 }
 
-/// May crash nodes right after a milestone. The array holds the chance in percent for each kind.
-fn strike_after(quorum: &mut SimQuorum, milestone: Milestone, [voted, elected, committed]: [u32; 3]) {
+/// May crash nodes right after a milestone.
+fn strike_after(quorum: &mut SimQuorum, milestone: Milestone, percents: StrikePercents) {
     let roll = quorum.random.u32(..100);
     match milestone {
-        Milestone::Voted(id) if roll < voted => {
+        Milestone::Voted(id) if roll < percents.voted => {
             quorum.cut_power(id);
             restart_within(quorum, id, 5);
         }
-        Milestone::Elected(id) if roll < elected => {
+        Milestone::Elected(id) if roll < percents.elected => {
             quorum.kill(id);
             restart_within(quorum, id, 600);
         }
-        Milestone::Committed(id) if roll < committed => {
-            let victims = if roll < committed / 3 {
+        Milestone::Committed(id) if roll < percents.committed => {
+            // A third of these strikes cut the power of all nodes.
+            let victims = if roll < percents.committed / 3 {
                 quorum.ids()
             } else {
                 vec![id, any_node(quorum)]

@@ -34,6 +34,7 @@ pub struct QuorumShape {
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
     caller: i32,
+    /// How often the caller had been started. A later process of it does not get the answer.
     incarnation: u32,
     callee: i32,
     id: RequestId,
@@ -79,9 +80,9 @@ impl SimQuorum {
         for id in 1..=controllers + 1 {
             let mut config = RaftConfig::new(id, directory_id(id), "cluster");
             config.is_controller = id <= controllers;
-            config
-                .listeners
-                .extend(config.is_controller.then(|| endpoint(id)));
+            if config.is_controller {
+                config.listeners.push(endpoint(id));
+            }
             config.bootstrap_servers = (1..=controllers).map(endpoint).collect();
             let mut checkpoint = BootstrapCheckpoint::default();
             if shape.is_static {
@@ -122,6 +123,7 @@ impl SimQuorum {
         self.replicas.keys().copied().collect()
     }
 
+    /// Also brings the node's clock up to the simulation's time.
     pub fn replica(&mut self, id: i32) -> &mut SimReplica {
         let replica = self.replicas.get_mut(&id).unwrap();
         replica.clock.set(self.scheduler.now_ms());
@@ -163,6 +165,7 @@ impl SimQuorum {
                     process.open_calls.push((call, process.client.submit(request)));
                     self.wake(call.callee);
                 } else if replica.has_power {
+                    // A machine without the process refuses the connection. One without power stays silent.
                     self.answer(call, Err(SendFailure::PeerGone));
                 }
             }
@@ -208,6 +211,7 @@ impl SimQuorum {
         self.schedule_turn(id, self.scheduler.now_ms() + delay_ms);
     }
 
+    /// Plans a turn, unless one is planned that comes no later. A paused node gets it when its pause ends.
     fn schedule_turn(&mut self, id: i32, time_ms: i64) {
         let now_ms = self.scheduler.now_ms();
         if let Some(process) = &mut self.replica(id).process {
@@ -245,6 +249,22 @@ impl SimQuorum {
         }
     }
 
+    fn send_answers(&mut self, id: i32, answers: Vec<(Call, RaftResponse)>) {
+        for (call, response) in answers {
+            let is_granted = matches!(
+                response,
+                RaftResponse::Vote {
+                    vote_granted: true,
+                    ..
+                }
+            );
+            if is_granted && let Some(epoch) = call.vote_epoch {
+                self.note_vote(id, epoch, call.caller);
+            }
+            self.answer(call, Ok(response));
+        }
+    }
+
     /// Lets the node work, sends what it has produced, checks the invariants, and plans its next turn. The
     /// event of a turn that has been planned anew since is stale, and does nothing.
     fn turn(&mut self, id: i32) {
@@ -258,33 +278,15 @@ impl SimQuorum {
         else {
             return;
         };
+        // No further turn is planned so far.
         process.next_turn_ms = i64::MAX;
-        let (mut requests, mut answers) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
         let result = process.driver.turn(&mut |request| requests.push(request));
-        process.open_calls.retain_mut(|(call, receiver)| {
-            let response = match receiver.try_recv() {
-                Ok(response) => response,
-                Err(TryRecvError::Closed) => RaftResponse::Failed(ErrorCode::BrokerNotAvailable),
-                Err(TryRecvError::Empty) => return true,
-            };
-            answers.push((*call, response));
-            false
-        });
+        let answers = take_answers(process);
         // These are the states that the node has reached by applying records since the last check.
         let states = std::mem::take(&mut *process.unchecked.lock());
         process.applied = states.last().copied().unwrap_or(process.applied);
-        for (call, response) in answers {
-            if let (
-                Some(epoch),
-                RaftResponse::Vote {
-                    vote_granted: true, ..
-                },
-            ) = (call.vote_epoch, &response)
-            {
-                self.note_vote(id, epoch, call.caller);
-            }
-            self.answer(call, Ok(response));
-        }
+        self.send_answers(id, answers);
         self.send_requests(id, incarnation, requests);
         self.invariants
             .check_turn(&self.replicas[&id], result.is_ok(), &states, &mut self.milestones);
@@ -292,10 +294,9 @@ impl SimQuorum {
             Ok(Some(deadline_ms)) => {
                 let time_ms = self.replicas[&id].clock.simulation_ms(deadline_ms);
                 // A node may ask for a turn at once only if it has just applied records, or was ever paused.
-                assert!(
-                    time_ms > now_ms || !states.is_empty() || self.process(id).unwrap().paused_until_ms > 0,
-                    "node {id} spins"
-                );
+                let was_paused = self.process(id).unwrap().paused_until_ms > 0;
+                let may_go_on_at_once = !states.is_empty() || was_paused;
+                assert!(time_ms > now_ms || may_go_on_at_once, "node {id} spins");
                 self.schedule_turn(id, time_ms.max(now_ms + 1));
             }
             // Raft has shut down.
@@ -315,11 +316,9 @@ impl SimQuorum {
     }
 
     fn note_vote(&mut self, voter: i32, epoch: i32, candidate: i32) {
-        if self
-            .invariants
-            .votes
-            .check(self.replicas[&voter].key(), epoch, candidate)
-        {
+        let key = self.replicas[&voter].key();
+        let is_new_vote = self.invariants.votes.check(key, epoch, candidate);
+        if is_new_vote {
             self.milestones.push(Milestone::Voted(voter));
         }
     }
@@ -399,4 +398,19 @@ impl SimQuorum {
         self.trace(format_args!("node {leader} gets {request:?}"));
         client.submit(request)
     }
+}
+
+/// Removes the open calls that raft has answered or dropped, and returns them with their responses.
+fn take_answers(process: &mut RaftProcess) -> Vec<(Call, RaftResponse)> {
+    let mut answers = Vec::new();
+    process.open_calls.retain_mut(|(call, receiver)| {
+        let response = match receiver.try_recv() {
+            Ok(response) => response,
+            Err(TryRecvError::Closed) => RaftResponse::Failed(ErrorCode::BrokerNotAvailable),
+            Err(TryRecvError::Empty) => return true,
+        };
+        answers.push((*call, response));
+        false
+    });
+    answers
 }

@@ -107,6 +107,7 @@ pub struct RaftProcess {
     pub client: RaftClient,
     pub driver: RaftDriver,
     pub log: Arc<UnifiedLog>,
+    /// The listener's latest state. The quorum copies it from `unchecked` after each turn of the driver.
     pub applied: AppliedState,
     /// The states that the listener has reached since the invariants were last checked.
     pub unchecked: Arc<Mutex<Vec<AppliedState>>>,
@@ -193,19 +194,18 @@ impl SimReplica {
     }
 
     pub fn take_snapshot(&self) {
-        if let Some(process) = self
-            .process
-            .as_ref()
-            .filter(|process| process.applied != EMPTY_STATE)
-        {
-            let AppliedState { end, digest } = process.applied;
-            let result = process
-                .client
-                .create_snapshot(end, 0, &mut std::iter::once(record_of(digest)));
-            assert!(
-                result.as_ref().err().is_none_or(RaftError::is_no_space) || self.is_disk_doomed,
-                "{result:?}"
-            );
+        let Some(process) = &self.process else { return };
+        if process.applied == EMPTY_STATE {
+            return;
+        }
+        let AppliedState { end, digest } = process.applied;
+        let last_timestamp_ms = 0;
+        let mut records = std::iter::once(record_of(digest));
+        let result = process
+            .client
+            .create_snapshot(end, last_timestamp_ms, &mut records);
+        if let Err(error) = &result {
+            assert!(error.is_no_space() || self.is_disk_doomed, "{result:?}");
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct CommittedRecords {
     name: TopicPartition,
     pub batches: BTreeMap<i64, CommittedBatch>,
     pub end_offset: i64,
-    /// The batches from this offset on may be lost.
+    /// The batches from this offset on may be lost. `i64::MAX` excuses none.
     excused_from: i64,
     has_unclean_elections: bool,
     /// After a loss, offsets are used again, and replicas and clients may contradict each other for a while.
@@ -61,22 +61,14 @@ impl CommittedRecords {
         }
     }
 
-    /// `log` belongs to the newest leader. What it lacks is lost for good: that fails the run unless the loss
-    /// was excused, and the lost batches are forgotten. A new leadership (`is_new`) ends all excuses. The
-    /// records below `deleted_below` were deleted on purpose.
+    /// Checks the log of the newest leader, and forgets the committed batches that it lacks. They are lost
+    /// for good, which fails the run unless the loss was excused. The records below `deleted_below` do not
+    /// count, because they were deleted on purpose.
+    ///
+    /// `is_new` is true at the first check in a leader epoch. That check ends all excuses, unless the cluster
+    /// allows unclean elections.
     pub fn check_leader(&mut self, id: i32, log: &UnifiedLog, is_new: bool, deleted_below: i64) {
-        let mut end_offset = self.end_offset.min(log.log_end_offset());
-        // A crash can take the start of a tiered log back below remote records that a client has deleted.
-        let start = log
-            .log_start_offset()
-            .max(deleted_below.min(log.local_log_start_offset()));
-        // This goes back to the last committed batch that the leader has with the same epoch.
-        for (offset, committed) in self.batches.range(start..).rev() {
-            if *offset < end_offset && log.epoch_for_offset(*offset) == Some(committed.batch.id().1) {
-                break;
-            }
-            end_offset = end_offset.min(*offset);
-        }
+        let end_offset = self.end_held_by(log, deleted_below);
         if end_offset < self.end_offset {
             let (name, lacking) = (&self.name, end_offset..self.end_offset);
             assert!(
@@ -95,6 +87,26 @@ impl CommittedRecords {
         }
     }
 
+    /// The offset up to which `log` has the committed batches. The search goes back from the end, to the last
+    /// committed batch that the log has with the same epoch.
+    fn end_held_by(&self, log: &UnifiedLog, deleted_below: i64) -> i64 {
+        let mut end_offset = self.end_offset.min(log.log_end_offset());
+        // After a crash, the start offset of a tiered log can fall back, so that the log again spans remote
+        // records that a client has deleted. The search leaves those deleted records out.
+        let deleted_remote_end = deleted_below.min(log.local_log_start_offset());
+        let start = log.log_start_offset().max(deleted_remote_end);
+        for (offset, committed) in self.batches.range(start..).rev() {
+            let epoch = committed.batch.header.partition_leader_epoch;
+            if *offset < end_offset && log.epoch_for_offset(*offset) == Some(epoch) {
+                break;
+            }
+            end_offset = end_offset.min(*offset);
+        }
+        end_offset
+    }
+
+    /// The log goes on at `end_offset`. This adds the keys from there on to `lost_keys`, and lowers the
+    /// offsets of earlier losses that lie above it.
     fn note_lost_keys(&mut self, end_offset: i64) {
         for went_on_at in self.lost_keys.values_mut() {
             *went_on_at = end_offset.min(*went_on_at);

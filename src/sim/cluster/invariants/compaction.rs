@@ -36,10 +36,12 @@ impl Table {
                 table.apply(records);
             }
         }
+        // A tombstone deletes its key.
         table.last.retain(|_, record| record.value.is_some());
         table
     }
 
+    /// A transaction is applied only at its commit, so its records may be older than those applied before.
     fn apply(&mut self, records: impl IntoIterator<Item = Record>) {
         for record in records {
             let key = record.key.clone().unwrap();
@@ -50,7 +52,8 @@ impl Table {
     }
 }
 
-/// Compares the `log` of broker `id`, at the end of a run, with all batches that were ever committed.
+/// Compares the `log` of broker `id`, at the end of a run, with all batches that were ever committed. Batches
+/// that lie wholly below the offset `deleted_below` are left out on both sides.
 pub fn check_final_log(
     id: i32,
     name: &TopicPartition,
@@ -71,8 +74,11 @@ pub fn check_final_log(
         let (found, expected) = (found.last.get(key), expected.last.get(key));
         // A key may be missing if compaction has removed this value for a newer one that was then lost, as
         // some faults allow. `went_on_at` is the offset at which the log went on after that loss.
-        let lost = expected.zip(committed.lost_keys.get(key));
-        if found.is_none() && lost.is_some_and(|(record, went_on_at)| record.offset < *went_on_at) {
+        if found.is_none()
+            && let Some(record) = expected
+            && let Some(went_on_at) = committed.lost_keys.get(key)
+            && record.offset < *went_on_at
+        {
             continue;
         }
         assert_eq!(

@@ -1,6 +1,6 @@
-//! A log follows its topic's configs. Its start rises only as far as DeleteRecords asks, or as a retention
-//! allows that the topic has had since the metadata which its broker knew. In the end each log has the newest
-//! configs.
+//! A log follows its topic's configs. Its start rises only as far as DeleteRecords asks or a retention
+//! allows. A broker's metadata may be behind, so each retention counts that the topic has had from that
+//! metadata on. In the end each log has the newest configs.
 //!
 //! The start of a topic that is or was tiered is the subject of `tiers`.
 
@@ -14,7 +14,7 @@ use crate::metadata::{ConfigResource, MetadataImage};
 use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use crate::sim::isolation::note;
 
-/// Retention also counts the records that are not committed yet.
+/// Retention also counts the records that are not committed yet, so the check allows for that many bytes.
 const UNCOMMITTED_BYTES_MAX: usize = 1000;
 
 type Overrides = Arc<BTreeMap<String, String>>;
@@ -44,19 +44,24 @@ impl ConfigHistory {
     /// The fewest bytes that a log must keep under any of the configs in force from this offset of the
     /// metadata on. `None` means that none of them deletes anything.
     fn kept_bytes_since(&self, offset: i64) -> Option<usize> {
-        let first = self.changes.partition_point(|(from, _)| *from <= offset);
+        // The last change up to `offset` is still in force there, so it counts too.
+        let first = self
+            .changes
+            .partition_point(|(from, _)| *from <= offset)
+            .saturating_sub(1);
         let kept_bytes = |(_, overrides): &(i64, Overrides)| {
             let limit = |key: &str| overrides.get(key)?.parse::<usize>().ok();
-            overrides
-                .get("cleanup.policy")
-                .filter(|policy| policy.contains("delete"))?;
-            // A clock that is ahead makes every record old.
-            limit("retention.ms").map(|_| 0).or(limit("retention.bytes"))
+            if !overrides.get("cleanup.policy")?.contains("delete") {
+                return None;
+            }
+            // A limit of -1 does not parse, and so counts as none. A time limit may keep nothing, because a
+            // clock that is ahead makes every record old.
+            match limit("retention.ms") {
+                Some(_) => Some(0),
+                None => limit("retention.bytes"),
+            }
         };
-        self.changes[first.saturating_sub(1)..]
-            .iter()
-            .filter_map(kept_bytes)
-            .min()
+        self.changes[first..].iter().filter_map(kept_bytes).min()
     }
 }
 
@@ -78,8 +83,10 @@ impl PartitionInvariants {
             "broker {id} starts {name} at {start}, not {}, which leaves {kept_bytes} bytes of {retention:?}",
             self.deleted_below
         );
-        // If the topic has never had a retention, a loss has raised the start, which is no deletion.
-        if self.configs.kept_bytes_since(0).is_some() {
+        // A topic that has never had a retention gets here only after a loss of committed records. The loss
+        // has then raised the start, and must not be noted as a deletion.
+        let has_had_retention = self.configs.kept_bytes_since(0).is_some();
+        if has_had_retention {
             note(format_args!("  broker {id} starts {name} at {start}"));
             self.deleted_below = start;
             // Records that one turn has both committed and deleted cannot be compared with what clients saw.

@@ -11,19 +11,20 @@ pub(super) fn check(partition: &PartitionInvariants, image: &MetadataImage) {
     let Some(registration) = super::registration(image, name) else {
         return;
     };
-    // Without the ELR, this marks a last member of the ISR that has returned uncleanly.
+    // A cluster without the ELR marks a partition like this when the last member of its ISR has returned
+    // uncleanly. That member may lack records.
     if registration.leader_recovery_state == LeaderRecoveryState::Recovering && !registration.has_leader() {
         return;
     }
     for id in registration.isr.iter().chain(&registration.elr) {
-        if let Some(replica) = partition
-            .replicas
-            .get(id)
-            .filter(|_| image.cluster.is_active(*id))
+        if let Some(replica) = partition.replicas.get(id)
+            && image.cluster.is_active(*id)
         {
             let mut log_end = replica.partition.log().log_end_offset();
-            // Before it leads alone, a replica goes on after the store's records.
-            if log_end < committed_end && registration.isr == [*id] && !replica.partition.is_leader() {
+            // Before the only member of the ISR leads, it moves its log end past the records that are in
+            // remote storage. So those count as its own.
+            let is_about_to_lead_alone = registration.isr == [*id] && !replica.partition.is_leader();
+            if log_end < committed_end && is_about_to_lead_alone {
                 let stored = partition
                     .bucket
                     .batches(name, partition.topic_id, log_end..committed_end);

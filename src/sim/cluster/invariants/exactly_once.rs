@@ -6,18 +6,22 @@ use super::committed_records::CommittedRecords;
 use crate::log::TopicPartition;
 
 pub fn check(name: &TopicPartition, committed: &CommittedRecords, deleted_below: i64) {
+    // The group coordinator writes the offsets of all transactions with sequence 0, so internal topics are
+    // not checked.
+    if crate::protocol::internal_topics::is_internal(&name.topic) {
+        return;
+    }
     let mut last_sequences = BTreeMap::new();
     let headers = committed
         .batches
         .values()
         .map(|committed| &committed.batch.header);
-    // The coordinator of groups writes the offsets of all transactions with sequence 0.
-    let is_of_client = !crate::protocol::internal_topics::is_internal(&name.topic);
-    for header in headers.filter(|header| is_of_client && header.has_sequence()) {
+    for header in headers.filter(|header| header.has_sequence()) {
         let producer = (header.producer_id, header.producer_epoch);
         let last = last_sequences.insert(producer, (header.last_sequence(), header.last_offset()));
         let expected = last.map_or(0, |(sequence, _)| sequence + 1);
-        // As in Kafka, a replica that began after deleted records does not know their producers.
+        // As in Kafka, a replica that began after deleted records does not know their producers. So it may
+        // take a retry of such a batch for a new one.
         let is_deleted = last.is_some_and(|(_, offset)| offset < deleted_below);
         if is_deleted && header.base_sequence < expected {
             continue;

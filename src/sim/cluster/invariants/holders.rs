@@ -54,10 +54,11 @@ impl Holders {
         // A destroyed batch may be back: during a move between log directories, a start may take the copy in
         // the log's place, and that copy may be whole.
         let is_there = |offset: i64| {
+            let (max_bytes, min_one_batch) = (1, true);
             let bytes = log
-                .read_bytes(offset, 1, FetchIsolation::LogEnd, true)
+                .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, min_one_batch)
                 .unwrap_or_default();
-            StoredBatch::all_in(&bytes).any(|batch| batch.id().0 == offset && batch.is_intact())
+            StoredBatch::all_in(&bytes).any(|batch| batch.header.base_offset == offset && batch.is_intact())
         };
         let is_hole = |offset: &&i64| offsets.contains(*offset) && !is_there(**offset);
         if let Some(offset) = destroyed.iter().find(is_hole) {
@@ -100,15 +101,18 @@ impl Holders {
         let first_destroyed = self.holes.get(&machine.host).and_then(BTreeSet::first);
         let hole = first_destroyed.copied().unwrap_or(i64::MAX);
         // A log forks at its first batch that is not a committed one. Nothing from there on counts as held.
-        // The `id` of a batch is its base offset and its leader epoch.
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
         for segment in log_files::segments_of_topic(&machine.disk, name, self.topic_id) {
-            // Deletion and compaction have removed what is missing below the segment.
+            // What is missing below the segment was deleted or compacted on purpose, so it counts as held.
             if !has_forked {
                 end_offset = segment.base_offset.max(end_offset);
             }
-            for batch in segment.batches.iter().filter(|batch| batch.id().0 < hole) {
-                last_epoch = batch.id().1;
+            for batch in segment
+                .batches
+                .iter()
+                .filter(|batch| batch.header.base_offset < hole)
+            {
+                last_epoch = batch.header.partition_leader_epoch;
                 has_forked |= !committed.contains(batch);
                 if !has_forked {
                     end_offset = batch.header.next_offset();
@@ -130,13 +134,13 @@ impl Holders {
 /// rival's record had been committed instead, so no election could do better.
 fn first_with_stronger_rival(holdings: &[Holding], committed: &CommittedRecords) -> Option<i64> {
     let mut batches = committed.batches.iter();
-    let found = batches.find(|(offset, committed)| {
+    let found = batches.find(|(offset, batch)| {
         let (holders, others): (Vec<_>, Vec<_>) =
             holdings.iter().partition(|held| held.end_offset > **offset);
         let best_epoch = holders.iter().map(|holder| holder.last_epoch).max();
         let is_rival = |other: &&Holding| {
-            best_epoch.is_some_and(|best| best < other.last_epoch)
-                && other.last_epoch < committed.committed_in
+            let beats_holders = best_epoch.is_some_and(|best| best < other.last_epoch);
+            beats_holders && other.last_epoch < batch.committed_in
         };
         others.iter().any(is_rival)
     });

@@ -10,14 +10,15 @@ pub struct LatestOffset {
 
 impl LatestOffset {
     pub fn check(&mut self, replica: &Partition) {
+        let (current_leader_epoch, only_from_leader) = (None, true);
         // A consumer names the newest epoch that it knows, so a deposed leader refuses it (KIP-320).
         if replica.is_leader()
             && replica.leader_epoch() >= self.leader_epoch
             && let Ok(Some(latest)) = replica.list_offset(
                 OffsetSpec::Latest,
                 Some(FetchIsolation::HighWatermark),
-                None,
-                true,
+                current_leader_epoch,
+                only_from_leader,
             )
         {
             let name = replica.topic_partition();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::super::log_files::StoredBatch;
 use crate::log::TopicPartition;
 
-/// The values are the fields of a header that compaction keeps.
+/// Maps a batch's base offset and leader epoch to the fields of its header that compaction keeps.
 #[derive(Default)]
 pub struct BatchesByEpoch(BTreeMap<(i64, i32), (i64, i16, i32, i32)>);
 

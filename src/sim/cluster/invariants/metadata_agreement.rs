@@ -11,10 +11,11 @@ pub struct MetadataAgreement(BTreeMap<i64, Arc<MetadataImage>>);
 
 impl MetadataAgreement {
     pub fn check(&mut self, image: &Arc<MetadataImage>) {
-        if let Some(known) = self.0.insert(image.offset(), image.clone())
+        let known = self.0.insert(image.offset(), image.clone());
+        if let Some(known) = known
             && !Arc::ptr_eq(&known, image)
         {
-            // Controllers do not track the epoch and the time of their last record.
+            // Controllers do not track the epoch and the time of their last record, so those are ignored.
             let image = MetadataImage {
                 provenance: known.provenance,
                 ..(**image).clone()

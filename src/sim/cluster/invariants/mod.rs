@@ -34,7 +34,7 @@ use crate::sim::isolation::{note, now_ms};
 
 use committed_records::CommittedRecords;
 
-/// A replica is checked whenever its high watermark or its epoch has moved, and otherwise this often.
+/// A replica is checked whenever its `LogState` has changed, and otherwise this often.
 const CHECK_INTERVAL_MS: i64 = 100;
 
 pub struct Invariants {
@@ -48,14 +48,20 @@ pub struct Invariants {
     forgotten_topics: Vec<&'static str>,
 }
 
-/// A high watermark, the latest epoch, and the log start offset with the local one.
-type LogState = (i64, Option<i32>, [i64; 2]);
+/// A change in any of these has the log checked at once.
+#[derive(PartialEq)]
+struct LogState {
+    high_watermark: i64,
+    latest_epoch: Option<i32>,
+    start: i64,
+    local_start: i64,
+}
 
 /// What a node looked like after its last turn.
 #[derive(Default)]
 pub struct SeenProcess {
-    /// The offsets of the images of its broker and its controller.
-    metadata_offsets: [i64; 2],
+    broker_metadata_offset: i64,
+    controller_metadata_offset: i64,
     logs: Vec<(Arc<UnifiedLog>, LogState)>,
     checked_ms: i64,
 }
@@ -123,24 +129,24 @@ impl Invariants {
         let Some(node) = &machines[&id].node else { return };
         let Some(services) = node.services() else { return };
         let mut seen = self.processes.remove(&id).unwrap_or_default();
-        let known_offset = seen.metadata_offsets[0];
-        // A node has a broker's image, and may have a controller's. Each is observed if it has advanced.
-        let controller_image = services
-            .controller
-            .as_ref()
-            .map(|controller| controller.committed_image());
-        for (image, offset) in [Some(services.metadata.image()), controller_image]
-            .iter()
-            .zip(&mut seen.metadata_offsets)
-        {
-            if let Some(image) = image.as_ref().filter(|image| image.offset() > *offset) {
-                *offset = image.offset();
-                self.observe_metadata(image, machines);
+        let metadata_offset_before = seen.broker_metadata_offset;
+        let image = services.metadata.image();
+        if image.offset() > seen.broker_metadata_offset {
+            seen.broker_metadata_offset = image.offset();
+            self.observe_metadata(&image, machines);
+        }
+        if let Some(controller) = &services.controller {
+            let image = controller.committed_image();
+            if image.offset() > seen.controller_metadata_offset {
+                seen.controller_metadata_offset = image.offset();
+                self.observe_metadata(&image, machines);
             }
         }
+        // These checks call the node's own code. `inspect` runs them inside the node's runtime, so that this
+        // code sees the node's clock.
         node.process.inspect(|| {
             self.observe_lost_replicas(&machines[&id].disk, services, &seen);
-            self.observe_logs(id, services, &mut seen, known_offset);
+            self.observe_logs(id, services, &mut seen, metadata_offset_before);
         });
         self.processes.insert(id, seen);
     }
@@ -148,8 +154,8 @@ impl Invariants {
     /// In one turn a leader can commit records and lose its replica, to a reassignment or a failing disk.
     fn observe_lost_replicas(&mut self, disk: &SimDisk, services: &Broker, seen: &SeenProcess) {
         let manager = &services.replica_manager;
-        for (log, (high_watermark, ..)) in &seen.logs {
-            if log.high_watermark() > *high_watermark
+        for (log, before) in &seen.logs {
+            if log.high_watermark() > before.high_watermark
                 && let Some(partition) = self.partitions.get_mut(log.topic_partition())
                 && log.topic_id().is_none_or(|id| id == partition.topic_id)
             {
@@ -165,46 +171,46 @@ impl Invariants {
         }
     }
 
-    /// `known_offset` is that of the broker's metadata before its turn.
-    fn observe_logs(&mut self, id: i32, services: &Broker, seen: &mut SeenProcess, known_offset: i64) {
+    /// Checks the node's logs that have changed, or all of them after `CHECK_INTERVAL_MS`. In its turn, the
+    /// broker may have acted on any configs since `metadata_offset_before`, so all their retentions count.
+    fn observe_logs(
+        &mut self,
+        id: i32,
+        services: &Broker,
+        seen: &mut SeenProcess,
+        metadata_offset_before: i64,
+    ) {
         let is_due = now_ms() >= seen.checked_ms + CHECK_INTERVAL_MS;
         if is_due {
             seen.checked_ms = now_ms();
-            for partition in self.partitions.values_mut() {
-                if services.replica_manager.get_partition(&partition.name).is_err() {
-                    partition.replicas.remove(&id);
-                }
-            }
+            self.forget_removed_replicas(id, services);
         }
         let before = std::mem::take(&mut seen.logs);
-        let logs = services.replica_manager.log_manager();
-        for (name, partition) in &mut self.partitions {
-            // A full disk can keep a log from getting its lost topic id back.
-            let id_of_replica = || Some(services.replica_manager.get_partition(name).ok()?.id().topic_id);
-            let Some(log) = logs
-                .get(name)
-                .filter(|log| log.topic_id().or_else(id_of_replica) == Some(partition.topic_id))
-            else {
+        for partition in self.partitions.values_mut() {
+            let Some(log) = partition.find_log(services) else {
                 continue;
             };
-            let starts = [log.log_start_offset(), log.local_log_start_offset()];
-            let state = (log.high_watermark(), log.latest_epoch(), starts);
-            let known = before.iter().find(|(known, _)| Arc::ptr_eq(known, &log));
-            if is_due || known.is_none_or(|(_, known)| *known != state) {
-                // A log that a fault has torn must not go on behind the hole.
+            let state = LogState {
+                high_watermark: log.high_watermark(),
+                latest_epoch: log.latest_epoch(),
+                start: log.log_start_offset(),
+                local_start: log.local_log_start_offset(),
+            };
+            let last_seen = before.iter().find(|(seen_log, _)| Arc::ptr_eq(seen_log, &log));
+            if is_due || last_seen.is_none_or(|(_, seen_state)| *seen_state != state) {
                 partition.holders.observe_recovery(id, &log);
-                partition.observe_retention(id, &log, known_offset);
-                if let Ok(replica) = services.replica_manager.get_partition(name)
-                    && logs.is_log_dir_online(&log.parent_dir())
-                {
-                    if let Some(registration) = registration(&self.metadata, name) {
-                        partition.observe_disk(id, &log, &registration.replicas);
-                    }
-                    partition.observe_replica(id, replica);
-                    eligible_replicas::check(partition, &self.metadata);
-                }
+                partition.observe_retention(id, &log, metadata_offset_before);
+                partition.observe_if_online(id, services, &log, &self.metadata);
             }
             seen.logs.push((log, state));
+        }
+    }
+
+    fn forget_removed_replicas(&mut self, id: i32, services: &Broker) {
+        for partition in self.partitions.values_mut() {
+            if services.replica_manager.get_partition(&partition.name).is_err() {
+                partition.replicas.remove(&id);
+            }
         }
     }
 
@@ -214,23 +220,13 @@ impl Invariants {
             return;
         }
         let previous = std::mem::replace(&mut self.metadata, image.clone());
-        for (id, broker) in image.cluster.brokers.iter() {
-            let (epoch, is_active) = (broker.epoch, broker.is_active());
-            if (
-                previous.cluster.broker_epoch(*id),
-                previous.cluster.is_active(*id),
-            ) != (Some(epoch), is_active)
-            {
-                note(format_args!("  broker {id}: epoch {epoch}, active {is_active}"));
-            }
-        }
+        note_changed_brokers(&previous, image);
         self.partitions
             .retain(|_, partition| image.topics.by_id(partition.topic_id).is_some());
         for (topic, index, now) in image.topics.partitions() {
             let before = previous.topics.partition(topic.id, index);
-            if before.is_some_and(|before| **before == *now)
-                || self.forgotten_topics.iter().any(|name| **name == *topic.name)
-            {
+            let is_unchanged = before.is_some_and(|before| **before == *now);
+            if is_unchanged || self.forgotten_topics.iter().any(|name| **name == *topic.name) {
                 continue;
             }
             let name = TopicPartition::new(topic.name.clone(), index);
@@ -249,7 +245,8 @@ impl Invariants {
         }
     }
 
-    /// True if each partition that `matters` has another replica with all committed records and no damage.
+    /// True if each partition of broker `id` has another replica with all committed records and no damage.
+    /// Only the topics whose name `matters` count.
     pub fn can_spare(
         &self,
         id: i32,
@@ -286,9 +283,13 @@ impl Invariants {
         destroy(disk);
         for (partition, before) in self.partitions.values_mut().zip(before) {
             let mut after = batches(partition);
-            // If the log is gone, a start may or may not take the `-future` copy of a move in its place. So
-            // the batches of that copy count as what has survived.
-            if after.is_empty() && !before.is_empty() && partition.segments_on(disk).is_empty() {
+            // A move to another log directory makes a copy of the log in a `-future` folder. If the log
+            // itself is gone, the next start may take that copy in its place. So the batches of the copy
+            // count as survivors, and are not noted as holes.
+            let has_lost_all_batches = after.is_empty() && !before.is_empty();
+            if has_lost_all_batches && partition.segments_on(disk).is_empty() {
+                // The start may also discard the copy, and then the records are lost. `excuse_losses` does
+                // nothing without this flag, and the call below sets it only if a batch has not survived.
                 partition.holders.has_seen_destruction = true;
                 after = log_files::future_batches(disk, &partition.name);
             }
@@ -299,7 +300,9 @@ impl Invariants {
         }
     }
 
-    /// Returns all that refers to the node, so that it is dropped with the process.
+    /// Removes and returns all that refers to the node, for the caller to pass to `Machine::end_process`.
+    /// Dropping these values can run the node's destructors. `end_process` runs those inside the node's
+    /// runtime, and while the disk refuses all changes, so that a killed process writes nothing more.
     pub fn forget_process(&mut self, id: i32) -> (Option<SeenProcess>, Vec<SeenReplica>) {
         let partitions = self.partitions.values_mut();
         let replicas = partitions.filter_map(|partition| partition.replicas.remove(&id));
@@ -341,35 +344,56 @@ impl PartitionInvariants {
         log_files::segments_of_topic(disk, &self.name, self.topic_id)
     }
 
+    /// The broker's log of this partition, unless it belongs to another topic of the same name.
+    fn find_log(&self, services: &Broker) -> Option<Arc<UnifiedLog>> {
+        let manager = &services.replica_manager;
+        let log = manager.log_manager().get(&self.name)?;
+        let topic_id = match log.topic_id() {
+            Some(topic_id) => topic_id,
+            // A full disk can keep a log from getting its lost topic id back. Its replica still knows the id.
+            None => manager.get_partition(&self.name).ok()?.id().topic_id,
+        };
+        (topic_id == self.topic_id).then_some(log)
+    }
+
+    /// The checks that need the broker to host the replica, in a log directory that is online.
+    fn observe_if_online(&mut self, id: i32, services: &Broker, log: &UnifiedLog, metadata: &MetadataImage) {
+        let manager = &services.replica_manager;
+        if let Ok(replica) = manager.get_partition(&self.name)
+            && manager.log_manager().is_log_dir_online(&log.parent_dir())
+        {
+            if let Some(registration) = registration(metadata, &self.name) {
+                self.observe_disk(id, log, &registration.replicas);
+            }
+            self.observe_replica(id, replica);
+            eligible_replicas::check(self, metadata);
+        }
+    }
+
     /// Learns from a replica what is newly committed, and then checks its records against what is known.
     fn observe_replica(&mut self, id: i32, partition: Arc<Partition>) {
         let (log, epoch) = (partition.log(), partition.leader_epoch());
         let (high_watermark, is_leader) = (log.high_watermark(), partition.is_leader());
         log.check_invariants();
         if is_leader && epoch >= self.leader_epoch {
-            self.committed
-                .check_leader(id, &log, epoch > self.leader_epoch, self.deleted_below);
+            let is_new = epoch > self.leader_epoch;
+            self.committed.check_leader(id, &log, is_new, self.deleted_below);
             self.leader_epoch = epoch;
         }
         // Any replica's high watermark shows what is committed: a deposed leader can still commit what its
         // successor has too, and may be a follower by now. After a loss, only the newest leader counts.
-        let may_commit = !self.committed.has_lost || is_leader && epoch == self.leader_epoch;
+        let is_newest_leader = is_leader && epoch == self.leader_epoch;
+        let may_commit = !self.committed.has_lost || is_newest_leader;
         if may_commit && high_watermark > self.committed.end_offset {
             let batches = self.read_both_tiers(&log, self.committed.end_offset);
             self.committed.extend(batches, high_watermark, epoch);
         }
         self.observe_log_start(id, &log);
+        // This value is kept for the next check. `check_new_batches` goes by the value of the last check, so
+        // `self.replicas` is updated only afterwards.
         let local_start = log.local_log_start_offset();
-        // The read itself is the check: it panics if the bucket lacks what the disk has newly given up.
-        self.read_remote(&log, self.replicas.get(&id).map_or(0, |seen| seen.local_start));
-        let before = self.replicas.get(&id).map_or(0, |seen| seen.checked_below);
-        if !self.damaged.contains(&id) {
-            for batch in self.read_committed(&log, before) {
-                recreated_topic::check_origin(&self.name, self.topic_id, &batch);
-                self.matching.check(&self.name, &batch);
-                self.committed.check_readable(id, &batch);
-            }
-        }
+        self.check_new_batches(id, &log);
+        // After a loss, offsets are used again, so the latest offset may go back.
         if !self.committed.has_lost {
             self.latest_offset.check(&partition);
         }
@@ -379,6 +403,22 @@ impl PartitionInvariants {
             local_start,
         };
         self.replicas.insert(id, seen);
+    }
+
+    /// Checks the batches that have left the replica's disk, or that its high watermark has passed, since the
+    /// last check.
+    fn check_new_batches(&mut self, id: i32, log: &UnifiedLog) {
+        let seen = self.replicas.get(&id);
+        let (local_start, checked_below) = seen.map_or((0, 0), |seen| (seen.local_start, seen.checked_below));
+        // The read itself is the check: it panics if the bucket lacks what the disk has newly given up.
+        self.read_remote(log, local_start);
+        if !self.damaged.contains(&id) {
+            for batch in self.read_committed(log, checked_below) {
+                recreated_topic::check_origin(&self.name, self.topic_id, &batch);
+                self.matching.check(&self.name, &batch);
+                self.committed.check_readable(id, &batch);
+            }
+        }
     }
 
     fn read_both_tiers(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
@@ -424,6 +464,19 @@ impl PartitionInvariants {
     }
 }
 
+fn note_changed_brokers(previous: &MetadataImage, image: &MetadataImage) {
+    for (id, broker) in image.cluster.brokers.iter() {
+        let (epoch, is_active) = (broker.epoch, broker.is_active());
+        let before = (
+            previous.cluster.broker_epoch(*id),
+            previous.cluster.is_active(*id),
+        );
+        if before != (Some(epoch), is_active) {
+            note(format_args!("  broker {id}: epoch {epoch}, active {is_active}"));
+        }
+    }
+}
+
 pub fn registration<'a>(
     image: &'a MetadataImage,
     name: &TopicPartition,
@@ -442,8 +495,9 @@ fn read_committed(log: &UnifiedLog, from: i64, may_have_gaps: bool) -> Vec<Store
     let (name, high_watermark) = (log.topic_partition(), log.high_watermark());
     let (mut offset, mut batches) = (from.max(log.local_log_start_offset()), Vec::new());
     while offset < high_watermark {
+        let (max_bytes, min_one_batch) = (8192, true);
         let bytes = log
-            .read_bytes(offset, 8192, FetchIsolation::LogEnd, true)
+            .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, min_one_batch)
             .unwrap();
         if bytes.is_empty() {
             assert!(may_have_gaps, "{name} lacks offset {offset}");

@@ -30,9 +30,9 @@ pub fn await_recovery(world: &mut World) {
 
 /// The clients must have ended.
 pub fn await_equal_replicas(world: &mut World) {
-    // These look again every 100 ms, until the function names no fault any more.
-    world.run_until_none("the log directories are tidy", 100, directories::disorder);
-    world.run_until_none("each log has its topic's configs", 100, configs::outdated_log);
+    let step_ms = 100;
+    world.run_until_none("the log directories are tidy", step_ms, directories::disorder);
+    world.run_until_none("each log has its topic's configs", step_ms, configs::outdated_log);
     let names = Vec::from_iter(world.invariants.borrow().partitions.keys().cloned());
     for name in names {
         let is_settled = |world: &World| has_settled(world, &world.invariants.borrow().partitions[&name]);
@@ -41,7 +41,7 @@ pub fn await_equal_replicas(world: &mut World) {
     }
 }
 
-/// Describes a trouble that a node still reports although the cluster has mended all of that kind.
+/// Describes a trouble that a node still reports, if it is of a kind that must be over after the recovery.
 pub fn outdated_trouble(world: &World) -> Option<String> {
     let is_outdated = |kind: &TroubleKind| match kind {
         // A failed read is remembered for longer than a run waits.
@@ -73,13 +73,13 @@ fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
     let registration = registration(&image, &partition.name).unwrap();
     // A replica's log ends at the committed end, and any other broker has no log.
     let is_as_assigned = |id: &i32| {
-        let ends = partition
-            .log(*id)
-            .map(|log| (log.high_watermark(), log.log_end_offset()));
-        ends == registration
-            .replicas
-            .contains(id)
-            .then_some((end_offset, end_offset))
+        let is_replica = registration.replicas.contains(id);
+        match partition.log(*id) {
+            Some(log) => {
+                is_replica && log.high_watermark() == end_offset && log.log_end_offset() == end_offset
+            }
+            None => !is_replica,
+        }
     };
     let is_repaired = |id: &i32| {
         let batches = log_files::batches_of(partition.segments_on(&world.machines[id].disk));
@@ -94,8 +94,8 @@ fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
         && partition.damaged.iter().all(is_repaired)
 }
 
-/// Compares each replica, with its remote segments, to the records that the simulation saw committed. Checks
-/// that a loss would break are left out if the run has allowed one.
+/// Compares each replica, with its remote segments, to the records that the simulation saw committed. If the
+/// run has allowed a loss of records, the checks that such a loss would break are left out.
 fn check_final_logs(world: &World, partition: &PartitionInvariants) {
     let (name, committed) = (&partition.name, &partition.committed);
     for (id, replica) in &partition.replicas {

@@ -9,7 +9,7 @@ use super::super::log_files::StoredBatch;
 use super::super::setup::TIERED_RETENTION_BYTES;
 use super::super::workloads::producers::PLAIN;
 use super::super::world::World;
-use super::PartitionInvariants;
+use super::{Invariants, PartitionInvariants};
 use crate::common::ids::directory_id_text;
 use crate::log::UnifiedLog;
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
@@ -18,7 +18,8 @@ use crate::remote::SegmentState;
 use crate::remote::catalog::Catalog;
 use crate::remote::events::Event;
 
-/// Retention also counts records that are not committed yet, and a part of a segment by its offsets.
+/// The check of the retention allows for this error. A broker also counts the records that are not committed
+/// yet, and estimates the size of a part of a segment from its offsets.
 const RETENTION_SLACK_BYTES: usize = 1000;
 
 /// Tells how far the start of a log may rise because tiering was switched off, which drops the remote part.
@@ -50,13 +51,14 @@ impl PartitionInvariants {
                 .min();
             *given_up_below = lowest_start.unwrap_or(0).max(*given_up_below);
         }
-        // This comes last, or a start that has just risen too far would excuse itself.
+        // The new offsets are stored only after `given_up_below` was computed. Otherwise a log start that has
+        // just risen too far would raise `given_up_below`, and so pass the check in `observe_log_start`.
         offsets.insert(id, log.local_log_start_offset()..log.log_end_offset());
     }
 
     /// `deleted_below` is the offset up to which a client or the retention has deleted records. A log that is
-    /// or was tiered may start above it only by retention or by switching tiering off. This panics otherwise,
-    /// and raises `deleted_below` to the start.
+    /// or was tiered may start above it only by retention or by switching tiering off. This panics if the
+    /// log's start has no such reason. If it has one, `deleted_below` is raised to the start.
     pub(super) fn observe_log_start(&mut self, id: i32, log: &UnifiedLog) {
         let (name, start) = (&self.name, log.log_start_offset());
         if !self.configs.was_tiered || start <= self.deleted_below {
@@ -85,18 +87,19 @@ impl PartitionInvariants {
         if offset >= local_start {
             return Vec::new();
         }
-        let (stored, mut batches) = (
-            self.bucket
-                .batches(&self.name, self.topic_id, offset..local_start),
-            Vec::new(),
-        );
+        let stored = self
+            .bucket
+            .batches(&self.name, self.topic_id, offset..local_start);
+        let mut batches = Vec::new();
         while offset < local_start {
-            // The bucket may hold an offset from several leaders. A batch's id is its base offset and its
-            // leader epoch, and the one that counts has the epoch that this replica knows for the offset.
+            // The bucket may hold an offset from several leaders. The batch that counts has the epoch that
+            // this replica knows for the offset. The keys of `stored` are base offsets with leader epochs.
             let epoch = log.epoch_for_offset(offset);
             let mut before = stored.range(..=(offset, i32::MAX)).rev().map(|(_, batch)| batch);
-            let Some(batch) = before.find(|it| Some(it.id().1) == epoch && it.header.next_offset() > offset)
-            else {
+            let holds_offset = |batch: &&StoredBatch| {
+                Some(batch.header.partition_leader_epoch) == epoch && batch.header.next_offset() > offset
+            };
+            let Some(batch) = before.find(holds_offset) else {
                 panic!(
                     "neither a disk nor the bucket has offset {offset} of {} in epoch {epoch:?}",
                     self.name
@@ -111,22 +114,29 @@ impl PartitionInvariants {
 
 /// The clients must have ended.
 pub fn await_tidy_bucket(world: &mut World) {
-    world.run_until_none("the bucket holds only live segments", 250, garbage_in_bucket);
+    let step_ms = 250;
+    world.run_until_none("the bucket holds only live segments", step_ms, garbage_in_bucket);
 }
 
-/// Describes a segment that should have been deleted, or an object that belongs to no segment.
-fn garbage_in_bucket(world: &World) -> Option<String> {
-    // The committed records of the metadata topic say which segments there are.
-    let (invariants, mut catalog) = (world.invariants.borrow(), Catalog::default());
+/// The committed records of the metadata topic say which segments there are.
+fn replay_catalog(invariants: &Invariants) -> Catalog {
+    let mut catalog = Catalog::default();
     let partitions = invariants
         .partitions
         .values()
-        .filter(|it| &*it.name.topic == REMOTE_LOG_METADATA_TOPIC);
+        .filter(|partition| &*partition.name.topic == REMOTE_LOG_METADATA_TOPIC);
     let batches = partitions.flat_map(|partition| partition.committed.batches.values());
     for record in batches.flat_map(|committed| records_of(&committed.batch.bytes).unwrap()) {
         let record = record.unwrap();
         catalog.apply(record.offset, Event::decode(&record.value.unwrap()).unwrap());
     }
+    catalog
+}
+
+/// Describes a segment that should have been deleted, or an object that belongs to no segment.
+fn garbage_in_bucket(world: &World) -> Option<String> {
+    let invariants = world.invariants.borrow();
+    let catalog = replay_catalog(&invariants);
     // Each segment must still be needed. The objects that none of them claims are left in `strays`.
     let mut strays = world.bucket.keys();
     for (_, log) in catalog.logs() {
@@ -136,16 +146,16 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
                 return Some(format!("{segment:?} has outlived its topic"));
             };
             let logs = || partition.replicas.values().map(|replica| replica.partition.log());
-            let should_be_gone = match segment.state {
-                // Tiering is off on all replicas.
-                _ if logs().all(|log| log.tier_policy().is_none()) => true,
+            let is_tiering_off = logs().all(|log| log.tier_policy().is_none());
+            let is_obsolete = match segment.state {
                 SegmentState::CopyFinished => logs().all(|log| segment.offsets.end <= log.log_start_offset()),
-                // A copy of records that were lost stays until the log has passed its offsets.
+                // An unfinished copy is garbage, unless the partition has lost committed records: a copy of
+                // lost records stays until the log has passed its offsets.
                 SegmentState::CopyStarted => !partition.committed.has_lost,
                 SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
             };
-            if should_be_gone {
-                let all = Vec::from_iter(log.segments().map(|it| (&it.offsets, it.state)));
+            if is_tiering_off || is_obsolete {
+                let all = Vec::from_iter(log.segments().map(|other| (&other.offsets, other.state)));
                 let outlines = Vec::from_iter(logs().map(|log| log.outline()));
                 return Some(format!("{segment:?} stays among {all:?} beside {outlines:?}"));
             }

@@ -8,7 +8,8 @@ use crate::sim::isolation::{note, now_ms};
 use crate::sim::scheduler::Scheduler;
 
 const FAULT_PHASE_MS: i64 = 4000;
-/// How long a fault that is aimed at a decision waits for one.
+/// An instance has *decided* when it has made a batch that it is about to send. A fault that is aimed at this
+/// moment waits so long for a decision.
 const DECISION_WAIT_MS: i64 = 400;
 
 /// The end of a fault.
@@ -68,19 +69,22 @@ impl Injector<'_> {
         }
     }
 
-    /// An instance is away for a moment, for longer than its session, or for longer than a tombstone lives.
+    /// Chooses how long a fault keeps an instance away: for a moment, for longer than its session, or for
+    /// longer than a tombstone lives. It notes when a long fault ends.
     fn absence_ms(&mut self) -> i64 {
         if now_ms() < self.long_fault_ends_ms || fastrand::u8(..3) == 0 {
             return fastrand::i64(10..500);
         }
-        let duration_ms = pick(&[1500, 1500, 2800]) + fastrand::i64(0..500);
+        let (past_session_ms, past_tombstone_ms) = (1500, 2800);
+        let shortest_ms = pick(&[past_session_ms, past_session_ms, past_tombstone_ms]);
+        let duration_ms = shortest_ms + fastrand::i64(0..500);
         self.long_fault_ends_ms = now_ms() + duration_ms;
         duration_ms
     }
 
     /// Strikes an instance that has decided on a batch, and has not sent it yet.
     fn strike_decider(&mut self) {
-        // An earlier decision may be in the topic by now.
+        // An earlier decision is discarded, because its batch may be in the topic by now.
         self.instances.take_decider();
         for _ in 0..DECISION_WAIT_MS {
             self.run_for(1);
@@ -91,7 +95,8 @@ impl Injector<'_> {
         }
     }
 
-    /// For an instance that is about to write, the delays put each fault at its worst moment.
+    /// An instance that has decided on a batch first asks for the metadata, and then sends the batch. The
+    /// short runs before a fault aim it at the moment when that batch is under way.
     fn strike_instance(&mut self, host: HostId) {
         match fastrand::u8(..7) {
             0..3 => {
@@ -103,10 +108,11 @@ impl Injector<'_> {
             3 | 4 => {
                 // The request for the metadata gets through, so the batch is sent and waits at the cut.
                 self.run_for(1 + self.jitter_ms);
-                let mut links = Vec::from_iter(self.world.setup.brokers.iter().map(|id| (host, *id)));
-                if fastrand::bool() {
-                    links = both_ways(host, &[&self.world.setup.brokers[..], self.hosts].concat());
-                }
+                let brokers = &self.world.setup.brokers;
+                let links = match fastrand::bool() {
+                    true => both_ways(host, &[&brokers[..], self.hosts].concat()),
+                    false => Vec::from_iter(brokers.iter().map(|id| (host, *id))),
+                };
                 let duration_ms = self.absence_ms();
                 self.cut(links, duration_ms);
             }
@@ -142,7 +148,8 @@ impl Injector<'_> {
             }
             2 => self.world.pause(id, duration_ms),
             _ => {
-                // The instances that still reach it take it for the leader after it was deposed.
+                // The broker is cut off from all nodes, but only from some instances. The rest still take it
+                // for the leader after it was deposed.
                 let mut others = self.world.setup.nodes();
                 others.extend(self.hosts.iter().copied().filter(|_| fastrand::bool()));
                 self.cut(both_ways(id, &others), duration_ms);

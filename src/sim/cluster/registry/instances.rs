@@ -46,7 +46,7 @@ impl Instances {
         }
     }
 
-    /// It does nothing if an instance runs there.
+    /// Starts an instance on `host`, unless one runs there.
     pub fn start(&self, world: &mut World, host: HostId) {
         let guest = world.guests.entry(host).or_default();
         if guest.process.is_some() {
@@ -66,12 +66,13 @@ impl Instances {
 
     /// The last instance that has decided on a batch since the previous call.
     pub fn take_decider(&self) -> Option<HostId> {
-        Some(self.last_decider.swap(NOBODY, Ordering::Relaxed)).filter(|host| *host != NOBODY)
+        let host = self.last_decider.swap(NOBODY, Ordering::Relaxed);
+        (host != NOBODY).then_some(host)
     }
 }
 
-/// A registry reads its clock only to stamp a batch. It has then decided, and sends its Produce request after
-/// one round trip for the metadata.
+/// A clock that tells the faults which instance is about to write. A registry reads its clock only to stamp a
+/// batch. It has then *decided* on that batch, and sends it after one round trip for the metadata.
 struct TelltaleClock {
     clock: Arc<dyn Clock>,
     host: HostId,
@@ -127,6 +128,7 @@ async fn serve(registry: Arc<Registry>, stream: SimStream, has_login: bool) {
         return;
     };
     let text = String::from_utf8_lossy(&frame);
+    // `exchange` has joined these four parts with spaces.
     let parts = Vec::from_iter(text.splitn(4, ' '));
     let request = ApiRequest {
         method: Method::from_bytes(parts[0].as_bytes()).unwrap(),
@@ -147,7 +149,7 @@ async fn serve(registry: Arc<Registry>, stream: SimStream, has_login: bool) {
     }
 }
 
-/// Apart from the faults of the network, it is sometimes slow, and sometimes loses the answer.
+/// Passes a request on to another instance. This is sometimes slow, and sometimes loses the answer.
 async fn forward(url: String, request: ApiRequest) -> Result<ApiResponse, ForwardFailure> {
     if fastrand::u8(..20) == 0 {
         pause(1..300).await;
@@ -155,15 +157,22 @@ async fn forward(url: String, request: ApiRequest) -> Result<ApiResponse, Forwar
     let (ip, _) = url.trim_start_matches("http://").split_once(':').unwrap();
     let response = exchange(ip, request, FORWARD_TIMEOUT).await?;
     match fastrand::u8(..20) {
-        0 => Err(failure(true)),
+        0 => Err(failure_after_sending()),
         _ => Ok(response),
     }
 }
 
-fn failure(may_have_arrived: bool) -> ForwardFailure {
+fn failure_before_sending() -> ForwardFailure {
     ForwardFailure {
         reason: "no answer came".to_owned(),
-        may_have_arrived,
+        may_have_arrived: false,
+    }
+}
+
+fn failure_after_sending() -> ForwardFailure {
+    ForwardFailure {
+        may_have_arrived: true,
+        ..failure_before_sending()
     }
 }
 
@@ -182,11 +191,11 @@ pub async fn exchange(
     );
     let host = SimHost::current().unwrap();
     let Ok(Ok(stream)) = timeout(patience, host.connect(ip, PORT)).await else {
-        return Err(failure(false));
+        return Err(failure_before_sending());
     };
     stream.send(Bytes::from(frame));
     let Ok(Some(answer)) = timeout(patience, stream.receive()).await else {
-        return Err(failure(true));
+        return Err(failure_after_sending());
     };
     Ok(ApiResponse {
         status: u16::from_be_bytes([answer[0], answer[1]]),

@@ -19,7 +19,7 @@ use crate::sim::isolation::note;
 pub const TWO_SCHEMAS: &str = "names two schemas";
 pub const EXPIRED_TOMBSTONE: &str = "a tombstone has expired";
 
-/// The beginning of a context's subjects, such as `:.other:`, and a number.
+/// A schema's id: its context and its number there. A context is the prefix of its subjects, as `:.other:`.
 pub type Id = (String, i64);
 /// A subject, and the number of one of its versions.
 pub type Place = (String, i64);
@@ -53,15 +53,16 @@ pub struct Judge {
     invariants: Rc<RefCell<Invariants>>,
     /// The offset up to which the records are replayed.
     position: i64,
-    /// It keeps the ids of erased schemas too.
+    /// The schema of each id. An id stays here after its versions are *erased*, that is, deleted for good.
     schemas: BTreeMap<Id, String>,
     versions: BTreeMap<Place, Version>,
+    /// The compatibility level of each subject.
     levels: BTreeMap<String, String>,
-    /// The offset at which each was last made.
+    /// The offset at which each change was last made.
     changes: BTreeMap<Change, i64>,
 }
 
-/// Nobody asks to delete anything of any other subject.
+/// The users delete only the subjects with "brief" in their name, and their versions.
 pub fn may_be_deleted(subject: &str) -> bool {
     subject.contains("brief")
 }
@@ -88,8 +89,9 @@ fn place_in(json: &Value) -> Place {
 /// `json` is the value of a record, or an entry of the answer to `/schemas`.
 pub fn version_in(json: &Value) -> (Place, Version) {
     let place = place_in(json);
+    let (subject, _) = &place;
     let version = Version {
-        id: id_in(&place.0, json["id"].as_i64().unwrap()),
+        id: id_in(subject, json["id"].as_i64().unwrap()),
         schema: schema_in(json),
         is_deleted: json["deleted"].as_bool() == Some(true),
     };
@@ -158,10 +160,15 @@ impl Judge {
         }
     }
 
+    /// Applies a record that registers a version, or deletes it softly.
     fn put(&mut self, value: &Value, offset: i64) {
         let (place, version) = version_in(value);
         let id = version.id.clone();
-        let is_new = self.schemas.keys().all(|known| known.0 != id.0 || known.1 < id.1);
+        let ((subject, _), (context, number)) = (&place, &id);
+        // A new id is above all that its context has ever had.
+        let mut of_context = self.schemas.keys().filter(|(other, _)| other == context);
+        let is_new = of_context.all(|(_, known)| known < number);
+        // An id keeps its first schema, with which `check_id` compares each later one.
         self.schemas
             .entry(id.clone())
             .or_insert_with(|| version.schema.clone());
@@ -174,7 +181,7 @@ impl Judge {
         let former = self.versions.insert(place.clone(), version);
         if is_deleted {
             assert!(
-                may_be_deleted(&place.0) && former.is_some_and(|former| former.id == id),
+                may_be_deleted(subject) && former.is_some_and(|former| former.id == id),
                 "offset {offset} deletes {place:?} with the id {id:?}, which nobody could ask for"
             );
         } else {
@@ -209,26 +216,28 @@ impl Judge {
     }
 
     /// An instance has answered 404 to a request that was sent when the topic ended at `end`. That is wrong
-    /// for an id that is never deleted, unless a deposed leader may have told the instance of an earlier end.
+    /// if the id was registered before `end`, under a subject that is never deleted. After a change of leader
+    /// the answer is excused, because a deposed leader may have told the instance of an earlier end.
     pub fn check_missing(&self, id: &Id, end: i64) {
         let invariants = self.invariants.borrow();
         let partition = registration(&invariants.metadata, &SCHEMAS.partition(0)).unwrap();
         let is_kept = self.changes.iter().any(|(change, offset)| match change {
-            Change::Registered(place, own) => own == id && *offset < end && !may_be_deleted(&place.0),
+            Change::Registered((subject, _), own) => own == id && *offset < end && !may_be_deleted(subject),
             _ => false,
         });
+        let may_have_deposed_leader = partition.leader_epoch > 0;
         assert!(
-            !is_kept || partition.leader_epoch > 0,
+            !is_kept || may_have_deposed_leader,
             "the id {id:?} is answered with 404"
         );
     }
 
-    /// All that were ever given.
+    /// All ids that were ever given.
     pub fn ids(&self) -> Vec<Id> {
         self.schemas.keys().cloned().collect()
     }
 
-    /// All that have ever had a level.
+    /// All subjects that have ever had a level.
     pub fn configured_subjects(&self) -> BTreeSet<String> {
         let subjects = self.changes.keys().filter_map(|change| match change {
             Change::Configured(subject, _) => Some(subject.clone()),
@@ -251,7 +260,8 @@ impl Judge {
         facts
     }
 
-    /// Adds to the run's history what is left of the topic on the first broker.
+    /// Notes in the run's history how many records of the topic are left on the first broker, and whether
+    /// compaction has removed a tombstone there.
     pub fn note_compaction(&mut self, world: &World) {
         let end = self.catch_up();
         let disk = &world.machines[&world.setup.brokers[0]].disk;
@@ -261,6 +271,7 @@ impl Judge {
             "compaction has left {} of {end} records",
             left.len()
         ));
+        // An offset beyond the last record may be missing only because this broker lags.
         let is_gone = |offset: i64| !left.contains(&offset) && left.last().is_some_and(|last| *last > offset);
         let has_expired = self.changes.iter().any(|(change, offset)| match change {
             Change::Erased(place) => !self.versions.contains_key(place) && is_gone(*offset),

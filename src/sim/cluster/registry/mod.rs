@@ -36,13 +36,15 @@ const SCHEMAS: Topic = Topic {
     partitions: 1,
     is_compacted: true,
 };
-/// The record of the registry's group would not fit into the small segments of a compacted topic.
+/// This topic is not compacted here, because the simulation gives a compacted topic small segments, into
+/// which the record of the registry's group would not fit.
 const GROUPS: Topic = Topic {
     name: GROUP_METADATA_TOPIC,
     partitions: 1,
     is_compacted: false,
 };
-/// A tombstone must outlive twice an instance's request timeout, or the instance could miss it unawares.
+/// `delete.retention.ms` must be more than twice an instance's request timeout. Otherwise compaction could
+/// remove a tombstone that the instance has not read, without the instance noticing.
 const SCHEMAS_CONFIGS: [(&str, &str); 2] = [
     ("delete.retention.ms", "1200"),
     ("internal.segment.bytes", "2000"),
@@ -112,6 +114,7 @@ fn simulate(_seed: u64) {
     }
 }
 
+/// Waits until the instance serves what the judge expects from the committed records.
 /// A request that was given up may still change the topic, so a difference counts only if it lasts.
 fn await_agreement(world: &mut World, judge: &Rc<RefCell<Judge>>, host: HostId) {
     let deadline_ms = now_ms() + AGREEMENT_MS_MAX;

@@ -1,4 +1,8 @@
 //! Sends the requests of the registry's users, and shows each answer to the judge.
+//!
+//! The judge replays the committed records of the schemas' topic. Its `catch_up` returns their end, so a call
+//! before a request tells from which offset on that request's record must lie. A *level* is a subject's
+//! compatibility level. A subject that begins with `:.name:` belongs to a *context*, which has its own ids.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,11 +23,11 @@ use crate::io::sim_network::{HostId, SimHost};
 use crate::registry::ApiRequest;
 use crate::sim::isolation::now_ms;
 
-/// It is shorter than an instance's timeouts, so a request can take effect long after it was given up.
+/// A user gives up sooner than an instance does, so a request can take effect long after that.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// This many schemas are registered again and again.
 const KNOWN_SCHEMAS: u32 = 3;
-/// Most of its schemas are erased, so often only the registry's own record knows its highest id.
+/// Most schemas of this context are erased, so often only the registry's own record knows its highest id.
 const FLEETING_CONTEXT: &str = ":.fleeting:";
 
 fn choose_subject() -> String {
@@ -45,34 +49,50 @@ pub async fn keep_asking(judge: &Rc<RefCell<Judge>>, hosts: &[HostId], activity:
     let user = || User::new(judge, pick(hosts));
     while activity.goes_on() {
         let subject = choose_subject();
-        let outcome = match fastrand::u8(..8) {
-            0 => user().set_level(&subject).await,
+        let has_succeeded = match fastrand::u8(..8) {
+            0 => user().set_level(&subject).await.is_ok(),
             1 => user().read_some_id().await,
             choice => {
                 let schema = match choice {
                     2 | 3 => format!("f{}", fastrand::u32(..KNOWN_SCHEMAS)),
                     _ => new_schema(),
                 };
-                let version = user().register(&subject, &schema).await;
+                let version = user().register(&subject, &schema).await.ok();
                 if version.is_some() && may_be_deleted(&subject) && fastrand::u8(..3) > 0 {
-                    let doomed = version.filter(|_| fastrand::bool());
-                    user().delete(&subject, doomed, false).await;
-                    pause(1..100).await;
-                    if fastrand::u8(..5) > 0 {
-                        user().delete(&subject, doomed, true).await;
-                    }
+                    // `None` deletes all versions of the subject.
+                    let doomed = if fastrand::bool() { version } else { None };
+                    delete_in_two_steps(judge, hosts, &subject, doomed).await;
                 }
-                version.map(drop)
+                version.is_some()
             }
         };
-        if outcome.is_some() {
+        if has_succeeded {
             activity.count_success();
         }
         pause(20..200).await;
     }
 }
 
-/// Asks one instance. Its methods return `None` if that has failed, or has not answered.
+/// Deletes softly, and then mostly for good. Each step goes to a random instance.
+async fn delete_in_two_steps(
+    judge: &Rc<RefCell<Judge>>,
+    hosts: &[HostId],
+    subject: &str,
+    version: Option<i64>,
+) {
+    let user = || User::new(judge, pick(hosts));
+    let (softly, permanently) = (false, true);
+    user().delete(subject, version, softly).await;
+    pause(1..100).await;
+    if fastrand::u8(..5) > 0 {
+        user().delete(subject, version, permanently).await;
+    }
+}
+
+/// The instance has not answered, or has answered with a server error.
+struct Unanswered;
+
+/// Asks one instance.
 pub struct User {
     judge: Rc<RefCell<Judge>>,
     host: HostId,
@@ -90,7 +110,7 @@ impl User {
     }
 
     /// Returns the status and the body. An empty body is `Value::Null`.
-    async fn ask(&self, method: Method, target: String, body: Value) -> Option<(u16, Value)> {
+    async fn ask(&self, method: Method, target: String, body: Value) -> Result<(u16, Value), Unanswered> {
         let request = ApiRequest {
             method,
             target,
@@ -101,31 +121,34 @@ impl User {
             is_forwarded: self.claims_forwarding,
         };
         let ip = SimHost::ip_of(self.host).to_string();
-        let response = exchange(&ip, request, PATIENCE).await.ok()?;
+        let response = exchange(&ip, request, PATIENCE).await.map_err(|_| Unanswered)?;
         let answer: Value = serde_json::from_slice(&response.body).unwrap();
-        (response.status < 500).then_some((response.status, answer))
+        match response.status {
+            ..500 => Ok((response.status, answer)),
+            _ => Err(Unanswered),
+        }
     }
 
-    /// For a request that no state is a reason to refuse.
-    async fn demand(&self, method: Method, target: String, body: Value) -> Option<Value> {
+    /// Like `ask`, for a request that the registry must never refuse.
+    async fn demand(&self, method: Method, target: String, body: Value) -> Result<Value, Unanswered> {
         let (status, answer) = self.ask(method, target.clone(), body).await?;
         assert_eq!(
             status, 200,
             "instance {} answers {target} with {answer}",
             self.host
         );
-        Some(answer)
+        Ok(answer)
     }
 
-    /// The inner option is `None` for 404.
-    async fn look_up(&self, target: String) -> Option<Option<Value>> {
+    /// Returns `None` for 404.
+    async fn look_up(&self, target: String) -> Result<Option<Value>, Unanswered> {
         let (status, answer) = self.ask(Method::GET, target, Value::Null).await?;
         assert!(matches!(status, 200 | 404), "{answer}");
-        Some((status == 200).then_some(answer))
+        Ok((status == 200).then_some(answer))
     }
 
-    /// Returns the version's number. With the default of their one field, all schemas are compatible.
-    async fn register(&self, subject: &str, schema: &str) -> Option<i64> {
+    /// Returns the version's number. All schemas are compatible, because their one field has a default.
+    async fn register(&self, subject: &str, schema: &str) -> Result<i64, Unanswered> {
         let field = json!({ "name": schema, "type": "int", "default": 0 });
         let text = json!({ "type": "record", "name": "R", "fields": [field] }).to_string();
         let (target, body) = (format!("/subjects/{subject}/versions"), json!({ "schema": text }));
@@ -134,9 +157,9 @@ impl User {
         let id = id_in(subject, answer["id"].as_i64().unwrap());
         let mut judge = self.judge.borrow_mut();
         judge.check_answer(&id, schema);
-        // The answer may name a version that was there before.
+        // The answer may name a version that was there before, so its record may lie anywhere from offset 0.
         judge.check_acknowledgement(&Change::Registered((subject.to_owned(), number), id), 0);
-        Some(number)
+        Ok(number)
     }
 
     /// Deletes one version or all. What other users have done meanwhile may make that fail.
@@ -145,9 +168,13 @@ impl User {
         let target = format!("/subjects/{subject}{path}?permanent={is_permanent}");
         let end = self.judge.borrow_mut().catch_up();
         let answer = self.ask(Method::DELETE, target, Value::Null).await;
-        let numbers = match answer.filter(|_| is_permanent) {
-            Some((200, Value::Array(numbers))) => numbers,
-            Some((200, number)) => vec![number],
+        // Only a permanent deletion is judged.
+        if !is_permanent {
+            return;
+        }
+        let numbers = match answer {
+            Ok((200, Value::Array(numbers))) => numbers,
+            Ok((200, number)) => vec![number],
             _ => Vec::new(),
         };
         for number in numbers {
@@ -156,54 +183,60 @@ impl User {
         }
     }
 
-    async fn set_level(&self, subject: &str) -> Option<()> {
+    async fn set_level(&self, subject: &str) -> Result<(), Unanswered> {
         let level = pick(&["NONE", "BACKWARD", "FORWARD", "FULL"]);
         let (target, body) = (format!("/config/{subject}"), json!({ "compatibility": level }));
         let end = self.judge.borrow_mut().catch_up();
         self.demand(Method::PUT, target, body).await?;
         let change = Change::Configured(subject.to_owned(), level.to_owned());
         self.judge.borrow_mut().check_acknowledgement(&change, end);
-        Some(())
+        Ok(())
     }
 
-    async fn read_some_id(&self) -> Option<()> {
+    /// Returns false if no id exists yet, or the request is unanswered.
+    async fn read_some_id(&self) -> bool {
         self.judge.borrow_mut().catch_up();
         let ids = self.judge.borrow().ids();
-        self.read_id(fastrand::choice(ids)?).await.map(drop)
+        match fastrand::choice(ids) {
+            Some(id) => self.read_id(id).await.is_ok(),
+            None => false,
+        }
     }
 
-    /// The inner option is `None` for 404.
-    async fn read_id(&self, id: Id) -> Option<Option<Fact>> {
+    /// Returns `None` for 404.
+    async fn read_id(&self, id: Id) -> Result<Option<Fact>, Unanswered> {
         let end = self.judge.borrow_mut().catch_up();
-        let target = format!("/schemas/ids/{}?subject={}", id.1, id.0);
+        let (context, number) = &id;
+        let target = format!("/schemas/ids/{number}?subject={context}");
         let Some(answer) = self.look_up(target).await? else {
             self.judge.borrow().check_missing(&id, end);
-            return Some(None);
+            return Ok(None);
         };
         let schema = schema_in(&answer);
         self.judge.borrow_mut().check_answer(&id, &schema);
-        Some(Some(Fact::Schema(id, schema)))
+        Ok(Some(Fact::Schema(id, schema)))
     }
 
-    /// The inner option is `None` for 404.
-    async fn read_level(&self, subject: String) -> Option<Option<Fact>> {
+    /// Returns `None` for 404.
+    async fn read_level(&self, subject: String) -> Result<Option<Fact>, Unanswered> {
         let answer = self.look_up(format!("/config/{subject}")).await?;
-        Some(answer.map(|answer| Fact::Level(subject, text_of(&answer["compatibilityLevel"]))))
+        Ok(answer.map(|answer| Fact::Level(subject, text_of(&answer["compatibilityLevel"]))))
     }
 
     /// Retries until the instance itself has given a new id.
     pub async fn make_it_write(mut self) {
         self.claims_forwarding = true;
         let subject = format!("{FLEETING_CONTEXT}last");
-        while self.register(&subject, &new_schema()).await.is_none() {
+        while self.register(&subject, &new_schema()).await.is_err() {
             pause(20..100).await;
         }
     }
 
-    /// Lists all versions, and asks for each id and each level that has ever existed.
+    /// Lists all versions, and asks for each id and each level that has ever existed. Returns `None` if
+    /// any of these requests is unanswered.
     pub async fn survey(self) -> Option<BTreeSet<Fact>> {
         let target = "/schemas?deleted=true".to_owned();
-        let listed = self.demand(Method::GET, target, Value::Null).await?;
+        let listed = self.demand(Method::GET, target, Value::Null).await.ok()?;
         let mut facts = BTreeSet::new();
         for entry in listed.as_array().unwrap() {
             let (place, version) = version_in(entry);
@@ -214,7 +247,7 @@ impl User {
         let schemas = join_all(ids.into_iter().map(|id| self.read_id(id))).await;
         let levels = join_all(subjects.into_iter().map(|subject| self.read_level(subject))).await;
         for answer in schemas.into_iter().chain(levels) {
-            facts.extend(answer?);
+            facts.extend(answer.ok()?);
         }
         Some(facts)
     }

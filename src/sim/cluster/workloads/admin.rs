@@ -1,7 +1,7 @@
 //! The administrator, who creates topics, changes configs, moves replicas and deletes old records.
 //!
-//! `send_to` takes a broker, the highest version of the request, and the request. `invariants.metadata` is
-//! the committed metadata, which the simulation knows without asking.
+//! The number that `send_to` and `send` get before a request is the highest version to send.
+//! `invariants.metadata` is the committed metadata, which the simulation knows without asking.
 
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
@@ -21,6 +21,9 @@ use crate::protocol::messages::{
     TopicName,
 };
 use crate::sim::isolation::note;
+
+const NO_ERROR: i16 = 0;
+const COMPACTED_SEGMENT_BYTES: i32 = 1000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Topic {
@@ -42,13 +45,13 @@ impl Topic {
         };
         let policy = if self.is_compacted { "compact" } else { "delete" };
         let segment_bytes = if self.is_compacted {
-            1000
+            COMPACTED_SEGMENT_BYTES
         } else {
             setup.segment_bytes
         };
-        let configs = [
+        let mut configs = vec![
             ("cleanup.policy", policy.to_owned()),
-            // A replica that is away for seconds misses tombstones and markers.
+            // This is short, so that a replica that is away for seconds misses tombstones and markers.
             ("delete.retention.ms", "500".to_owned()),
             ("index.interval.bytes", "300".to_owned()),
             ("internal.segment.bytes", segment_bytes.to_string()),
@@ -58,42 +61,42 @@ impl Topic {
                 setup.has_unclean_elections.to_string(),
             ),
         ];
-        let of_tiers = setup
-            .tiers
-            .filter(|_| !self.is_compacted)
-            .into_iter()
-            .flat_map(|tiers| {
-                let has_retention = tiers.has_retention && self.name == PLAIN.name;
-                let retention = if has_retention {
-                    TIERED_RETENTION_BYTES as i64
-                } else {
-                    -1
-                };
-                [
-                    ("remote.storage.enable", "true".to_owned()),
-                    ("local.retention.bytes", tiers.local_retention_bytes.to_string()),
-                    ("retention.bytes", retention.to_string()),
-                ]
-            });
+        if let Some(tiers) = setup.tiers
+            && !self.is_compacted
+        {
+            let has_retention = tiers.has_retention && self.name == PLAIN.name;
+            let retention = if has_retention {
+                TIERED_RETENTION_BYTES as i64
+            } else {
+                -1
+            };
+            configs.extend([
+                ("remote.storage.enable", "true".to_owned()),
+                ("local.retention.bytes", tiers.local_retention_bytes.to_string()),
+                ("retention.bytes", retention.to_string()),
+            ]);
+        }
         // With explicit assignments, the number of partitions and the replication factor must be -1.
         let topic = topic(self.name, -1, -1).with_assignments((0..self.partitions).map(assignment).collect());
         let add = |topic, (key, value): (&str, String)| with_config(topic, key, Some(&value));
-        configs.into_iter().chain(of_tiers).fold(topic, add)
+        configs.into_iter().fold(topic, add)
     }
 }
 
 impl Client {
-    /// Retries until the topic exists. For each partition, `place` returns all brokers in some order, and the
-    /// first ones get its replicas.
-    pub async fn create_topic(&mut self, topic: Topic, place: impl Fn() -> Vec<i32>) {
-        while self
-            .invariants
+    fn topic_exists(&self, topic: Topic) -> bool {
+        self.invariants
             .borrow()
             .metadata
             .topics
             .by_name(topic.name)
-            .is_none()
-        {
+            .is_some()
+    }
+
+    /// Retries until the topic exists. For each partition, `place` returns all brokers in some order, and the
+    /// first ones get its replicas.
+    pub async fn create_topic(&mut self, topic: Topic, place: impl Fn() -> Vec<i32>) {
+        while !self.topic_exists(topic) {
             let request = create_request(vec![topic.creatable(&self.setup, &place)]).with_timeout_ms(500);
             match self.send_to(pick(&self.setup.brokers), 7, request).await {
                 Ok(response) if response.topics[0].error_code == 0 => {}
@@ -107,14 +110,7 @@ impl Client {
 
     pub async fn delete_topics(&mut self, topics: Vec<Topic>) {
         for topic in topics {
-            while self
-                .invariants
-                .borrow()
-                .metadata
-                .topics
-                .by_name(topic.name)
-                .is_some()
-            {
+            while self.topic_exists(topic) {
                 let request =
                     DeleteTopicsRequest::default().with_topic_names(vec![topic_of(&topic.partition(0))]);
                 let _ = self
@@ -167,6 +163,7 @@ impl Client {
     /// Starts or cancels a move. It makes one attempt.
     pub async fn reassign(&mut self, partition: TopicPartition) {
         let brokers = shuffled(&self.setup.brokers);
+        // `None` cancels a move.
         let target = (fastrand::u8(..4) > 0).then_some(&brokers[..self.setup.replicas]);
         note(format_args!("{partition} is reassigned to {target:?}"));
         let request = reassignment(&partition.topic, partition.partition, target);
@@ -187,7 +184,7 @@ impl Client {
     }
 
     /// Deletes all records but the last few, so that followers fall out of range. It makes one attempt, and
-    /// returns false if that may still be on its way.
+    /// returns false if no response has come, so that the request may still be on its way.
     pub async fn delete_records(&mut self, partition: TopicPartition) -> bool {
         // The invariants are told first that records below this offset may vanish.
         let offset = {
@@ -205,8 +202,9 @@ impl Client {
             .with_name(topic_of(&partition))
             .with_partitions(vec![below]);
         let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
+        // Any response will do, whatever error it has.
         let response = self
-            .send(&partition, 2, request.with_timeout_ms(500), |_| 0)
+            .send(&partition, 2, request.with_timeout_ms(500), |_| NO_ERROR)
             .await;
         response.err() != Some(NO_RESPONSE)
     }

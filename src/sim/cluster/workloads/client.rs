@@ -18,7 +18,7 @@ use crate::log::TopicPartition;
 use crate::protocol::messages::TopicName;
 use crate::protocol::{ErrorCode, Request, StrBytes};
 
-/// It is shorter than the brokers' timeouts, so a request can still take effect after its retry.
+/// A client gives up sooner than the brokers do, so a request can still take effect after its retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 /// This stands for every request without a response.
 pub const NO_RESPONSE: ErrorCode = ErrorCode::NetworkException;
@@ -69,14 +69,15 @@ impl Client {
         request: R,
         error_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, ErrorCode> {
+        // The broker is forgotten here, and remembered again only after a success.
         let id = self
             .leaders
             .remove(partition)
             .unwrap_or_else(|| self.guess_leader(partition));
-        self.has_asked_wrong_broker = registration(&self.invariants.borrow().metadata, partition)
+        let leader = registration(&self.invariants.borrow().metadata, partition)
             .unwrap()
-            .leader
-            != id;
+            .leader;
+        self.has_asked_wrong_broker = id != leader;
         let response = self.send_to(id, version, request).await;
         let error = response
             .as_ref()
@@ -128,11 +129,8 @@ impl OpenConnection {
 
     pub fn send<R: Request>(&self, version: i16, correlation_id: i32, request: &R) {
         let body = encode_request(request, version, correlation_id, None).unwrap();
-        self.0.send(
-            [&(body.len() as i32).to_be_bytes()[..], &body[..]]
-                .concat()
-                .into(),
-        );
+        let size = (body.len() as i32).to_be_bytes();
+        self.0.send([&size[..], &body[..]].concat().into());
     }
 
     /// Panics if the responses are out of order.

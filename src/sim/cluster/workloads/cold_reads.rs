@@ -5,6 +5,7 @@
 
 use kavka_history::history::Isolation;
 
+use super::super::invariants::PartitionInvariants;
 use super::super::process::WALL_CLOCK_START_MS;
 use super::super::world::World;
 use super::admin::Topic;
@@ -50,22 +51,7 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
         let is_judged = !seen.committed.has_lost && offset >= seen.deleted_below;
         match fetched {
             Ok(fetched) => {
-                // The batch that holds the offset may begin before it.
-                let batches = seen
-                    .committed
-                    .batches
-                    .range(offset - i64::from(BATCH_RECORDS_MAX)..)
-                    .map(|(_, committed)| &committed.batch.bytes);
-                let records = batches
-                    .flat_map(|bytes| records_of(bytes).unwrap())
-                    .map(Result::unwrap);
-                let expected = records.filter(|record| record.offset >= offset).map(|record| {
-                    (
-                        record.offset,
-                        str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap(),
-                    )
-                });
-                let expected = Vec::from_iter(expected.take(fetched.records.len()));
+                let expected = committed_values(seen, offset, fetched.records.len());
                 assert!(
                     !is_judged || fetched.records == expected,
                     "{name} gives {:?} from {offset}",
@@ -78,15 +64,33 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
             // The leader must not call an offset out of range that has to survive. Those are the offsets up
             // to `promised_end`. `has_lost` alone would not do: it is set once the replica that lacks records
             // is seen to lead, and that replica may answer earlier.
-            Err(error) => assert!(
-                !is_judged
-                    || offset > seen.committed.promised_end()
-                    || error != ErrorCode::OffsetOutOfRange
-                    || client.has_asked_wrong_broker,
-                "offset {offset} of {name} is out of range"
-            ),
+            Err(ErrorCode::OffsetOutOfRange) => {
+                let must_exist = is_judged && offset <= seen.committed.promised_end();
+                assert!(
+                    !must_exist || client.has_asked_wrong_broker,
+                    "offset {offset} of {name} is out of range"
+                );
+            }
+            Err(_) => {}
         }
     }
+}
+
+/// The first `count` committed records from `offset` on, each as its offset and the number in its value.
+fn committed_values(seen: &PartitionInvariants, offset: i64, count: usize) -> Vec<(i64, u64)> {
+    // The batch that holds the offset may begin before it.
+    let batches = seen
+        .committed
+        .batches
+        .range(offset - i64::from(BATCH_RECORDS_MAX)..);
+    let records = batches
+        .flat_map(|(_, committed)| records_of(&committed.batch.bytes).unwrap())
+        .map(Result::unwrap);
+    let values = records.filter(|record| record.offset >= offset).map(|record| {
+        let value = record.value.unwrap();
+        (record.offset, str::from_utf8(&value).unwrap().parse().unwrap())
+    });
+    values.take(count).collect()
 }
 
 async fn keep_searching(mut client: Client, activity: &Activity) {
@@ -105,7 +109,7 @@ async fn keep_searching(mut client: Client, activity: &Activity) {
             .committed
             .batches
             .range(seen.deleted_below..)
-            .map(|(_, it)| &it.batch.header);
+            .map(|(_, committed)| &committed.batch.header);
         // All records of a batch have one timestamp here.
         let first = batches
             .find(|header| header.max_timestamp >= timestamp_ms)

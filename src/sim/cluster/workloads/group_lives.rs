@@ -11,39 +11,59 @@ use crate::record::records_of;
 
 /// The number of lives that had ended before the last committed record with this member's assignment.
 pub fn life_of(member_id: &str, invariants: &Invariants) -> usize {
+    let (mut ended_lives, mut life_of_member) = (0, 0);
+    let mut last_seen: Option<(Protocol, i32)> = None;
+    for (key, value) in committed_records(invariants) {
+        if let Some((protocol, epoch)) = protocol_and_epoch(&key, &value) {
+            // An upgrade or a downgrade keeps the epoch, so only a lower one ends a life.
+            if let Some((last_protocol, last_epoch)) = last_seen
+                && protocol != last_protocol
+                && epoch < last_epoch
+            {
+                ended_lives += 1;
+            }
+            last_seen = Some((protocol, epoch));
+        }
+        if has_assignment_of(member_id, &key, &value) {
+            life_of_member = ended_lives;
+        }
+    }
+    life_of_member
+}
+
+/// The records of `__consumer_offsets`, without markers and tombstones.
+fn committed_records(invariants: &Invariants) -> impl Iterator<Item = (GroupRecordKey, GroupRecordValue)> {
     let batches = &invariants.partitions[&OFFSETS.partition(0)].committed.batches;
     let batches = batches.values().map(|committed| &committed.batch);
     let records = batches
         .filter(|batch| !batch.header.is_control() && batch.header.records_count > 0)
         .flat_map(|batch| records_of(&batch.bytes).unwrap().map(Result::unwrap));
-    let (mut ended_lives, mut life, mut last) = (0, 0, None);
-    for (key, value) in records.filter_map(|record| record.key.zip(record.value)) {
+    records.filter_map(|record| {
+        let (key, value) = (record.key?, record.value?);
         let key = GroupRecordKey::decode(key).unwrap();
         let (value, _) = GroupRecordValue::decode(key.record_type(), value).unwrap();
-        // A record may tell the group's protocol and epoch (`now`), and may give the member an assignment.
-        let (now, is_named) = match (key, value) {
-            (GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key), _) => {
-                (None, *key.member_id == *member_id)
-            }
-            (_, GroupRecordValue::ConsumerGroupMetadata(group)) => {
-                (Some((Protocol::Consumer, group.epoch)), false)
-            }
-            (GroupRecordKey::GroupMetadata(key), GroupRecordValue::GroupMetadata(group))
-                if *key.group == *GROUP =>
-            {
-                let is_named = group.members.iter().any(|member| *member.member_id == *member_id);
-                (Some((Protocol::Classic, group.generation)), is_named)
-            }
-            _ => continue,
-        };
-        // An upgrade or a downgrade keeps the epoch. Only a lower one under the other protocol ends a life.
-        if let Some(((old_protocol, old_epoch), (protocol, epoch))) = last.zip(now) {
-            ended_lives += usize::from(protocol != old_protocol && epoch < old_epoch);
+        Some((key, value))
+    })
+}
+
+fn protocol_and_epoch(key: &GroupRecordKey, value: &GroupRecordValue) -> Option<(Protocol, i32)> {
+    match (key, value) {
+        (_, GroupRecordValue::ConsumerGroupMetadata(group)) => Some((Protocol::Consumer, group.epoch)),
+        (GroupRecordKey::GroupMetadata(key), GroupRecordValue::GroupMetadata(group))
+            if *key.group == *GROUP =>
+        {
+            Some((Protocol::Classic, group.generation))
         }
-        last = now.or(last);
-        if is_named {
-            life = ended_lives;
-        }
+        _ => None,
     }
-    life
+}
+
+fn has_assignment_of(member_id: &str, key: &GroupRecordKey, value: &GroupRecordValue) -> bool {
+    match (key, value) {
+        (GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key), _) => *key.member_id == *member_id,
+        (GroupRecordKey::GroupMetadata(key), GroupRecordValue::GroupMetadata(group)) => {
+            *key.group == *GROUP && group.members.iter().any(|member| *member.member_id == *member_id)
+        }
+        _ => false,
+    }
 }

@@ -51,7 +51,7 @@ struct Ledger {
     newest_grant: Option<Grant>,
     /// The highest offset whose commit was answered with success, and the grant under which it was sent.
     acknowledged: Option<(i64, Grant)>,
-    /// The commits that were not refused, each with true if it was acknowledged.
+    /// For each offset whose commit was not refused: its sender's grant, and whether it was acknowledged.
     commits: BTreeMap<i64, (Grant, bool)>,
 }
 
@@ -72,6 +72,7 @@ impl Workload for GroupMembers {
 
     fn start(&self, world: &World, activities: &mut Activities) {
         use Protocol::{Classic, Consumer};
+        // Each new member picks one protocol of this pair at random.
         let protocols = pick(&[[Classic; 2], [Consumer; 2], [Classic, Consumer]]);
         let group = Rc::new(RefCell::new(Group::default()));
         for index in 0..MEMBERS {
@@ -130,13 +131,14 @@ impl Member {
     }
 
     /// The member leaves, freezes for longer than its session, or dies. In the first two cases it then tries
-    /// to commit.
+    /// to commit with its old grants. Unless it has only frozen, it comes back as a new member.
     async fn drop_out(&mut self, protocols: [Protocol; 2]) {
         let fate = pick(&["leaves", "freezes", "freezes", "dies"]);
         note(format_args!("the member {} {fate}", self.membership.member_id));
         match fate {
             "leaves" => self.membership.leave(&mut self.client).await,
             "freezes" => pause(1500..3500).await,
+            // A dead member holds nothing, so the commits below send no request.
             _ => self.grants.clear(),
         }
         for _ in 0..3 {
@@ -151,6 +153,7 @@ impl Member {
     /// Makes these partitions the member's own, and fails if another member got one in the same epoch.
     fn take(&mut self, partitions: Vec<i32>) {
         let member_id = self.membership.member_id.clone();
+        // A member that holds a grant has not joined anew, so the life of that grant still applies.
         let life = match self.grants.values().next() {
             Some(held) => held.life,
             None => life_of(&member_id, &self.client.invariants.borrow()),
@@ -168,16 +171,11 @@ impl Member {
         }
         let mut group = self.group.borrow_mut();
         for index in &partitions {
-            let newest = group
-                .ledgers
-                .entry(*index)
-                .or_default()
-                .newest_grant
-                .get_or_insert(grant.clone());
+            let ledger = group.ledgers.entry(*index).or_default();
+            let newest = ledger.newest_grant.get_or_insert(grant.clone());
+            let has_two_owners = newest.moment() == grant.moment() && newest.member_id != grant.member_id;
             assert!(
-                newest.moment() != grant.moment()
-                    || newest.member_id == grant.member_id
-                    || self.has_lost_offsets(),
+                !has_two_owners || self.has_lost_offsets(),
                 "partition {index} has two owners: {newest:?} and {grant:?}"
             );
             if grant.moment() > newest.moment() {
@@ -195,18 +193,9 @@ impl Member {
         if self.grants.is_empty() {
             return false;
         }
-        // `superseded` names a partition that a later owner had been told of before this commit was sent.
-        let (offset, mut superseded) = (new_value() as i64, None);
-        for (index, grant) in &self.grants {
-            let mut group = self.group.borrow_mut();
-            let ledger = group.ledgers.get_mut(index).unwrap();
-            ledger.commits.insert(offset, (grant.clone(), false));
-            let rival = ledger
-                .newest_grant
-                .clone()
-                .filter(|newest| newest.supersedes(grant));
-            superseded = superseded.or(rival.map(|rival| (*index, grant.clone(), rival)));
-        }
+        let offset = new_value() as i64;
+        self.record_sent_commit(offset);
+        let superseded = self.superseded_grant();
         let partitions = Vec::from_iter(self.grants.keys().copied());
         // If the outcome is unknown, the commit stays in the ledgers as one that may still take effect.
         let Some(is_accepted) = self
@@ -216,10 +205,38 @@ impl Member {
         else {
             return false;
         };
-        assert!(
-            !is_accepted || superseded.is_none() || self.has_lost_offsets(),
-            "a fenced member has committed: {superseded:?}"
-        );
+        if is_accepted {
+            assert!(
+                superseded.is_none() || self.has_lost_offsets(),
+                "a fenced member has committed: {superseded:?}"
+            );
+        }
+        self.record_answer(offset, is_accepted);
+        is_accepted
+    }
+
+    /// The first partition of this member that a later owner has been told of, with both owners' grants.
+    fn superseded_grant(&self) -> Option<(i32, Grant, Grant)> {
+        let group = self.group.borrow();
+        for (index, grant) in &self.grants {
+            if let Some(newest) = &group.ledgers[index].newest_grant
+                && newest.supersedes(grant)
+            {
+                return Some((*index, grant.clone(), newest.clone()));
+            }
+        }
+        None
+    }
+
+    fn record_sent_commit(&self, offset: i64) {
+        let mut group = self.group.borrow_mut();
+        for (index, grant) in &self.grants {
+            let ledger = group.ledgers.get_mut(index).unwrap();
+            ledger.commits.insert(offset, (grant.clone(), false));
+        }
+    }
+
+    fn record_answer(&self, offset: i64, is_accepted: bool) {
         let mut group = self.group.borrow_mut();
         for (index, grant) in &self.grants {
             let ledger = group.ledgers.get_mut(index).unwrap();
@@ -235,10 +252,9 @@ impl Member {
                 }
             }
         }
-        is_accepted
     }
 
-    /// Fetches the offset of a random partition, and compares it with what was acknowledged `before` that.
+    /// Fetches the offset of a random partition, and compares it with what was acknowledged before the fetch.
     async fn check_offset(&mut self) {
         let index = fastrand::i32(0..ASSIGNED.partitions);
         let before = self
@@ -258,11 +274,13 @@ impl Member {
         };
         let commit = self.group.borrow().ledgers[&index].commits.get(&found).cloned();
         let is_right = match (&commit, &before) {
+            // The offset -1 says that the group has none.
             (None, _) => found == -1 && before.is_none(),
             (Some(_), None) => true,
-            // A commit without an answer may take effect late, but not after its member was fenced.
-            (Some((grant, is_acknowledged)), Some((offset, owner))) => {
-                found >= *offset || !is_acknowledged && !owner.supersedes(grant)
+            (Some((grant, is_acknowledged)), Some((acknowledged_offset, owner))) => {
+                // A commit without an answer may take effect late, but not after its member was fenced.
+                let may_be_late = !is_acknowledged && !owner.supersedes(grant);
+                found >= *acknowledged_offset || may_be_late
             }
         };
         assert!(
@@ -274,11 +292,16 @@ impl Member {
     /// The group has settled once each partition is in exactly one share, and no share is empty.
     fn report_share(&self, index: usize, is_accepted: bool) {
         let mut group = self.group.borrow_mut();
-        group.shares[index] = self.grants.keys().copied().filter(|_| is_accepted).collect();
+        group.shares[index].clear();
+        if is_accepted {
+            group.shares[index].extend(self.grants.keys());
+        }
         let mut owned = group.shares.concat();
         owned.sort_unstable();
-        group.has_settled |=
-            owned.into_iter().eq(0..ASSIGNED.partitions) && !group.shares.iter().any(Vec::is_empty);
+        let has_one_owner_each = owned.into_iter().eq(0..ASSIGNED.partitions);
+        if has_one_owner_each && !group.shares.iter().any(Vec::is_empty) {
+            group.has_settled = true;
+        }
     }
 
     /// True if `__consumer_offsets` has lost committed records in a way that the run allows. No rule about

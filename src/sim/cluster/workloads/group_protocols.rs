@@ -1,6 +1,7 @@
 //! The requests by which one member stays in its group, with the classic or with the consumer protocol.
 //!
 //! A classic member is eager: it gives up all its partitions whenever it joins.
+//! The number in each call of `ask` is the version of the request.
 
 use bytes::{BufMut, Bytes};
 
@@ -34,6 +35,8 @@ pub const ASSIGNED: Topic = Topic {
 };
 const SESSION_TIMEOUT_MS: i32 = 1500;
 const REBALANCE_TIMEOUT_MS: i32 = 2000;
+/// The member epoch of a heartbeat that leaves the group.
+const LEAVE_EPOCH: i32 = -1;
 /// The errors by which the right coordinator tells a member to join.
 const REFUSALS: [ErrorCode; 7] = [
     ErrorCode::MemberIdRequired,
@@ -97,10 +100,8 @@ impl Membership {
                     .with_group_id(group_id())
                     .with_member_id(self.member_id.clone())
                     .with_generation_id(self.epoch);
-                self.must_join = ask(client, 4, request, |response| response.error_code)
-                    .await?
-                    .error_code
-                    != 0;
+                let response = ask(client, 4, request, |response| response.error_code).await?;
+                self.must_join = response.error_code != 0;
                 None
             }
         }
@@ -135,15 +136,16 @@ impl Membership {
         None
     }
 
+    /// Returns the own partitions. The leader, which alone has `members`, sends the assignments of all.
     async fn sync(&mut self, client: &mut Client, members: &[JoinGroupResponseMember]) -> Option<Vec<i32>> {
         // Each generation has other owners, so that a stale assignment stands out.
         let shift = self.epoch as usize;
         let assign = |(position, member): (usize, &JoinGroupResponseMember)| {
-            let is_its = |index: &i32| (*index as usize + shift) % members.len() == position;
+            let is_assigned = |index: &i32| (*index as usize + shift) % members.len() == position;
             let assignment = ConsumerProtocolAssignment {
                 assigned_partitions: vec![TopicPartition {
                     topic: text(ASSIGNED.name),
-                    partitions: (0..ASSIGNED.partitions).filter(is_its).collect(),
+                    partitions: (0..ASSIGNED.partitions).filter(is_assigned).collect(),
                 }],
                 user_data: None,
             };
@@ -174,22 +176,11 @@ impl Membership {
         let mut request = self.consumer_request(self.epoch);
         // A full heartbeat is also sent now and then, to get the assignment again. The coordinator may have
         // put a new one into the response to a late request, which nobody reads.
-        if !std::mem::take(&mut self.is_in_step) || fastrand::u8(..4) == 0 {
-            let topic_id = client
-                .invariants
-                .borrow()
-                .metadata
-                .topics
-                .id_of(ASSIGNED.name)
-                .unwrap();
-            let owned = TopicPartitions::default()
-                .with_topic_id(topic_id)
-                .with_partitions(self.owned.clone());
-            request = request
-                .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
-                .with_subscribed_topic_names(Some(vec![TopicName(text(ASSIGNED.name))]))
-                .with_topic_partitions(Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))));
+        if !self.is_in_step || fastrand::u8(..4) == 0 {
+            request = self.with_all_fields(request, client);
         }
+        // The member is out of step until the response has come.
+        self.is_in_step = false;
         // As in Kafka, the upgrade of a classic group that has had no generation yet fails with
         // UNKNOWN_SERVER_ERROR. `ask` is made to let that through, and the member joins again.
         let may_upgrade = self.is_mixed && self.must_join;
@@ -207,6 +198,7 @@ impl Membership {
         (self.epoch, self.is_in_step) = (response.member_epoch, true);
         let topics = response.assignment?.topic_partitions.into_iter();
         let assigned = Vec::from_iter(topics.flat_map(|topic| topic.partitions));
+        // If the partitions have changed, the next heartbeat must tell the coordinator the new `owned`.
         self.is_in_step = assigned == self.owned;
         self.owned.clone_from(&assigned);
         Some(assigned)
@@ -219,10 +211,30 @@ impl Membership {
             .with_member_epoch(epoch)
     }
 
+    fn with_all_fields(
+        &self,
+        request: ConsumerGroupHeartbeatRequest,
+        client: &Client,
+    ) -> ConsumerGroupHeartbeatRequest {
+        let invariants = client.invariants.borrow();
+        let owned = TopicPartitions::default()
+            .with_topic_id(invariants.metadata.topics.id_of(ASSIGNED.name).unwrap())
+            .with_partitions(self.owned.clone());
+        let topics = if self.owned.is_empty() {
+            Vec::new()
+        } else {
+            vec![owned]
+        };
+        request
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+            .with_subscribed_topic_names(Some(vec![TopicName(text(ASSIGNED.name))]))
+            .with_topic_partitions(Some(topics))
+    }
+
     /// Makes one attempt.
     pub async fn leave(&self, client: &mut Client) {
         if self.protocol == Protocol::Consumer {
-            ask(client, 1, self.consumer_request(-1), |response| {
+            ask(client, 1, self.consumer_request(LEAVE_EPOCH), |response| {
                 response.error_code
             })
             .await;
@@ -273,9 +285,10 @@ async fn ask<R: Request>(
     let response = client
         .send(&OFFSETS.partition(0), version, request, failure_of)
         .await;
-    response
-        .inspect_err(|error| assert!(error.is_retriable(), "API key {} gets {error}", R::KEY))
-        .ok()
+    if let Err(error) = &response {
+        assert!(error.is_retriable(), "API key {} gets {error}", R::KEY);
+    }
+    response.ok()
 }
 
 fn group_id() -> GroupId {

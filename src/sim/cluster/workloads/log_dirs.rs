@@ -1,4 +1,5 @@
-//! Prepares the log directories of some runs: it crowds them with idle logs, or slows the moves down.
+//! Prepares the log directories of some runs: it crowds them with idle logs, or throttles the moves of
+//! replicas from one directory to another.
 
 use super::super::setup::{DATA_DIR, shuffled};
 use super::super::world::World;
@@ -6,15 +7,15 @@ use super::admin::Topic;
 use crate::metadata::ConfigResource;
 use crate::sim::isolation::note;
 
-/// A directory with more than 64 logs saves writes of its checkpoints.
+/// A directory with more than 64 logs puts off some writes of its checkpoints. This topic exercises that.
 const IDLE: Topic = Topic {
     name: "idle",
     partitions: 65,
-    // This keeps it out of tiered storage.
+    // A compacted topic stays out of tiered storage.
     is_compacted: true,
 };
 
-/// The other topics must exist, because new logs avoid a crowded directory.
+/// Call this after the other topics are created, because new logs avoid a crowded directory.
 pub fn prepare(world: &mut World) {
     if world.setup.log_dir_count > 1 && fastrand::bool() {
         world.complete("moves are throttled", async |mut admin| {
@@ -35,8 +36,10 @@ fn crowd(world: &mut World) {
         "the brokers {:?} get many logs",
         &brokers[..world.setup.replicas]
     ));
+    // The topic stays empty, so the invariants need not judge it.
     world.invariants.borrow_mut().forget_topic(IDLE.name);
     world.complete("the idle logs are created", async move |mut admin| {
+        // A move of replicas that do not exist yet tells the broker in which directory to create them.
         for id in &brokers {
             admin
                 .move_to_dir(*id, IDLE.name, (0..IDLE.partitions).collect(), DATA_DIR)

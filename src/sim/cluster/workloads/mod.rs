@@ -34,7 +34,8 @@ pub trait Workload {
     fn judge(&self, _world: &mut World) {}
 }
 
-/// Each run has some of the workloads, which keeps it cheap.
+/// Each run has only some of the workloads, which keeps it cheap. A run with tiered storage (`has_tiers`)
+/// always has `ColdReads`, whose consumers read the old records of the tiered topic.
 pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
     let mut chosen = choose_with_lasting_topics(has_tiers);
     if fastrand::u8(..4) == 0 {

@@ -24,6 +24,8 @@ pub const OFFSETS: Topic = Topic {
     is_compacted: true,
 };
 const GROUP: &str = "committer";
+const COMMIT_VERSION: i16 = 8;
+const FETCH_VERSION: i16 = 7;
 
 pub struct OffsetCommits;
 
@@ -41,15 +43,19 @@ async fn keep_committing(mut committer: Client, activity: &Activity) {
     // The reader has its own idea of the coordinator, so it can stay with one that is deposed.
     let mut reader = Client::new(committer.setup.clone(), committer.invariants.clone());
     let partition = PLAIN.partition(0);
+    // A group without an offset has -1.
+    let mut acknowledged = -1;
     // A commit without an acknowledgement may take effect at any later time.
-    let (mut acknowledged, mut uncertain) = (-1, BTreeSet::new());
+    let mut uncertain = BTreeSet::new();
     for offset in (0..).take_while(|_| activity.goes_on()) {
         let is_committed = committer.commit_offset(&partition, offset).await.is_ok();
-        match is_committed {
-            true => acknowledged = offset,
-            false => drop(uncertain.insert(offset)),
+        if is_committed {
+            acknowledged = offset;
+        } else {
+            uncertain.insert(offset);
         }
         if let Ok(found) = reader.fetch_stable_offset(GROUP, &partition).await {
+            // If a fault was allowed to destroy records of the offsets topic, any offset may be found.
             assert!(
                 found == acknowledged
                     || uncertain.contains(&found)
@@ -76,8 +82,8 @@ impl Client {
             .with_group_id(GroupId(text(GROUP)))
             .with_topics(vec![topic]);
         let error_of = |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
-        // Version 8 goes to the leader of the only partition of the offsets topic, which is the coordinator.
-        self.send(&OFFSETS.partition(0), 8, request, error_of)
+        // The coordinator is the leader of the only partition of the offsets topic.
+        self.send(&OFFSETS.partition(0), COMMIT_VERSION, request, error_of)
             .await
             .map(drop)
     }
@@ -99,7 +105,9 @@ impl Client {
             0 => response.topics[0].partitions[0].error_code,
             error => error,
         };
-        let response = self.send(&OFFSETS.partition(0), 7, request, error_of).await?;
+        let response = self
+            .send(&OFFSETS.partition(0), FETCH_VERSION, request, error_of)
+            .await?;
         Ok(response.topics[0].partitions[0].committed_offset)
     }
 }

@@ -46,8 +46,10 @@ pub fn new_value() -> u64 {
 
 /// One record in three is a tombstone. Some keys are rare, so that their last record or tombstone grows old.
 pub fn keyed_record() -> NewRecord {
-    let key = fastrand::u8(..pick(&[3, 3, 30]));
-    (Some(key), (fastrand::u8(..3) > 0).then(new_value))
+    let key_count = pick(&[3, 3, 30]);
+    let key = fastrand::u8(..key_count);
+    let is_tombstone = fastrand::u8(..3) == 0;
+    (Some(key), if is_tombstone { None } else { Some(new_value()) })
 }
 
 /// The identity of a producer, and its next sequence number in one partition.
@@ -100,9 +102,10 @@ fn produce_request(
 impl Client {
     pub async fn new_producer(&mut self) -> Sequence {
         loop {
-            // Any broker gives an id to a producer without transactions. The request has version 4.
+            // Any broker gives an id to a producer without transactions.
             let request = InitProducerIdRequest::default().with_transactional_id(None);
-            match self.send_to(pick(&self.setup.brokers), 4, request).await {
+            let version = 4;
+            match self.send_to(pick(&self.setup.brokers), version, request).await {
                 Ok(response) if response.error_code == 0 => {
                     return Sequence {
                         producer_id: response.producer_id.0,
@@ -130,10 +133,13 @@ impl Client {
         let response = self.send(partition, version, request, error_of).await?;
         let offset = response.responses[0].partition_responses[0].base_offset;
         let mut invariants = self.invariants.borrow_mut();
-        // A coordinator that has lost records hands out an epoch again. Its batches then look like retries.
-        if transactional_id.is_none() || !invariants.has_lost(TRANSACTION_STATE_TOPIC) {
+        // A coordinator that has lost records may hand out a producer epoch again. The leader then takes new
+        // batches for retries and answers with the offsets of older ones, so the check would fail.
+        let may_reuse_epoch = transactional_id.is_some() && invariants.has_lost(TRANSACTION_STATE_TOPIC);
+        if !may_reuse_epoch {
+            let (_, first_value) = records[0];
             let committed = &invariants.partition(partition).committed;
-            committed.check_acknowledgement(offset, bytes_of(records[0].1).as_deref());
+            committed.check_acknowledgement(offset, bytes_of(first_value).as_deref());
         }
         sequence.next += records.len() as i32;
         Ok(offset)
@@ -150,24 +156,26 @@ impl Client {
         let Some(connection) = OpenConnection::to(self.guess_leader(partition)).await else {
             return 0;
         };
+        let version = 11;
         let gap_ms_max = pick(&[1, 1, 20]);
         for (number, record) in (0..).zip(records) {
             let own = Sequence {
                 next: sequence.next + number,
                 ..*sequence
             };
-            // The version is 11, and the correlation id is the number of the record.
-            connection.send(11, number, &produce_request(partition, None, &own, &[*record]));
+            let request = produce_request(partition, None, &own, &[*record]);
+            // The correlation id is the number of the record.
+            connection.send(version, number, &request);
             pause(0..gap_ms_max).await;
         }
         for (number, (_, value)) in records.iter().enumerate() {
-            let response = connection.receive::<ProduceRequest>(11, number as i32).await;
-            let answer = response
-                .as_ref()
-                .map(|response| &response.responses[0].partition_responses[0]);
-            let Some(answer) = answer.filter(|answer| answer.error_code == 0) else {
+            let Some(response) = connection.receive::<ProduceRequest>(version, number as i32).await else {
                 return number;
             };
+            let answer = &response.responses[0].partition_responses[0];
+            if answer.error_code != 0 {
+                return number;
+            }
             let mut invariants = self.invariants.borrow_mut();
             let committed = &invariants.partition(partition).committed;
             committed.check_acknowledgement(answer.base_offset, bytes_of(*value).as_deref());
@@ -186,9 +194,9 @@ impl Client {
         loop {
             match self.produce(partition, None, sequence, records).await {
                 Ok(offset) => return offset,
-                // The leader's clock may be far behind.
+                // INVALID_TIMESTAMP is retried too, because the leader's clock may be far behind.
                 Err(error) if error.is_retriable() || error == ErrorCode::InvalidTimestamp => {}
-                // A deposed leader has missed what its successor has acknowledged.
+                // A deposed leader may refuse the sequence, as it has missed its successor's batches.
                 Err(_) if self.has_asked_wrong_broker => {}
                 Err(error) => {
                     assert!(
@@ -261,6 +269,7 @@ impl Workload for Plain {
     }
 
     fn start(&self, world: &World, activities: &mut Activities) {
+        // Two of these producers share partition 0.
         for index in [0, 0, 1] {
             activities.spawn(world, "a producer", async move |client, activity| {
                 keep_producing(client, activity, PLAIN.partition(index), || {

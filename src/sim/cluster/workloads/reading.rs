@@ -48,18 +48,18 @@ impl Client {
             next_offset: offset,
             high_watermark: data.high_watermark,
         };
-        let (mut aborted, mut aborting) = (
-            data.aborted_transactions.clone().unwrap_or_default(),
-            BTreeSet::new(),
-        );
+        // An aborted transaction waits in `not_begun` until the batches reach its first offset. From then on
+        // its producer is in `aborting`, until its marker comes.
+        let mut not_begun = data.aborted_transactions.clone().unwrap_or_default();
+        let mut aborting = BTreeSet::new();
         for batch in StoredBatch::all_in(&data.records.clone().unwrap_or_default()) {
             if !batch.is_intact() {
+                // The next attempt then chooses its broker anew.
                 self.forget_leaders();
                 return Err(ErrorCode::CorruptMessage);
             }
             let header = &batch.header;
-            // `aborting` holds the producers whose aborted transaction has begun, until its marker comes.
-            let begun = aborted.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
+            let begun = not_begun.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
             aborting.extend(begun.map(|aborted| aborted.producer_id.0));
             if header.is_control() {
                 aborting.remove(&header.producer_id);

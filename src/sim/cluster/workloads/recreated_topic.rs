@@ -78,8 +78,8 @@ pub fn check_origin(name: &TopicPartition, topic_id: Uuid, batch: &StoredBatch) 
 
 async fn keep_recreating(mut admin: Client, activity: &Activity, known: KnownId) {
     let name = RECREATED.partition(0);
-    // DeleteRecords names the topic, so a request that got no response can still hit a later topic. The
-    // invariants must then excuse the loss of that topic's records below this offset.
+    // DeleteRecords has no topic id, so a request that got no response can still hit a later topic of this
+    // name. The invariants must then excuse the loss of that topic's records below this offset.
     let mut may_be_deleted_below = 0;
     loop {
         pause(200..pick(&[1500, 5000])).await;
@@ -88,9 +88,12 @@ async fn keep_recreating(mut admin: Client, activity: &Activity, known: KnownId)
             return;
         }
         // Sometimes records are deleted first, to show that the next topic does not inherit the log start
-        // offset. `delete_records` returns false if it got no response.
-        if fastrand::bool() && !admin.delete_records(name.clone()).await {
-            may_be_deleted_below = admin.invariants.borrow().partitions[&name].deleted_below;
+        // offset.
+        if fastrand::bool() {
+            let is_answered = admin.delete_records(name.clone()).await;
+            if !is_answered {
+                may_be_deleted_below = admin.invariants.borrow().partitions[&name].deleted_below;
+            }
         }
         admin.delete_topic_with_id(known.get()).await;
         pause(0..pick(&[2, 500])).await;
@@ -114,12 +117,8 @@ async fn keep_producing(mut client: Client, activity: &Activity, known: KnownId)
         let topic_id = known.get();
         let value = [topic_id.as_bytes(), &new_value().to_be_bytes()[..]].concat();
         let mut batch = BatchBuilder::new(BatchOptions::default());
-        batch.append(
-            WALL_CLOCK_START_MS + now_ms(),
-            Some(&[fastrand::u8(..9)]),
-            Some(&value),
-            &[],
-        );
+        let key = [fastrand::u8(..9)];
+        batch.append(WALL_CLOCK_START_MS + now_ms(), Some(&key), Some(&value), &[]);
         let data = PartitionProduceData::default().with_records(Some(batch.build().unwrap()));
         let topic = TopicProduceData::default()
             .with_topic_id(topic_id)
@@ -130,9 +129,13 @@ async fn keep_producing(mut client: Client, activity: &Activity, known: KnownId)
             .with_topic_data(vec![topic]);
         // Version 13 is the first that names the topic by its id.
         let response = client.send_to(broker, 13, request).await;
-        let answer = response.map(|response| response.responses[0].partition_responses[0].clone());
-        match answer.map(|answer| (ErrorCode::from_code(answer.error_code), answer.base_offset)) {
+        let answer = response.map(|response| {
+            let answer = &response.responses[0].partition_responses[0];
+            (ErrorCode::from_code(answer.error_code), answer.base_offset)
+        });
+        match answer {
             Ok((ErrorCode::None, offset)) => {
+                // The invariants know only the newest topic, so an answer for a former one is not checked.
                 let invariants = client.invariants.borrow();
                 let partition = invariants.partitions.get(&RECREATED.partition(0));
                 if let Some(partition) = partition.filter(|partition| partition.topic_id == topic_id) {

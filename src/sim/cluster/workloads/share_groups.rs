@@ -2,6 +2,8 @@
 //!
 //! An acceptance is *confirmed* when the broker has answered it without an error. Such a record never comes
 //! again from the partition's leader. Every record is accepted in the end, or has a dead letter.
+//!
+//! The number in each call of `send` or `send_to` is the version of the request.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,10 +57,19 @@ struct Ledger {
     delivered: BTreeSet<RecordId>,
     /// An acceptance without an answer may have taken effect.
     accepted: BTreeSet<RecordId>,
-    /// The confirmed acceptances, numbered in their order.
+    /// The confirmed acceptances, numbered from 0 in their order. The number shows which came before a fetch.
     confirmed: BTreeMap<RecordId, usize>,
     /// How often brokers have sent each record. No delivery count may be higher.
     sent: SentRecords,
+}
+
+impl Ledger {
+    fn confirm(&mut self, ids: &[RecordId]) {
+        for id in ids {
+            let number = self.confirmed.len();
+            self.confirmed.entry(*id).or_insert(number);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -138,14 +149,16 @@ fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
     let letters =
         batches.flat_map(|committed| records_of(&committed.batch.bytes).unwrap().map(Result::unwrap));
     let entry_of = |letter: crate::record::Record| {
-        let number = |index: usize| {
-            str::from_utf8(letter.headers[index].1.as_ref().unwrap())
+        let number_in_header = |index: usize| {
+            let (_, value) = &letter.headers[index];
+            str::from_utf8(value.as_ref().unwrap())
                 .unwrap()
                 .parse::<i64>()
+                .unwrap()
         };
         // The headers are the topic, the partition, the offset, the group and the delivery count.
-        let id = (number(1).unwrap() as i32, number(2).unwrap());
-        (id, number(4).unwrap() as i16)
+        let [partition, offset, delivery_count] = [1, 2, 4].map(number_in_header);
+        ((partition as i32, offset), delivery_count as i16)
     };
     letters.map(entry_of).collect()
 }
@@ -170,6 +183,16 @@ pub fn fetch_request(client: &Client, member: &str, index: i32, chosen: &[(i64, 
         .with_max_records(pick(&[2, 20]))
         .with_share_acquire_mode(pick(&[0, 1]))
         .with_topics(vec![topic.with_partitions(vec![partition])])
+}
+
+/// Of eleven records, a member accepts seven, releases two, rejects one and forgets one.
+fn random_acknowledgement() -> Option<i8> {
+    match fastrand::usize(..11) {
+        0..7 => Some(ACCEPT),
+        7 | 8 => Some(RELEASE),
+        9 => Some(REJECT),
+        _ => None,
+    }
 }
 
 /// A member reads one partition at a time.
@@ -217,18 +240,10 @@ impl Member {
             if self.session.is_none() && !self.assigned.is_empty() {
                 self.open_session(pick(&self.assigned));
             }
-            // Of eleven records, a member accepts seven, releases two, rejects one and forgets one.
-            let choose = || {
-                pick(
-                    &[
-                        &[Some(ACCEPT); 7][..],
-                        &[Some(RELEASE), Some(RELEASE), Some(REJECT), None],
-                    ]
-                    .concat(),
-                )
-            };
-            // A loss of records may take the stored state away, or leave its start beyond the log's end.
-            if self.fetch(choose).await > 0 || has_lost(&self.client.invariants.borrow()) {
+            let confirmed_count = self.fetch(random_acknowledgement).await;
+            // A loss of records may take the stored state away, or leave its start beyond the log's end. The
+            // run must not wait for an acceptance then.
+            if confirmed_count > 0 || has_lost(&self.client.invariants.borrow()) {
                 activity.count_success();
             }
             pause(1..100).await;
@@ -252,9 +267,10 @@ impl Member {
         };
         let letters = dead_letters(&mut invariants);
         let partition = invariants.partition(&PLAIN.partition(index));
-        let mut ids = (partition.deleted_below.max(*first)..partition.committed.end_offset)
-            .map(|offset| (index, offset));
-        ids.any(|id| !ledger.accepted.contains(&id) && !letters.contains_key(&id)) && !has_lost(&invariants)
+        let mut offsets = partition.deleted_below.max(*first)..partition.committed.end_offset;
+        let is_finished = |id: RecordId| ledger.accepted.contains(&id) || letters.contains_key(&id);
+        let are_all_finished = offsets.all(|offset| is_finished((index, offset)));
+        !are_all_finished && !has_lost(&invariants)
     }
 
     async fn configure(&mut self, kind: ConfigResourceType, name: &str, key: &str, value: &str) {
@@ -303,8 +319,11 @@ impl Member {
                 .into_iter()
                 .flat_map(|topic| topic.partitions)
                 .collect();
-            self.session
-                .take_if(|session| !self.assigned.contains(&session.index));
+            if let Some(session) = &self.session
+                && !self.assigned.contains(&session.index)
+            {
+                self.session = None;
+            }
         }
     }
 
@@ -317,18 +336,17 @@ impl Member {
         });
     }
 
-    /// A deposed leader that does not know it yet hands out records of which its successor knows more.
+    /// True if the session's broker leads in the newest epoch. A deposed leader that does not know it yet may
+    /// hand out records that were accepted at its successor.
     fn is_true_leader(&self, session: &Session) -> bool {
-        let (name, mut invariants) = (
-            PLAIN.partition(session.index),
-            self.client.invariants.borrow_mut(),
-        );
+        let name = PLAIN.partition(session.index);
+        let mut invariants = self.client.invariants.borrow_mut();
         let newest_epoch = registration(&invariants.metadata, &name).unwrap().leader_epoch;
         invariants.partition(&name).epoch_led_by(session.broker) >= Some(newest_epoch)
     }
 
     /// Acknowledges each held record as `choose` says, where `None` forgets it, and fetches with version 2.
-    /// Returns how many acceptances were confirmed.
+    /// Returns how many acceptances were confirmed. After an error, the member has no session.
     async fn fetch(&mut self, choose: impl Fn() -> Option<i8>) -> usize {
         let Some(mut session) = self.session.take() else {
             return 0;
@@ -364,32 +382,32 @@ impl Member {
             "an acknowledgement has no answer"
         );
         let answer = answer.unwrap_or_default();
-        session.held = self.check_delivery(session.index, &answer, confirmed_before);
-        let confirmed = if answer.acknowledge_error_code == 0 {
-            &accepted[..]
-        } else {
-            &[]
-        };
-        for id in confirmed {
-            let confirmed = &mut self.ledger.borrow_mut().confirmed;
-            let number = confirmed.len();
-            confirmed.entry(*id).or_insert(number);
+        session.held = self.check_and_record_delivery(session.index, &answer, confirmed_before);
+        let mut confirmed_count = 0;
+        if answer.acknowledge_error_code == 0 {
+            self.ledger.borrow_mut().confirm(&accepted);
+            confirmed_count = accepted.len();
         }
         session.epoch += 1;
         match answer.error_code {
             0 => self.session = Some(session),
             _ => pause(20..200).await,
         }
-        confirmed.len()
+        confirmed_count
     }
 
-    /// Returns the acquired offsets. The first `confirmed_before` acceptances must be known to the broker.
-    fn check_delivery(&self, index: i32, answer: &PartitionData, confirmed_before: usize) -> Vec<i64> {
-        let (mut ledger, is_excused) = (
-            self.ledger.borrow_mut(),
-            has_lost(&self.client.invariants.borrow()),
-        );
+    /// Returns the acquired offsets. None of them may be among the first `confirmed_before` of the ledger's
+    /// confirmed acceptances, because the broker had to know those acceptances.
+    fn check_and_record_delivery(
+        &self,
+        index: i32,
+        answer: &PartitionData,
+        confirmed_before: usize,
+    ) -> Vec<i64> {
+        let mut ledger = self.ledger.borrow_mut();
+        let is_excused = has_lost(&self.client.invariants.borrow());
         let batches = Vec::from_iter(StoredBatch::all_in(&answer.records));
+        // A fault can flip a bit in a segment. The headers of a damaged answer do not prove what was sent.
         let is_damaged = !batches.iter().all(StoredBatch::is_intact);
         let ranges = answer.acquired_records.iter();
         let offsets = Vec::from_iter(ranges.flat_map(|range| range.first_offset..=range.last_offset));

@@ -20,6 +20,7 @@ use kavka_history::history::{
     Transaction,
 };
 
+use super::super::invariants::Invariants;
 use super::super::world::World;
 use super::admin::Topic;
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
@@ -71,13 +72,13 @@ struct Recorder {
 }
 
 impl Recorder {
-    /// The numbers serve as the ids of clients and as times.
-    fn number(&self) -> u32 {
+    /// Each call returns a higher number. The numbers serve as the ids of clients and as times.
+    fn next_number(&self) -> u32 {
         self.last_number.replace(self.last_number.get() + 1)
     }
 
     fn now(&self) -> u64 {
-        self.number().into()
+        self.next_number().into()
     }
 
     fn add(&self, client: u32, invoked: u64, outcome: Outcome, body: Body) {
@@ -151,14 +152,8 @@ impl Workload for Transactions {
     }
 
     fn judge(&self, world: &mut World) {
-        let invariants = world.invariants.clone();
-        let has_lost = move || {
-            TOPICS
-                .iter()
-                .any(|topic| invariants.borrow().has_lost(topic.name))
-        };
         // A lost marker, state or offset breaks the promises of transactions, in Apache Kafka too.
-        if has_lost() {
+        if has_lost(&world.invariants.borrow()) {
             return;
         }
         let recorder = self.0.clone();
@@ -172,14 +167,13 @@ impl Workload for Transactions {
 }
 
 /// True if a fault has destroyed committed records of these topics, in a way that the invariants allow.
-fn has_lost(client: &Client) -> bool {
-    TOPICS
-        .iter()
-        .any(|topic| client.invariants.borrow().has_lost(topic.name))
+fn has_lost(invariants: &Invariants) -> bool {
+    TOPICS.iter().any(|topic| invariants.has_lost(topic.name))
 }
 
 async fn produce_input(mut client: Client, activity: &Activity, recorder: &Recorder) {
-    let (id, partition, mut sequence) = (recorder.number(), INPUT.partition(0), client.new_producer().await);
+    let (id, partition) = (recorder.next_number(), INPUT.partition(0));
+    let mut sequence = client.new_producer().await;
     while activity.goes_on() {
         let mut send = recorder.begin_send(&partition);
         let records = [(None, Some(send.value))];
@@ -196,7 +190,7 @@ async fn produce_input(mut client: Client, activity: &Activity, recorder: &Recor
 }
 
 async fn read_output(mut client: Client, activity: &Activity, recorder: &Recorder) {
-    let (id, mut positions) = (recorder.number(), [0; OUTPUT.partitions as usize]);
+    let (id, mut positions) = (recorder.next_number(), [0; OUTPUT.partitions as usize]);
     while activity.goes_on() {
         let index = fastrand::usize(..positions.len());
         let (partition, invoked) = (OUTPUT.partition(index as i32), recorder.now());
@@ -212,37 +206,21 @@ async fn read_output(mut client: Client, activity: &Activity, recorder: &Recorde
                 Body::Poll(recorder.poll(id, &partition, &fetched.records)),
             );
             activity.count_success();
-        } else if has_lost(&client) {
+        } else if has_lost(&client.invariants.borrow()) {
+            // The position may now be beyond the end of the log.
             positions[index] = 0;
         }
         pause(20..200).await;
     }
 }
 
-/// The coordinator must end the transactions that were left open by itself.
+/// Adds the final contents of the partitions and the processor's final offset to the history. Nobody ends the
+/// transactions that were left open, so this returns only if the coordinator does that by itself.
 async fn read_everything(mut client: Client, recorder: &Recorder) {
-    let (id, input) = (recorder.number(), INPUT.partition(0));
+    let (id, input) = (recorder.next_number(), INPUT.partition(0));
     for partition in [input.clone(), OUTPUT.partition(0), OUTPUT.partition(1)] {
         for isolation in [Isolation::ReadCommitted, Isolation::ReadUncommitted] {
-            let end = client
-                .invariants
-                .borrow_mut()
-                .partition(&partition)
-                .committed
-                .end_offset;
-            let mut read = FinalRead {
-                key: key_of(&partition),
-                isolation,
-                reads: Vec::new(),
-                position: 0,
-                end,
-            };
-            while read.position < read.end {
-                if let Ok(fetched) = client.fetch(&partition, read.position, isolation).await {
-                    read.reads.extend(reads_of(&partition, &fetched.records));
-                    (read.position, read.end) = (fetched.next_offset, fetched.high_watermark.max(end));
-                }
-            }
+            let read = read_to_end(&mut client, &partition, isolation).await;
             recorder.add(id, recorder.now(), Outcome::Ok, Body::FinalRead(read));
         }
     }
@@ -258,6 +236,30 @@ async fn read_everything(mut client: Client, recorder: &Recorder) {
     }
 }
 
+async fn read_to_end(client: &mut Client, partition: &TopicPartition, isolation: Isolation) -> FinalRead {
+    let committed_end = client
+        .invariants
+        .borrow_mut()
+        .partition(partition)
+        .committed
+        .end_offset;
+    let mut read = FinalRead {
+        key: key_of(partition),
+        isolation,
+        reads: Vec::new(),
+        position: 0,
+        end: committed_end,
+    };
+    while read.position < read.end {
+        if let Ok(fetched) = client.fetch(partition, read.position, isolation).await {
+            read.reads.extend(reads_of(partition, &fetched.records));
+            read.position = fetched.next_offset;
+            read.end = fetched.high_watermark.max(committed_end);
+        }
+    }
+    read
+}
+
 /// One life of a transactional client.
 struct Instance<'a> {
     client: &'a mut Client,
@@ -268,8 +270,9 @@ struct Instance<'a> {
     sequences: BTreeMap<TopicPartition, i32>,
 }
 
-/// Repeats a request while that is safe. Under the old protocol a request that arrives late could join or end
-/// the next transaction, as in Apache Kafka, so there a missing response ends the client.
+/// Repeats a request after temporary errors. Before version 2 of transactions, a request without a response
+/// is not repeated, and its error ends the client. The first copy could otherwise arrive late, and join or
+/// end the next transaction, as in Apache Kafka.
 macro_rules! retry {
     ($instance:expr, $attempt:expr) => {{
         let mut attempts = 0;
@@ -298,7 +301,7 @@ impl<'a> Instance<'a> {
     ) -> Result<(), ErrorCode> {
         // After a loss, partitions may know later producer epochs than the coordinator, and refuse this
         // client for good. It then counts as successful, so that the run does not wait for its progress.
-        if has_lost(client) {
+        if has_lost(&client.invariants.borrow()) {
             activity.count_success();
         }
         let request = InitProducerIdRequest::default()
@@ -316,22 +319,28 @@ impl<'a> Instance<'a> {
             epoch: response.producer_epoch,
             sequences: BTreeMap::new(),
         };
-        let number = recorder.number();
+        instance.keep_transacting(activity).await
+    }
+
+    /// Adds each transaction to the history, also the one that fails.
+    async fn keep_transacting(&mut self, activity: &Activity) -> Result<(), ErrorCode> {
+        let client_id = self.recorder.next_number();
         while activity.goes_on() {
-            let invoked = recorder.now();
+            let invoked = self.recorder.now();
             let mut transaction = Transaction {
-                transactional_id: id.to_owned(),
+                transactional_id: self.id.to_owned(),
                 steps: Vec::new(),
-                group: (id == PROCESSOR).then(|| id.to_owned()),
+                group: (self.id == PROCESSOR).then(|| self.id.to_owned()),
                 commit_invoked: None,
             };
-            let result = instance.transact(&mut transaction).await;
+            let result = self.transact(&mut transaction).await;
             let outcome = match (transaction.commit_invoked, result) {
                 (None, _) => Outcome::Fail,
                 (Some(_), Ok(())) => Outcome::Ok,
                 (Some(_), Err(_)) => Outcome::Unknown,
             };
-            recorder.add(number, invoked, outcome, Body::Transaction(transaction));
+            self.recorder
+                .add(client_id, invoked, outcome, Body::Transaction(transaction));
             result?;
             if outcome == Outcome::Ok {
                 activity.count_success();
@@ -346,12 +355,16 @@ impl<'a> Instance<'a> {
             PROCESSOR => self.consume(transaction).await?,
             _ => None,
         };
+        // Some transactions write to all partitions of the output, and some only to the last.
         let first = fastrand::i32(0..OUTPUT.partitions);
         for index in first..OUTPUT.partitions {
             let partition = OUTPUT.partition(index);
             let mut send = self.recorder.begin_send(&partition);
             let result = self.produce(&partition, (None, Some(send.value))).await;
-            (send.offset, send.acknowledged) = (result.ok(), result.ok().map(|_| self.recorder.now()));
+            if let Ok(offset) = result {
+                send.offset = Some(offset);
+                send.acknowledged = Some(self.recorder.now());
+            }
             transaction.steps.push(Step::Send(send));
             result?;
         }
@@ -372,7 +385,7 @@ impl<'a> Instance<'a> {
         }
     }
 
-    /// Reads input from the group's offset on, and returns the offset behind it.
+    /// Reads input from the group's offset on, and returns the offset after the last record, if any came.
     async fn consume(&mut self, transaction: &mut Transaction) -> Result<Option<i64>, ErrorCode> {
         let input = INPUT.partition(0);
         let offset = retry!(self, self.client.fetch_stable_offset(PROCESSOR, &input).await)?.max(0);
@@ -382,7 +395,7 @@ impl<'a> Instance<'a> {
         )?;
         let poll = self
             .recorder
-            .poll(self.recorder.number(), &input, &fetched.records);
+            .poll(self.recorder.next_number(), &input, &fetched.records);
         transaction.steps.push(Step::Poll(poll));
         Ok(fetched.records.last().map(|(offset, _)| offset + 1))
     }
@@ -474,6 +487,7 @@ impl<'a> Instance<'a> {
                 .send(&state, version, request.clone(), |response| response.error_code)
                 .await
         )?;
+        // Under version 2 of transactions, each end brings a new epoch, in which the sequences begin at 0.
         if is_v2 {
             (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
             self.sequences.clear();

@@ -62,7 +62,8 @@ impl SentRecords {
     }
 
     fn count(&self, request: &Bytes, response: &Bytes) {
-        // Both frames begin with their size. In a request, the API key and the version come before the id.
+        // Both frames begin with 4 bytes for their size. In a request, the API key and the version take 4
+        // more before the correlation id.
         // All ShareFetch requests of the simulation have version 2.
         let correlation_id = i32::from_be_bytes(request[8..12].try_into().unwrap());
         let response = decode_response::<ShareFetchRequest>(response.slice(4..), 2, correlation_id).unwrap();

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use crate::raft::OffsetAndEpoch;
 use crate::sim::raft::replica::AppliedState;
 
+/// The states that listeners have reached, by their end offsets.
 #[derive(Default)]
 pub struct CommittedNeverChanges(BTreeMap<i64, AppliedState>);
 
 impl CommittedNeverChanges {
     pub fn check(&mut self, id: i32, state: AppliedState) {
+        // A state that is not beyond all known ones must be one of them: the first at or after its offset.
         if let Some((_, known)) = self.0.range(state.end.offset..).next() {
             assert_eq!(state, *known, "node {id} has committed other records");
         }

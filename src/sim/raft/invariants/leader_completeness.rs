@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::raft::{OffsetAndEpoch, ReplicaKey, VoterSet};
 use crate::sim::raft::replica::RaftProcess;
 
-/// A node's log after its last turn.
+/// A node's log after its last turn, which is one round of work of its raft driver.
 struct LogOutline {
     key: ReplicaKey,
     end: OffsetAndEpoch,
@@ -21,7 +21,8 @@ impl LogOutline {
     /// epochs is in a snapshot, and so is held.
     fn holds(&self, committed: OffsetAndEpoch) -> bool {
         let entry = self.epochs.iter().rfind(|(_, start)| *start < committed.offset);
-        self.end.offset >= committed.offset && entry.is_none_or(|(epoch, _)| *epoch == committed.epoch)
+        let has_same_epoch = entry.is_none_or(|(epoch, _)| *epoch == committed.epoch);
+        self.end.offset >= committed.offset && has_same_epoch
     }
 }
 

@@ -7,25 +7,26 @@ use std::collections::BTreeMap;
 
 use crate::log::UnifiedLog;
 
-/// For each epoch, the epoch before it and its start offset.
+/// For each epoch, the epoch before it and its own start offset, as the first log with it had them.
 #[derive(Default)]
 pub struct LogMatching(BTreeMap<i32, (i32, i64)>);
 
 impl LogMatching {
     pub fn check(&mut self, id: i32, log: &UnifiedLog) {
         let epochs = log.leader_epochs();
-        // Retention may leave the first epoch without records.
-        let last_start = epochs.iter().skip(1).map(|(_, start)| *start).max();
-        assert!(
-            last_start < Some(log.log_end_offset()),
-            "node {id} claims an epoch whose records it lacks"
-        );
+        // The first epoch is skipped, because retention may leave it without records.
+        for (_, start_offset) in epochs.iter().skip(1) {
+            assert!(
+                *start_offset < log.log_end_offset(),
+                "node {id} claims an epoch whose records it lacks"
+            );
+        }
         for pair in epochs.windows(2) {
-            // An entry is an epoch with its start offset. `start` becomes the epoch before, with that offset.
-            let (epoch, start) = (pair[1].0, (pair[0].0, pair[1].1));
+            let ((previous_epoch, _), (epoch, start_offset)) = (pair[0], pair[1]);
+            let start = (previous_epoch, start_offset);
+            let first_seen = *self.0.entry(epoch).or_insert(start);
             assert_eq!(
-                *self.0.entry(epoch).or_insert(start),
-                start,
+                first_seen, start,
                 "the log of node {id} differs before epoch {epoch}"
             );
         }

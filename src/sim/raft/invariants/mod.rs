@@ -29,7 +29,8 @@ impl RaftInvariants {
         self.completeness.forget(id);
     }
 
-    /// `states` are those that the node's listener has reached in the turn.
+    /// Checks a node after a turn, which is one round of work of its raft driver. `states` are those that its
+    /// listener has reached in the turn. A new leader and a new commit are added to `milestones`.
     pub fn check_turn(
         &mut self,
         replica: &SimReplica,
@@ -42,7 +43,8 @@ impl RaftInvariants {
         for state in states {
             self.committed.check(id, *state);
         }
-        if self.leaders.check(process.client.leader_and_epoch()) {
+        let is_new_leader = self.leaders.check(process.client.leader_and_epoch());
+        if is_new_leader {
             milestones.push(Milestone::Elected(id));
         }
         if has_survived {

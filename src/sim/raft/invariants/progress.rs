@@ -22,6 +22,7 @@ pub fn heal_and_check(quorum: &mut SimQuorum) {
         }
         let committed = quorum.invariants.committed.end().map_or(0, |end| end.offset);
         let appended = quorum.leader().and_then(|leader| quorum.append(leader));
+        // If no leader has taken a record, the goal is out of reach, and this attempt only lets time pass.
         let goal = appended.unwrap_or(i64::MAX).max(committed + 1);
         let is_applied = |quorum: &SimQuorum| {
             quorum
@@ -34,6 +35,10 @@ pub fn heal_and_check(quorum: &mut SimQuorum) {
             return;
         }
     }
+    panic!("the quorum makes no progress:\n{}", describe_nodes(quorum));
+}
+
+fn describe_nodes(quorum: &SimQuorum) -> String {
     let views = quorum.processes().map(|process| {
         let client = &process.client;
         let voters: Vec<_> = client.voters().ids().collect();
@@ -47,8 +52,5 @@ pub fn heal_and_check(quorum: &mut SimQuorum) {
             process.applied.end
         )
     });
-    panic!(
-        "the quorum makes no progress:\n{}",
-        views.collect::<Vec<_>>().join("\n")
-    );
+    views.collect::<Vec<_>>().join("\n")
 }
